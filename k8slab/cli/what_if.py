@@ -16,6 +16,7 @@ from rich.text import Text
 from k8slab.cli.console import plain, report_spinner, warn
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import JsonOption, PolicyOption, out_option, seed_option
+from k8slab.cli.plans import options as plans
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
 
@@ -109,6 +110,14 @@ def what_if_command(
         ),
     ] = None,
     removable: Annotated[bool, _question("--removable-nodes", text="List the nodes that can be removed.")] = False,
+    consolidate: plans.ConsolidateOption = False,
+    cheapest_nodes: plans.CheapestNodesOption = None,
+    make_room: plans.MakeRoomOption = None,
+    headroom: plans.HeadroomOption = None,
+    survive: plans.SurviveOption = None,
+    requests: plans.RequestsOption = None,
+    move_local_data: plans.MoveLocalDataOption = False,
+    effort: plans.EffortOption = None,
     namespace: Annotated[
         str | None,
         typer.Option(
@@ -128,7 +137,8 @@ def what_if_command(
             "--catalogue",
             "--catalog",
             metavar="FILE",
-            help="The instance types and prices for --with-autoscalers. Default: estimates for the dump's nodes.",
+            help="The instance types and prices for --consolidate and --with-autoscalers. For the latter, "
+            "the default is estimates for the dump's nodes.",
         ),
     ] = None,
     fail_on: Annotated[
@@ -154,7 +164,7 @@ def what_if_command(
     The real cluster is not contacted.
     Any other part of a change that may affect pods is named as unevaluated.
 
-    All questions except --removable-nodes can be combined.
+    All questions except --removable-nodes and the plans can be combined.
 
     [bold]Examples[/bold]
 
@@ -170,6 +180,9 @@ def what_if_command(
       helm template ./chart | k8slab what-if dump.json --apply - -n shop
       k8slab what-if dump.json --more-replicas shop/web
       k8slab what-if dump.json --removable-nodes --json
+      k8slab what-if dump.json --consolidate --catalogue prices.csv
+      k8slab what-if dump.json --cheapest-nodes prices.csv --survive zone
+      k8slab what-if dump.json --make-room ml/training
 
     [bold]Exit status[/bold]
 
@@ -199,11 +212,26 @@ def what_if_command(
         "catalogue": catalogue and str(catalogue),
     }
     changes: dict[str, Any] = {name: value for name, value in given.items() if value}
-    _check_question(changes, more_replicas, removable, lose_any)
+    plan = plans.PlanOptions(
+        consolidate,
+        cheapest_nodes,
+        make_room,
+        headroom,
+        survive,
+        requests,
+        move_local_data,
+        effort,
+        catalogue,
+        namespace,
+    )
+    others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
+    plan.check([*changes, *(name for name, value in others.items() if value)])
+    if plan.question is None:
+        _check_question(changes, more_replicas, removable, lose_any)
     if fail_on and (removable or more_replicas is not None):
         raise InputError("--fail-on applies to changes, not to --more-replicas or --removable-nodes")
-    if namespace is not None and not (apply or restart or more_replicas):
-        raise InputError("--namespace applies only to --apply, --restart and --more-replicas")
+    if namespace is not None and not (apply or restart or more_replicas or make_room):
+        raise InputError("--namespace applies only to --apply, --restart, --more-replicas and --make-room")
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")
     check_output_file(out)
@@ -217,7 +245,9 @@ def what_if_command(
     with _deferred_warnings() as printed:
         cluster = ClusterWhatIf(dump, policy=chosen, seed=seed)
         answer: Answer
-        if removable:
+        if plan.question is not None:
+            answer = plan.ask(cluster)
+        elif removable:
             answer = cluster.removable_nodes()
         elif more_replicas is not None:
             answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace)
@@ -234,6 +264,8 @@ def what_if_command(
             _print_answer(answer, out, verbose=verbose)
             printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
     report_version(cluster.cluster, [chosen])
+    if document.get("interrupted"):
+        raise KeyboardInterrupt
     if not answer.ok:
         raise typer.Exit(1)
 
@@ -276,7 +308,8 @@ def _check_question(changes: dict[str, Any], more_replicas: str | None, removabl
     if not (changes or removable or lose_any or more_replicas is not None):
         raise InputError(
             "no question is given; expected --drain, --cordon, --taint, --lose-zone, --lose-node, --lose-any, "
-            "--add-nodes, --apply, --restart, --more-replicas or --removable-nodes"
+            "--add-nodes, --apply, --restart, --more-replicas, --removable-nodes, --consolidate, --cheapest-nodes "
+            "or --make-room"
         )
 
 
@@ -312,6 +345,9 @@ def _print_answer(answer: Answer, report: Path, *, verbose: bool) -> None:
             _print_section(console, section)
     if notes := answer.notes:
         console.print(plain("\n" + "\n".join(notes)))
+    if commands := answer.commands:
+        console.print("\nCommands (k8slab does not run them)", style="bold", highlight=False)
+        console.print(plain("\n".join(commands)))
     hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
     console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold"), hint))
 

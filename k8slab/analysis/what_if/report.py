@@ -38,7 +38,7 @@ def render(answer: Answer) -> str:
         facts=facts,
         figures=figures,
         inputs=answer.inputs,
-        **_content(answer, _MAX_ROWS),
+        **page_content(answer),
     )
 
 
@@ -48,17 +48,19 @@ def notebook_view(answer: Answer) -> str:
         question=answer.question,
         headline=answer.headline,
         shown=_MAX_NOTEBOOK_CAUSES,
-        **_content(answer, _MAX_NOTEBOOK_ROWS),
+        **page_content(answer, _MAX_NOTEBOOK_ROWS),
     )
 
 
-def _content(answer: Answer, max_rows: int) -> dict[str, Any]:
+def page_content(answer: Answer, max_rows: int = _MAX_ROWS) -> dict[str, Any]:
+    """Return the parts of an answer that its report and its notebook view share."""
     important = (*answer.unevaluated, *answer.caveats)
     return {
         "findings": finding_groups(answer)[:max_rows],
         "unevaluated": answer.unevaluated,
         "caveats": answer.caveats,
         "notes": answer.notes,
+        "commands": answer.commands,
         "sections": [(section.head(max_rows), section.size) for section in sections(answer)],
         "notices": [notice for notice in answer.notices if notice not in important],
     }

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pandas as pd
 
-from k8slab.units import counted
+from k8slab.units import counted, format_bytes, format_cpu
 
 if TYPE_CHECKING:
     from k8slab.experiments.cluster_what_if.answers import Answer
@@ -103,7 +103,9 @@ def _finding_line(row: dict[Any, Any]) -> str:
 def sections(answer: Answer) -> list[Section]:
     """Return the sections of an answer that have rows, most important first."""
     tables = answer.tables
-    if "pods" in tables:
+    if "limits" in tables:
+        found = _plan_sections(tables)
+    elif "pods" in tables:
         found = [*_rollout_sections(tables["rollouts"]), *_pod_sections(tables["pods"])]
         if (decisions := tables.get("admissions")) is not None:
             found.insert(0, table_section("Decisions of Kueue", decisions.drop(columns="reason"), decisions["reason"]))
@@ -171,3 +173,32 @@ def _removal_sections(nodes: pd.DataFrame, moves: pd.DataFrame) -> list[Section]
         table_section("Nodes that cannot be removed", kept[["node", "blocking_pod"]], kept["reason"]),
         table_section("Pods that would move", moves[["pod", "from_node", "to_node"]])._replace(is_detail=True),
     ]
+
+
+def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
+    found = []
+    if (unplaced := tables.get("unplaced")) is not None:
+        found.append(table_section("Pods without a new node", unplaced[["pod", "from_node"]], unplaced["reason"]))
+        found.append(table_section("New nodes by kind", _nodes_by_kind(tables["nodes"])))
+    moves = table_section("Moves with chosen destinations", tables["moves"][["pod", "from_node", "to_node"]])
+    if "placements" in tables:
+        found += [moves, table_section("Nodes of the new pods", tables["placements"])]
+    if "resized" in tables:
+        found.append(table_section("New requests", _new_requests(tables["resized"])))
+    limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
+    found.append(table_section("What limits the plan", limits))
+    return found if "placements" in tables else [*found, moves._replace(is_detail=True)]
+
+
+def _nodes_by_kind(nodes: pd.DataFrame) -> pd.DataFrame:
+    groups = nodes.rename(columns={"like": "pool_of"}).groupby(["instance_type", "zone", "pool_of"])["price_per_hour"]
+    kinds = groups.agg(nodes="size", price_per_hour="sum").reset_index().round(3)
+    return kinds[["nodes", "instance_type", "zone", "price_per_hour", "pool_of"]]
+
+
+def _new_requests(resized: pd.DataFrame) -> pd.DataFrame:
+    shown = resized[["workload", "container", "pods"]].copy()
+    for name, column, as_text in (("cpu", "cpu_milli", format_cpu), ("memory", "memory_bytes", format_bytes)):
+        shown[f"old_{name}"] = resized[f"old_{column}"].map(as_text)
+        shown[name] = resized[column].map(as_text)
+    return shown

@@ -120,6 +120,11 @@ class Answer(ABC):
         return []
 
     @property
+    def commands(self) -> list[str]:
+        """For a plan, the lines of a shell script that carries it out. k8slab never runs them."""
+        return []
+
+    @property
     def caveats(self) -> tuple[Notice, ...]:
         """The notices that could change the verdict, besides those in `unevaluated`."""
         return tuple(item for item in self.notices if not (caveats.is_routine(item) or item in self.unevaluated))

@@ -186,6 +186,10 @@ class Evaluation:
             self._adoption = self._adopt(self._dump)
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
 
+    def as_baseline(self) -> Baseline:
+        """Return the cluster with the edited objects, as the start of further questions."""
+        return replace(self._baseline, dump=self._dump, adoption=self._adoption, steady_states={})
+
     def change_answer(self) -> ChangeAnswer:
         """Return what the change does. If it fails in some order of placement, the answer shows that order."""
         answer = self._answer_in_order(0)

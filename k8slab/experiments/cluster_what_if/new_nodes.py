@@ -31,12 +31,12 @@ def add_nodes(dump: Dump, number: int, like: str | None) -> None:
     A control-plane node is copied only if no other node matches.
     """
     by_zone = models_by_zone(dump, like)
-    attached = {model: _attached_objects(dump, model.name) for model in by_zone.values()}
+    attached = {model: attached_objects(dump, model.name) for model in by_zone.values()}
     candidates = (f"new-node-{index}" for index in count())
     names = (name for name in candidates if dump.get("Node", name) is None)
     objects = []
     for model, name in islice(zip(cycle(by_zone.values()), names), number):
-        objects += [_node_copy(model, name), *(_attached_copy(item, name) for item in attached[model])]
+        objects += [node_copy(model, name), *(attached_copy(item, name) for item in attached[model])]
     dump.add_source(objects)
 
 
@@ -85,27 +85,27 @@ def _most_common_kind(nodes: list[ApiObject]) -> list[ApiObject]:
     kinds: defaultdict[str, list[ApiObject]] = defaultdict(list)
     for node in nodes:
         cpu = node.status.inside("allocatable").get("cpu")
-        kinds[repr((node.labels.get(TYPE_LABEL), cpu, _lasting_taints(node)))].append(node)
+        kinds[repr((node.labels.get(TYPE_LABEL), cpu, lasting_taints(node)))].append(node)
     return max(kinds.values(), key=len)
 
 
-def _lasting_taints(node: ApiObject) -> list[Any]:
+def lasting_taints(node: ApiObject) -> list[Any]:
     return [taint.content for taint in node.spec.items("taints") if not taint.text("key").startswith(_TRANSIENT_TAINTS)]
 
 
-def _node_copy(model: ApiObject, name: str) -> Content:
+def node_copy(model: ApiObject, name: str) -> Content:
     # Volume drivers also put the node's name in topology labels.
     own_names = (model.name, model.labels.get(HOSTNAME))
     labels = {key: name if value in own_names else value for key, value in model.labels.items()}
     return {
         "kind": "Node",
         "metadata": {"name": name, "labels": labels},
-        "spec": {"taints": _lasting_taints(model)},
+        "spec": {"taints": lasting_taints(model)},
         "status": {key: model.status.get(key) for key in ("allocatable", "capacity")},
     }
 
 
-def _attached_objects(dump: Dump, node: str) -> list[ApiObject]:
+def attached_objects(dump: Dump, node: str) -> list[ApiObject]:
     """Return the objects that come with a node: its attach limits, its devices, and pods that no controller adds."""
     limits = [item for item in dump.of("CSINode") if item.name == node]
     slices = [item for item in dump.of("ResourceSlice") if item.spec.get("nodeName") == node]
@@ -123,7 +123,7 @@ def _node_bound_pods(dump: Dump, node: str) -> Iterator[ApiObject]:
             yield pod
 
 
-def _attached_copy(item: ApiObject, node: str) -> Content:
+def attached_copy(item: ApiObject, node: str) -> Content:
     if item.kind == "CSINode":
         return {"kind": item.kind, "metadata": {"name": node}, "spec": item.spec.content}
     metadata = {**item.metadata.content, "name": f"{item.name}-{node}", "uid": f"{item.name}-{node}"}

@@ -21,6 +21,7 @@ from k8slab.experiments.cluster_what_if.losses import LossAnswer
 from k8slab.experiments.cluster_what_if.removals import unevaluated_moves
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
+from k8slab.experiments.plans.questions import PlanQuestions
 from k8slab.experiments.progress import progress_bar
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.routing import scheduler_names
@@ -28,7 +29,7 @@ from k8slab.policies.versions import following_cluster, version_notices
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 
-class ClusterWhatIf:
+class ClusterWhatIf(PlanQuestions):
     """Answers questions about a cluster dump, as `k8slab what-if` does.
 
     A change is simulated with the scheduler, the workload controllers, disruption budgets and quotas, until nothing

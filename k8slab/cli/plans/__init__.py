@@ -1,0 +1,1 @@
+"""The options of `k8slab what-if` that ask for a plan."""

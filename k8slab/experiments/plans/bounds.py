@@ -1,0 +1,187 @@
+"""Lower bounds on the cost of the open nodes, and exact solutions of small problems, from SciPy's HiGHS.
+
+Both leave out spread, affinity, and anti-affinity between classes. Every valid plan therefore satisfies their
+constraints, whereas their solutions still have to be verified.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+from scipy import sparse
+from scipy.optimize import Bounds, LinearConstraint, milp
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.experiments.plans.model import Problem
+
+# The most node sets and the most pod classes that get a demand of their own.
+_MAX_SETS: Final = 24
+_MAX_CLASSES: Final = 48
+# The most variables for which integer solutions are sought, and HiGHS's limit on branching.
+_MAX_INTEGERS: Final = 200
+_MAX_EXACT_VARIABLES: Final = 400
+_MAX_BRANCHES: Final = 300
+_OPTIMAL: Final = 0
+_STDOUT: Final = 1
+
+
+class Demand(NamedTuple):
+    """What the open nodes must supply together, such as the CPU of all pods that must run in one zone.
+
+    supply   : float64[N]  each node's share of the demand
+    pods     : bool[P]     the pods of the model that cause it
+    resource : the resource, or "" for one place per pod
+    """
+
+    supply: Floats
+    pods: Mask
+    resource: str
+
+
+class Cover(NamedTuple):
+    """A lower bound on the cost, and how many of each kind of node a solution with about that cost opens."""
+
+    bound: float
+    counts: Floats
+
+
+class Solution(NamedTuple):
+    """The node of each pod of the model, and the open nodes."""
+
+    node_of: Ints
+    is_open: Mask
+
+
+def demands(problem: Problem, pods: Mask, usable: Mask | bool = True) -> list[Demand]:
+    """Return the demands of some pods, bool[P], on the usable nodes. The most important come first."""
+    model = problem.model
+    spare = _spare_room(problem)
+    mask_of = model.mask_of[model.class_of]
+    popular = np.argsort(-np.bincount(mask_of[pods], minlength=len(model.allowed)), kind="stable")[:_MAX_SETS]
+    found = []
+    for nodes in (model.allowed.any(axis=0), *model.allowed[popular]):
+        inside = pods & ~(model.allowed & ~nodes).any(axis=1)[mask_of]
+        for resource in problem.exact.tolist():
+            amounts = np.where(inside, model.request[model.class_of, resource], 0).astype(np.float64)
+            if total := amounts.sum():
+                supply = np.where(nodes & usable, spare[:, resource], 0) + _at_home(problem, amounts)
+                found.append(Demand(supply / total, inside, problem.resources[resource]))
+    counts = np.bincount(model.class_of[pods], minlength=len(model.request))
+    pressure = counts * np.where(problem.is_apart, 1.0, model.size)
+    for pod_class in np.argsort(-pressure, kind="stable")[:_MAX_CLASSES].tolist():
+        inside = pods & (model.class_of == pod_class)
+        if total := inside.sum():
+            at_home = _at_home(problem, inside.astype(np.float64))
+            most = np.where(usable, _further_pods(problem, pod_class, spare, at_home), 0)
+            found.append(Demand((np.minimum(most, total) + at_home) / total, inside, ""))
+    return list({item.supply.tobytes(): item for item in found}.values())
+
+
+def supply_matrix(found: Sequence[Demand], nodes: int) -> Floats:
+    """Return each node's share of each demand, float64[N, Q]."""
+    return np.ascontiguousarray(np.array([item.supply for item in found]).reshape(len(found), nodes).T)
+
+
+def cheapest_cover(
+    cost: Floats, supply: Floats, fewest: Floats, most: Floats, limits: Sequence[LinearConstraint] = ()
+) -> Cover:
+    """Choose from `fewest` to `most` of each of K kinds of node, so that `supply`, float64[K, Q], meets all demands."""
+    if not supply.shape[1]:
+        return Cover(float(cost @ fewest), fewest)
+    constraints = [LinearConstraint(sparse.csr_array(supply.T), lb=1 - 1e-9), *limits]
+    relaxed = _solve(cost, constraints, Bounds(fewest, most), 0)
+    if relaxed.status != _OPTIMAL:
+        return Cover(float(cost @ fewest), fewest)
+    if np.count_nonzero(fewest < most) <= _MAX_INTEGERS:
+        whole = _solve(cost, constraints, Bounds(fewest, most), 1)
+        if whole.x is not None:
+            return Cover(max(float(whole.mip_dual_bound), float(relaxed.fun)), whole.x)
+    return Cover(float(relaxed.fun), relaxed.x)
+
+
+def exact_removal(problem: Problem, cost: Floats, is_optional: Mask) -> tuple[float, Solution | None]:
+    """Return a lower bound on the cost of the nodes that stay, and the best solution found. Large problems get 0."""
+    model = problem.model
+    nodes = len(cost)
+    classes = len(model.request)
+    if nodes * classes > _MAX_EXACT_VARIABLES:
+        return 0.0, None
+    spare = _spare_room(problem)
+    at_home = np.zeros((classes, nodes))
+    np.add.at(at_home, (model.class_of, model.home), 1)
+    most = np.array([_further_pods(problem, number, spare, at_home[number]) for number in range(classes)])
+    # The variables are whether each node stays, and then by class and node the number of pods that arrive.
+    each_node = sparse.identity(nodes)
+    arriving = sparse.hstack([at_home, sparse.kron(sparse.identity(classes), np.ones((1, nodes)))])
+    only_open = sparse.vstack([sparse.diags(-row.astype(np.float64)) for row in most])
+    constraints = [
+        LinearConstraint(arriving, at_home.sum(axis=1), at_home.sum(axis=1)),
+        LinearConstraint(sparse.hstack([only_open, sparse.identity(nodes * classes)]), ub=0),
+    ]
+    for resource in problem.exact.tolist():
+        unit = max(int(spare[:, resource].max()), 1)
+        used = sparse.kron(model.request[None, :, resource] / unit, each_node)
+        constraints.append(LinearConstraint(sparse.hstack([sparse.diags(-spare[:, resource] / unit), used]), ub=0))
+    lowest = np.append(~is_optional, np.zeros(most.size))
+    result = _solve(
+        np.append(cost, np.zeros(most.size)), constraints, Bounds(lowest, np.append(np.ones(nodes), most)), 1
+    )
+    if result.x is None:
+        return 0.0, None
+    values = np.round(result.x).astype(np.int64)
+    is_open = values[:nodes] > 0
+    node_of = model.home.copy()
+    for number, arrivals in enumerate(values[nodes:].reshape(classes, nodes)):
+        node_of[(model.class_of == number) & ~is_open[model.home]] = np.repeat(np.arange(nodes), arrivals)
+    return float(result.mip_dual_bound), Solution(node_of, is_open)
+
+
+def _spare_room(problem: Problem) -> Ints:
+    """Return what is free on each node, int64[N, R], while all pods are on their home nodes."""
+    model = problem.model
+    has_home = model.home >= 0
+    spare = problem.room.copy()
+    np.subtract.at(spare, model.home[has_home], model.request[model.class_of[has_home]])
+    return np.maximum(spare, 0)
+
+
+def _at_home(problem: Problem, amounts: Floats) -> Floats:
+    """Return the sum of the pods' amounts on each home node."""
+    return np.bincount(problem.model.home + 1, amounts, minlength=len(problem.room) + 1)[1:]
+
+
+def _further_pods(problem: Problem, pod_class: int, spare: Ints, at_home: Floats) -> Ints:
+    return np.where(problem.is_apart[pod_class] & (at_home > 0), 0, problem.most_pods(pod_class, spare))
+
+
+def _solve(cost: Floats, constraints: Any, bounds: Bounds, integrality: int) -> Any:
+    options = {"node_limit": _MAX_BRANCHES}
+    with _silent_stdout():
+        return milp(cost, constraints=constraints, bounds=bounds, integrality=integrality, options=options)
+
+
+@contextmanager
+def _silent_stdout() -> Iterator[None]:
+    """Discard what C++ code prints. HiGHS prints some messages even if its log is turned off."""
+    sys.stdout.flush()
+    saved = os.dup(_STDOUT)
+    try:
+        with open(os.devnull, "wb") as sink:
+            os.dup2(sink.fileno(), _STDOUT)
+        yield
+    finally:
+        _flush_c_streams()
+        os.dup2(saved, _STDOUT)
+        os.close(saved)
+
+
+def _flush_c_streams() -> None:
+    """Write out what the C library has buffered, which it would otherwise do at exit, after the JSON."""
+    if os.name == "posix":
+        ctypes.CDLL(None).fflush(None)

@@ -1,0 +1,366 @@
+"""Find the cheapest new nodes for all pods."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+from scipy.optimize import LinearConstraint
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.experiments.plans.answers import CheapestNodesPlan
+from k8slab.experiments.plans.bounds import Cover, Demand, cheapest_cover, demands, supply_matrix
+from k8slab.experiments.plans.effort import TOLERANCE, Effort
+from k8slab.experiments.plans.limits import Cause, limits_frame, why_open
+from k8slab.experiments.plans.model import Problem, read_problem
+from k8slab.experiments.plans.offers import ARCH, Offers
+from k8slab.experiments.plans.settled import Settled, usage, with_pods
+from k8slab.experiments.plans.verification import Verifier
+from k8slab.kernels.plans.packing import SKEW, Packing
+from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.units import joined
+
+# Besides those of the bound's solution, the search gets this many of the most economical kinds, and of the cheapest.
+_ECONOMICAL_KINDS: Final = 36
+_CHEAP_KINDS: Final = 12
+_SPARE_NODES: Final = 4
+_MAX_DOUBLINGS: Final = 8
+_MAX_REPAIRS: Final = 12
+_BALANCE: Final = 0.95
+_IRREPLACEABLE: Final = "the node stays, because no new node has the size, labels, volume or devices for its pod"
+
+
+class Survive(StrEnum):
+    """What a plan can lose any one of."""
+
+    NODE = "node"
+    ZONE = "zone"
+
+
+class _Candidates(NamedTuple):
+    """A search among nodes whose first are new ones of `kinds`. `spare` lists those, the most economical first."""
+
+    kinds: Ints
+    spare: Ints
+    rows: Ints
+    problem: Problem
+    packing: Packing
+    fleet: Fleet
+    search: Search
+
+
+class _Verified(NamedTuple):
+    """The chosen candidates, their names, and the verifier that has placed the pods on them."""
+
+    chosen: Ints
+    names: list[str]
+    verifier: Verifier
+
+
+class CheapestNodes:
+    """One search for new nodes."""
+
+    def __init__(
+        self, cluster: Settled, catalogue: InstanceCatalogue, headroom: float, survive: Survive | None, effort: Effort
+    ) -> None:
+        self._original = cluster
+        self._catalogue = catalogue
+        self._headroom = headroom
+        self._survive = survive
+        self._effort = effort
+        self._kept: dict[str, Cause] = {}
+        self._offers = Offers(cluster, catalogue, headroom)
+        kinds = self._offers.kinds
+        if not kinds:
+            raise InputError(f"no instance type of {catalogue.source} has room for the cluster's DaemonSet pods")
+        self._price = np.array([float(kind.instance_type.price_per_hour) for kind in kinds])
+        self._zone = np.unique([kind.zone for kind in kinds], return_inverse=True)[1]
+        if survive is Survive.ZONE and self._zone.max() == 0:
+            raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
+        numbers = {name: number for number, name in enumerate(catalogue)}
+        self._type = np.array([numbers[kind.instance_type.name] for kind in kinds])
+        self._limit = np.array([2**62 if item.limit is None else item.limit for item in catalogue.values()])
+
+    def plan(self) -> CheapestNodesPlan:
+        """Search, and verify the result."""
+        one_of_each = self._problem(np.arange(len(self._price)))
+        self._kept = self._irreplaceable(one_of_each)
+        if self._kept:
+            self._offers.keep(self._kept)
+            one_of_each = self._problem(np.arange(len(self._price)))
+        candidates = self._first_solution(one_of_each)
+        problem = candidates.problem
+        bound = self._bound(candidates, one_of_each)
+        packing = candidates.packing
+        first = candidates.spare[packing.is_open[candidates.spare]][::-1].copy()
+        self._effort.improve(problem.model, packing, candidates.fleet, candidates.search, first, bound)
+        packing = problem.packing(candidates.search.best_nodes, candidates.search.best_open, self._effort.seed)
+        return self._answer(candidates._replace(packing=packing), bound)
+
+    # -- the search ------------------------------------------------------------------------------
+
+    def _problem(self, kinds: Ints) -> Problem:
+        offers = self._offers
+        nodes = offers.nodes(kinds)
+        pods = offers.cluster.state.pod_columns(offers.rows)
+        return read_problem(
+            offers.cluster.policy, nodes, pods, np.full(len(pods), -1), np.arange(len(nodes)) < len(kinds)
+        )
+
+    def _irreplaceable(self, one_of_each: Problem) -> dict[str, Cause]:
+        """Return the nodes with a pod that no new node suits, as with a local volume, unless all nodes have one."""
+        model = one_of_each.model
+        cluster = self._offers.cluster
+        rows = self._offers.rows[one_of_each.order][~model.allowed.any(axis=1)[model.mask_of[model.class_of]]]
+        causes = {cluster.pods[row].node: Cause(_IRREPLACEABLE, cluster.subject(row)) for row in rows.tolist()}
+        causes.pop("", None)
+        return causes if len(causes) < self._offers.replaced.sum() else {}
+
+    def _demands(self, problem: Problem, kinds: Ints, pods: Mask, is_exempt: Mask) -> list[Demand]:
+        """Return what the nodes must supply for some pods, also while any one zone is lost if that is required."""
+        found = demands(problem, pods)
+        if self._survive is Survive.ZONE:
+            zones = self._for_nodes(problem, self._zone[kinds], -1)
+            for zone in np.unique(self._zone).tolist():
+                found += demands(problem, pods & ~is_exempt, zones != zone)
+        return found
+
+    def _cover(self, found: list[Demand]) -> Cover:
+        count = len(self._price)
+        supply = np.ascontiguousarray(np.array([item.supply[:count] for item in found]).reshape(len(found), count).T)
+        limited = [number for number in np.unique(self._type).tolist() if self._limit[number] < 2**62]
+        limits = [LinearConstraint((self._type == number)[None] * 1.0, ub=self._limit[number]) for number in limited]
+        return cheapest_cover(self._price, supply, np.zeros(count), np.full(count, np.inf), limits)
+
+    def _first_solution(self, one_of_each: Problem) -> _Candidates:
+        """Place the pods on about the nodes that their total demand needs, and on more nodes where that fails."""
+        model = one_of_each.model
+        kinds = np.arange(len(self._price))
+        allowed = model.allowed[:, : len(kinds)]
+        can_run = allowed.any(axis=1)[model.mask_of[model.class_of]]
+        zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
+        found = self._demands(one_of_each, kinds, can_run, zones[model.mask_of[model.class_of]] < 2)
+        if (model.rules[:, 1] == SKEW).any():
+            found += self._even_shares(one_of_each, found[: len(one_of_each.exact)])
+        needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
+        economy = self._price / np.maximum(
+            np.minimum.reduce(
+                [np.ones(len(kinds)), *(item.supply[: len(kinds)] for item in found[: len(one_of_each.exact)])]
+            ),
+            TOLERANCE,
+        )
+        is_offered = needed > 0
+        is_offered[np.argsort(economy, kind="stable")[:_ECONOMICAL_KINDS]] = True
+        is_offered[np.argsort(self._price, kind="stable")[:_CHEAP_KINDS]] = True
+        for zone in np.unique(self._zone).tolist():
+            usable = allowed & (self._zone == zone)
+            for rank in (economy, self._price):
+                is_offered[np.where(usable, rank, np.inf).argmin(axis=1)[usable.any(axis=1)]] = True
+        counts = np.where(is_offered, needed + needed // 4 + _SPARE_NODES + needed.sum() // 50, 0)
+        for _ in range(_MAX_DOUBLINGS):
+            candidates = self._filled(np.repeat(kinds, counts), needed, economy)
+            opened = np.bincount(
+                candidates.kinds[candidates.packing.is_open[: len(candidates.kinds)]], minlength=len(kinds)
+            )
+            is_exhausted = is_offered & (opened == counts)
+            if not is_exhausted.any():
+                break
+            counts[is_exhausted] *= 3
+        return candidates
+
+    def _even_shares(self, problem: Problem, totals: list[Demand]) -> list[Demand]:
+        """Return demands that spread the first nodes over the zones. They are a guess, and no part of the bound."""
+        zones = self._for_nodes(problem, self._zone, -1)
+        factor = (self._zone.max() + 1) / _BALANCE
+        shares = [
+            item._replace(supply=item.supply * (zones == zone) * factor)
+            for item in totals
+            for zone in set(self._zone.tolist())
+        ]
+        return [item for item in shares if item.supply.any()]
+
+    def _filled(self, kinds: Ints, needed: Ints, economy: Floats) -> _Candidates:
+        problem = self._problem(kinds)
+        model = problem.model
+        pods = len(model.home)
+        number_in_kind = np.arange(len(kinds)) - np.searchsorted(kinds, kinds)
+        packing = problem.packing(
+            model.home, self._for_nodes(problem, number_in_kind < needed[kinds], False), self._effort.seed
+        )
+        domains = {Survive.NODE: np.arange(len(kinds)), Survive.ZONE: self._zone[kinds], None: np.full(len(kinds), -1)}
+        cost = self._for_nodes(problem, self._price[kinds], 0.0)
+        fleet = Fleet(
+            cost=cost,
+            guide=cost,
+            is_optional=np.arange(len(cost)) < len(kinds),
+            supply=np.zeros((len(cost), 0)),
+            demand=np.zeros(0),
+            group_of=self._for_nodes(problem, self._type[kinds], 0),
+            group_limit=self._limit,
+            failure_domain=self._for_nodes(problem, domains[self._survive], -1),
+            domains=int(domains[self._survive].max()) + 1,
+            is_exempt=np.zeros(pods, dtype=np.bool_),
+        )
+        spare = np.argsort(economy[kinds], kind="stable")
+        search = new_search(fleet, packing)
+        waiting = np.arange(pods)
+        while True:  # A pod with affinity may need one that comes later.
+            fill(model, packing, fleet, search, waiting, spare)
+            if len(left := np.flatnonzero(packing.node_of < 0)) == len(waiting):
+                break
+            waiting = left
+        first_stranded(model, packing, fleet, search, 0, spare)
+        supply = supply_matrix(self._demands(problem, kinds, packing.node_of >= 0, fleet.is_exempt), len(cost))
+        fleet = fleet._replace(supply=supply, demand=np.ones(supply.shape[1]))
+        fallback = search.fallback
+        search = new_search(fleet, packing)._replace(best_fallback=fallback)
+        return _Candidates(kinds, spare, self._offers.rows[problem.order], problem, packing, fleet, search)
+
+    def _bound(self, candidates: _Candidates, one_of_each: Problem) -> float:
+        """Return a lower bound on the price of any nodes for the pods that the first solution places."""
+        rows = self._offers.rows[one_of_each.order]
+        placed = np.isin(rows, candidates.rows[candidates.packing.node_of >= 0])
+        is_exempt = np.isin(rows, candidates.rows[candidates.fleet.is_exempt])
+        with self._effort.interruptible():
+            return self._cover(self._demands(one_of_each, np.arange(len(self._price)), placed, is_exempt)).bound
+        return 0.0
+
+    @staticmethod
+    def _for_nodes(problem: Problem, values: np.ndarray, default: object) -> np.ndarray:
+        """Extend an array over the new nodes to the nodes that stay."""
+        return np.append(values, np.full(len(problem.room) - len(values), default, dtype=values.dtype))
+
+    # -- the verification ------------------------------------------------------------------------
+
+    def _verified(self, candidates: _Candidates) -> _Verified:
+        """Place the pods with the filters, and add nodes for those that they reject, as when GPU shares do not fit."""
+        packing = candidates.packing
+        search = new_search(candidates.fleet, packing)
+        planned = np.flatnonzero(packing.node_of >= 0).tolist()
+        pods = self._offers.cluster.state.pod_columns(candidates.rows)
+        for attempt in range(_MAX_REPAIRS):
+            chosen = np.flatnonzero(packing.is_open)
+            names = [f"new-node-{number}" for number in range(len(chosen))]
+            nodes = self._offers.nodes(candidates.kinds[chosen], names)
+            verifier = Verifier(self._offers.cluster.policy, nodes, pods)
+            is_new = np.arange(len(nodes)) < len(chosen)
+            rejected = verifier.place(planned, np.searchsorted(chosen, packing.node_of), is_new)
+            model = candidates.problem.model
+            added = [
+                open_node_for(model, packing, candidates.fleet, search, pod, candidates.spare, NO_DOMAIN)
+                for pod in rejected[: 2**attempt]
+            ]
+            if max(added, default=-1) < 0:
+                break
+        return _Verified(chosen, names, verifier)
+
+    def _stranded(self, candidates: _Candidates, verified: _Verified) -> list[int]:
+        """Return the pods that pass the filters on no other node if their node or zone is lost."""
+        if self._survive is None:
+            return []
+        verifier = verified.verifier
+        domains = np.append(candidates.fleet.failure_domain[verified.chosen], -1)
+        fallback = candidates.search.best_fallback
+        wanted = np.where(fallback >= 0, np.searchsorted(verified.chosen, fallback), -1)
+        stranded = []
+        for domain in np.unique(domains[:-1]).tolist():
+            pods = np.flatnonzero(domains[verifier.node_of] == domain).tolist()
+            stranded += verifier.rehearse(pods, wanted, np.flatnonzero(domains[:-1] != domain))
+        return stranded
+
+    def _answer(self, candidates: _Candidates, bound: float) -> CheapestNodesPlan:
+        offers = self._offers
+        cluster = offers.cluster
+        verified = self._verified(candidates)
+        verifier = verified.verifier
+        kinds = candidates.kinds[verified.chosen]
+        placed = np.array(verifier.sequence, dtype=np.int64)
+        rows = candidates.rows[placed]
+        moves = cluster.moves(rows, [verified.names[node] for node in verifier.node_of[placed].tolist()])
+        unplaced = self._unplaced(candidates, verifier)
+        stranded = [cluster.pods[row].name for row in candidates.rows[self._stranded(candidates, verified)].tolist()]
+        after = offers.nodes(kinds, verified.names, with_headroom=False)
+        after = with_pods(after, cluster.state.pod_columns(rows).requests, verifier.node_of[placed])
+        causes = why_open(
+            candidates.problem,
+            candidates.packing,
+            candidates.fleet,
+            lambda pod: cluster.subject(int(candidates.rows[pod])),
+        )
+        number_of = {node: number for number, node in enumerate(verified.chosen.tolist())}
+        causes = {number_of[node]: cause for node, cause in causes.items() if node in number_of}
+        causes |= dict(enumerate(self._kept.values(), start=len(verified.names)))
+        cost = float(self._price[kinds].sum())
+        current = float(self._original.prices(self._catalogue)[offers.replaced].sum())
+        return CheapestNodesPlan(
+            question="Which new nodes are the cheapest for all pods?",
+            inputs=self._original.baseline.inputs()
+            | {"effort": self._effort.factor, "catalogue": self._catalogue.source},
+            notices=(*self._original.notices(), *self._caveats(after.take(np.arange(len(kinds))))),
+            unevaluated=tuple(cluster.unevaluated(rows)),
+            moves=moves,
+            usage=pd.concat([usage(self._original.nodes, "before"), usage(after, "after")], ignore_index=True),
+            limits=limits_frame(causes, [*verified.names, *self._kept]),
+            interrupted=self._effort.interrupted,
+            nodes=self._node_frame(kinds, verified.names),
+            cost_per_hour=cost,
+            bound=min(bound, cost),
+            current_cost_per_hour=None if np.isnan(current) else current,
+            replaced=[self._original.nodes.names[node] for node in np.flatnonzero(offers.replaced).tolist()],
+            kept=sorted(self._kept),
+            not_recreated=moves.loc[moves["workload"] == "", "pod"].tolist(),
+            unplaced=unplaced,
+            stranded=stranded,
+            headroom=self._headroom,
+            survive=None if self._survive is None else self._survive.value,
+        )
+
+    def _node_frame(self, kinds: Ints, names: list[str]) -> pd.DataFrame:
+        offers = [self._offers.kinds[kind] for kind in kinds.tolist()]
+        frame = pd.DataFrame({"node": names}, dtype=object)
+        frame["instance_type"] = [offer.instance_type.name for offer in offers]
+        frame["zone"] = [offer.zone for offer in offers]
+        frame["price_per_hour"] = self._price[kinds]
+        frame["like"] = [offer.like for offer in offers]
+        return frame
+
+    def _unplaced(self, candidates: _Candidates, verifier: Verifier) -> pd.DataFrame:
+        """Return the pods without a new node, with the scheduler's message."""
+        offers = self._offers
+        model = candidates.problem.model
+        pods = np.flatnonzero(verifier.node_of < 0)
+        rows = candidates.rows[pods]
+        frame = offers.cluster.moves(rows, [""] * len(rows)).drop(columns="to_node")
+        one_of_each = offers.nodes(np.arange(len(offers.kinds)))
+        one_of_each = replace(one_of_each, alive=np.arange(len(one_of_each)) < len(offers.kinds))
+        alone = Verifier(offers.cluster.policy, one_of_each, offers.cluster.state.pod_columns(rows))
+        reasons: dict[int, str] = {}
+        for index, pod_class in enumerate(model.class_of[pods].tolist()):
+            if pod_class in reasons:
+                continue
+            if model.allowed[model.mask_of[pod_class]].any():
+                reasons[pod_class] = f"On the nodes of the plan, {verifier.why_not(int(pods[index]))}"
+            else:
+                reasons[pod_class] = f"With one empty node of each kind, {alone.why_not(index)}"
+        frame["reason"] = [reasons[pod_class] for pod_class in model.class_of[pods].tolist()]
+        return frame
+
+    def _caveats(self, new: NodeColumns) -> list[Notice]:
+        found = []
+        existing = {name or "amd64" for name in self._original.label(ARCH)}
+        if others := sorted(set(new.labels[ARCH].to_array().tolist()) - existing):
+            message = f"The plan has {joined(others)} nodes, and the dump does not show whether the images run on them."
+            found.append(Notice("new-architecture", message))
+        types = set(self._original.label(TYPE_LABEL))
+        if self._original.nodes.objects.claims.node_drivers and not types.issuperset(new.labels[TYPE_LABEL].to_array()):
+            message = "Instance types that the cluster does not have are given the volume attach limits of its nodes."
+            found.append(Notice("assumed-attach-limits", message))
+        return found

@@ -1,0 +1,177 @@
+"""Find the nodes that can go together while the pods of the other nodes stay."""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.experiments.cluster_what_if import caveats
+from k8slab.experiments.plans.answers import ConsolidationPlan
+from k8slab.experiments.plans.bounds import Solution, cheapest_cover, demands, exact_removal, supply_matrix
+from k8slab.experiments.plans.drains import DrainSearch
+from k8slab.experiments.plans.effort import TOLERANCE, Effort
+from k8slab.experiments.plans.limits import Cause, limits_frame, why_open
+from k8slab.experiments.plans.model import read_problem
+from k8slab.experiments.plans.settled import Settled
+from k8slab.experiments.plans.verification import Verifier
+from k8slab.kernels.plans.search import Fleet, new_search
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.units import counted, joined
+
+# By how much of a node's cost the search prefers to keep the node with the most room, and the one with the most pods.
+_PREFER_LARGE: Final = 0.3
+_PREFER_BUSY: Final = 0.05
+
+
+class Consolidation:
+    """One search for a consolidation. A node costs its price, or 1 without a catalog."""
+
+    def __init__(self, cluster: Settled, prices: InstanceCatalogue | None, effort: Effort) -> None:
+        self._cluster = cluster
+        self._effort = effort
+        self._has_prices = prices is not None
+        self._is_optional = cluster.nodes.alive.copy()
+        self._is_optional[[item.node for item in cluster.blockers]] = False
+        self._cost = np.where(self._is_optional, 1.0 if prices is None else self._prices(prices), 0.0)
+        rows = cluster.relocating[self._is_optional[cluster.state.pod_node[cluster.relocating]]]
+        home = cluster.state.pod_node[rows].astype(np.int64)
+        self._problem = read_problem(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home)
+        self._rows = rows[self._problem.order]
+        self._fleet = self._new_fleet()
+
+    def plan(self) -> ConsolidationPlan:
+        """Search, verify the result, and find the nodes that a plain drain empties."""
+        cluster = self._cluster
+        found, lowest_cost = self._search()
+        best, moved = self._verified(found)
+        if (rejected := best.is_open & ~found.is_open).any() and not self._effort.interrupted:
+            # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
+            self._fleet = self._fleet._replace(is_optional=self._is_optional & ~rejected)
+            other = self._verified(self._search()[0])
+            best, moved = min((best, moved), other, key=lambda item: self._cost[item[0].is_open].sum())
+        closed = cluster.nodes.alive & ~best.is_open
+        drains = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort)
+        drain = drains.run(closed)
+        names = cluster.nodes.names
+        rows = self._rows[moved]
+        saving = float(self._cost[closed].sum())
+        bound = max(float(self._cost.sum()) - lowest_cost, saving)
+        drain_saving = float(self._cost[drain.nodes].sum())
+        return ConsolidationPlan(
+            question="Which nodes can go together?",
+            inputs=cluster.baseline.inputs() | {"effort": self._effort.factor},
+            notices=tuple(dict.fromkeys([*cluster.notices(), *drain.notices, *self._caveats()])),
+            unevaluated=tuple(dict.fromkeys(cluster.unevaluated(rows) or drain.unevaluated)),
+            moves=cluster.moves(rows, [names[node] for node in best.node_of[moved].tolist()]),
+            usage=cluster.usage_after(rows, best.node_of[moved], best.is_open),
+            limits=limits_frame(self._causes(best), names),
+            interrupted=self._effort.interrupted,
+            removed=[names[node] for node in np.flatnonzero(closed).tolist()],
+            drainable=[names[node] for node in np.flatnonzero(drain.nodes).tolist()],
+            bound=bound if self._has_prices else round(bound),
+            saving_per_hour=saving if self._has_prices else None,
+            drain_saving_per_hour=drain_saving if self._has_prices else None,
+            drain=drain.answer,
+            order_dependent=[names[node] for node in np.flatnonzero(drains.order_dependent(drain.nodes)).tolist()],
+        )
+
+    def _prices(self, catalogue: InstanceCatalogue) -> Floats:
+        prices = self._cluster.prices(catalogue)
+        types = np.array(self._cluster.label(TYPE_LABEL))
+        if unknown := sorted(set(types[self._is_optional & np.isnan(prices)].tolist())):
+            named = joined(name or f"nodes without the label {TYPE_LABEL}" for name in unknown[:5])
+            raise InputError(f"{catalogue.source} has no price for {named}. Add a row for each instance type in use")
+        return prices
+
+    def _new_fleet(self) -> Fleet:
+        problem = self._problem
+        model = problem.model
+        nodes = len(self._cost)
+        supply = supply_matrix(demands(problem, np.ones(len(self._rows), dtype=np.bool_)), nodes)
+        room = np.maximum(problem.room, 0) @ model.scale
+        pods = np.bincount(model.home, minlength=nodes)
+        preference = _PREFER_LARGE * room / max(room.max(), TOLERANCE) + _PREFER_BUSY * pods / max(pods.max(), 1)
+        return Fleet(
+            cost=self._cost,
+            guide=self._cost * (1 - (preference / 10 if self._has_prices else preference)),
+            is_optional=self._is_optional,
+            supply=supply,
+            demand=np.ones(supply.shape[1]),
+            group_of=np.zeros(nodes, dtype=np.int64),
+            group_limit=np.array([nodes]),
+            failure_domain=np.full(nodes, -1),
+            domains=0,
+            is_exempt=np.zeros(len(self._rows), dtype=np.bool_),
+        )
+
+    def _search(self) -> tuple[Solution, float]:
+        """Return the best solution that was found, and a lower bound on the cost of the nodes that stay."""
+        problem = self._problem
+        fleet = self._fleet
+        model = problem.model
+        alive = self._cluster.nodes.alive
+        packing = problem.packing(model.home, alive, self._effort.seed)
+        search = new_search(fleet, packing)
+        lowest = 0.0
+        with self._effort.interruptible():
+            cover = cheapest_cover(fleet.cost, fleet.supply, (alive & ~fleet.is_optional) * 1.0, alive * 1.0)
+            lowest = self._rounded(cover.bound)
+            room = np.maximum(problem.room, 0) @ model.scale
+            load = np.bincount(model.home, model.size[model.class_of], minlength=len(room))
+            order = np.lexsort((load, -fleet.cost / (room + TOLERANCE), np.round(cover.counts)))
+            self._effort.improve(model, packing, fleet, search, order[fleet.is_optional[order]], lowest)
+        best = Solution(search.best_nodes, search.best_open)
+        if search.best_cost[0] > lowest + TOLERANCE and not self._effort.interrupted:
+            with self._effort.interruptible():
+                bound, exact = exact_removal(problem, fleet.cost, fleet.is_optional)
+                lowest = max(lowest, self._rounded(bound))
+                if exact is not None:
+                    exact = self._verified(exact._replace(is_open=exact.is_open & alive))[0]
+                    best = min(best, exact, key=lambda item: fleet.cost[item.is_open].sum())
+        return best, lowest
+
+    def _rounded(self, bound: float) -> float:
+        return bound if self._has_prices else math.ceil(bound - TOLERANCE)
+
+    def _verified(self, solution: Solution) -> tuple[Solution, Ints]:
+        """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node."""
+        cluster = self._cluster
+        home = self._problem.model.home
+        is_open = solution.is_open.copy()
+        while True:
+            moved = np.flatnonzero(~is_open[home])
+            rows = self._rows[moved]
+            verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
+            rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
+            if not rejected:
+                node_of = home.copy()
+                node_of[moved] = verifier.node_of
+                return Solution(node_of, is_open), moved[verifier.sequence]
+            # Each node that stays also takes the rejected pods of others.
+            homes = np.unique(home[moved[rejected]])
+            is_open[homes[: (len(homes) + 1) // 2]] = True
+
+    def _causes(self, best: Solution) -> dict[int, Cause]:
+        cluster = self._cluster
+        packing = self._problem.packing(best.node_of, best.is_open, self._effort.seed)
+        causes = why_open(self._problem, packing, self._fleet, lambda pod: cluster.subject(int(self._rows[pod])))
+        unexplained: Mask = best.is_open & self._is_optional
+        for node in np.flatnonzero(unexplained).tolist():
+            causes.setdefault(node, Cause("the search found no verified plan without it"))
+        for item in reversed(cluster.blockers):
+            causes[item.node] = Cause(item.reason, cluster.subject(item.pod) if item.pod in cluster.pods else "")
+        return causes
+
+    def _caveats(self) -> list[Notice]:
+        cluster = self._cluster
+        found = [] if cluster.baseline.dump.of("PodDisruptionBudget") else [caveats.NO_BUDGETS]
+        if count := len(cluster.pending):
+            message = f"The plan leaves no room for {counted(count, 'pod')} that cannot be scheduled now."
+            found.append(Notice("already-pending", message, count))
+        return found

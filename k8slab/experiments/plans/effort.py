@@ -1,0 +1,75 @@
+"""Run a search for a fixed effort, with a progress bar, and stop early at Ctrl-C."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.experiments.progress import progress_bar
+from k8slab.kernels.plans.packing import EFFORT, Model, Packing
+from k8slab.kernels.plans.search import Fleet, Search, anneal, close_in_turn
+from k8slab.validation import check_positive
+
+TOLERANCE: Final = 1e-6
+# The default effort of a search, in nodes and pods that are looked at.
+_BASE_EFFORT: Final = 30_000_000
+_EFFORT_PER_POD: Final = 10_000
+_ROUNDS: Final = 100
+_NODES_PER_CALL: Final = 32
+_FIRST_EJECTIONS: Final = 20
+# The temperature falls from this share of a typical node's cost to 0, several times.
+_TEMPERATURE: Final = 0.08
+_ROUNDS_PER_COOLING: Final = 20
+
+
+class Effort:
+    """The limits of one question's searches.
+
+    factor      : multiplies the default effort
+    interrupted : whether the user has pressed Ctrl-C
+    """
+
+    def __init__(self, factor: float, seed: int, *, progress: bool) -> None:
+        check_positive(factor, "effort")
+        self.factor = factor
+        self.seed = seed
+        self.progress = progress
+        self.interrupted = False
+
+    def limit(self, pods: int) -> int:
+        """Return the effort for a search that may move this many pods."""
+        return int(self.factor * (min(_BASE_EFFORT, 30 * _EFFORT_PER_POD * pods) + _EFFORT_PER_POD * pods))
+
+    @contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """Leave the block at the first Ctrl-C. A second one ends the question."""
+        try:
+            yield
+        except KeyboardInterrupt:
+            if self.interrupted:
+                raise
+            self.interrupted = True
+
+    def improve(self, model: Model, packing: Packing, fleet: Fleet, search: Search, first: Ints, bound: float) -> None:
+        """Try to close the nodes `first` in turn, and then anneal until the best cost reaches a lower bound."""
+        if self.interrupted or not fleet.is_optional.any():
+            return
+        per_round = self.limit(len(model.home)) // _ROUNDS + 1
+        with self.interruptible(), progress_bar("searching for a plan (%)", _ROUNDS, show=self.progress) as bar:
+            end = packing.totals[EFFORT] + per_round * _ROUNDS // 2
+            for start in range(0, len(first), _NODES_PER_CALL):
+                ejections = _FIRST_EJECTIONS if packing.totals[EFFORT] < end else 0
+                close_in_turn(model, packing, fleet, search, first[start : start + _NODES_PER_CALL], ejections)
+                bar.tick()
+            typical = float(np.median(fleet.cost[fleet.is_optional]))
+            for number in range(_ROUNDS):
+                if search.best_cost[0] <= bound + TOLERANCE:
+                    break
+                # In a large cluster, each of the many nodes would otherwise drift upward.
+                heat = (1 - (number % _ROUNDS_PER_COOLING + 1) / _ROUNDS_PER_COOLING) * min(1, 20 / max(len(first), 1))
+                anneal(model, packing, fleet, search, _TEMPERATURE * typical * heat, per_round)
+                bar.advance()

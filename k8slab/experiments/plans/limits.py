@@ -1,0 +1,81 @@
+"""Say which pods and rules keep the nodes of a plan."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.domain.arrays import Mask
+from k8slab.experiments.plans.model import Problem
+from k8slab.kernels.plans.packing import Packing, admitting_nodes
+from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
+
+_APART: Final = "its pods need a node each"
+_TIED: Final = "its selectors, tolerations or volumes allow no other node"
+_RULES: Final = "affinity, spread or host ports reject the other nodes that have room"
+
+
+class Cause(NamedTuple):
+    """Why a node stays. `workload` is "" if no single one is responsible."""
+
+    reason: str
+    workload: str = ""
+
+
+def why_open(problem: Problem, packing: Packing, fleet: Fleet, subject: Callable[[int], str]) -> dict[int, Cause]:
+    """Return the cause for each open optional node whose pods do not fit on the other nodes as they are.
+
+    subject : returns the workload of a pod of the model
+    """
+    model = problem.model
+    causes: dict[int, Cause] = {}
+    placed = packing.node_of >= 0
+    counts = np.bincount(model.class_of[placed], minlength=len(model.request))
+    for pod_class in sorted(np.flatnonzero(problem.is_apart & (counts > 1)).tolist(), key=lambda item: counts[item]):
+        if counts[pod_class] >= np.count_nonzero(model.allowed[model.mask_of[pod_class]] & packing.is_open):
+            pods = np.flatnonzero(placed & (model.class_of == pod_class))
+            causes |= dict.fromkeys(packing.node_of[pods].tolist(), Cause(_APART, subject(int(pods[0]))))
+    is_open = packing.is_open & fleet.is_optional
+    causes = {node: cause for node, cause in causes.items() if is_open[node]}
+    is_open[list(causes)] = False
+    each_alone = fleet._replace(
+        failure_domain=np.where(is_open, np.arange(len(is_open)), -1),
+        domains=len(is_open),
+        is_exempt=np.zeros_like(fleet.is_exempt),
+    )
+    search = new_search(each_alone, packing)
+    node = -1
+    while (pod := first_stranded(model, packing, each_alone, search, node + 1, np.zeros(0, dtype=np.int64))) >= 0:
+        node = int(packing.node_of[pod])
+        others = packing.is_open & model.allowed[model.mask_of[model.class_of[pod]]]
+        others[node] = False
+        causes[node] = _why_stranded(problem, packing, pod, others, subject(pod))
+    return causes
+
+
+def limits_frame(causes: Mapping[int, Cause], names: Sequence[str]) -> pd.DataFrame:
+    """Return the `limits` frame of a plan: the causes that keep the most nodes first."""
+    nodes: defaultdict[Cause, list[str]] = defaultdict(list)
+    for node, cause in sorted(causes.items()):
+        nodes[cause].append(names[node])
+    rows = [(len(kept), cause.workload, cause.reason, kept[0]) for cause, kept in nodes.items()]
+    frame = pd.DataFrame(rows, columns=["nodes", "workload", "reason", "example_node"], dtype=object)
+    return frame.astype({"nodes": np.int64}).sort_values("nodes", ascending=False, kind="stable", ignore_index=True)
+
+
+def _why_stranded(problem: Problem, packing: Packing, pod: int, others: Mask, workload: str) -> Cause:
+    if not others.any():
+        return Cause(_TIED, workload)
+    model = problem.model
+    request = model.request[model.class_of[pod]]
+    lacking = (request > 0) & (request > packing.free[others])
+    admitting = np.zeros_like(others)
+    admitting_nodes(model, packing, pod, admitting)
+    if not lacking.any(axis=1).all() and not admitting[others].any():
+        return Cause(_RULES, workload)
+    scarcest = lacking.sum(axis=0) if lacking.any() else request / np.maximum(packing.free[others].sum(axis=0), 1)
+    return Cause(f"the other nodes have too little free {problem.resources[int(scarcest.argmax())]}")

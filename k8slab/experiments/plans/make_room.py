@@ -1,0 +1,249 @@
+"""Answer how to make room for a pending pod, gang or manifest: find its pods, search, and verify the moves."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_sources
+from k8slab.domain.arrays import Ints
+from k8slab.domain.job_columns import GANG
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.cluster_what_if.change import Change
+from k8slab.experiments.cluster_what_if.evaluation import Baseline, Evaluation
+from k8slab.experiments.cluster_what_if.outcomes import ALREADY_PENDING, NOT_CREATED
+from k8slab.experiments.plans.answers import RoomPlan
+from k8slab.experiments.plans.effort import Effort
+from k8slab.experiments.plans.limits import Cause, limits_frame
+from k8slab.experiments.plans.model import Problem, read_problem
+from k8slab.experiments.plans.room import Move, RoomSearch
+from k8slab.experiments.plans.settled import Settled
+from k8slab.experiments.plans.verification import Verifier
+from k8slab.units import counted, joined
+
+_KINDS: Final = frozenset({"pod", "podgroup", "job", "deploy", "deployment", "sts", "statefulset", "rs", "replicaset"})
+_OTHER_CHOICE: Final = Notice(
+    "scheduler-choice", "The pods fit on the nodes of the plan, but the scheduler chooses others and runs out of room."
+)
+
+
+class _Request(NamedTuple):
+    """The cluster with the pods to make room for, which are `rows`, and what is known against them beforehand."""
+
+    name: str
+    cluster: Settled
+    rows: Ints
+    unevaluated: list[Notice]
+
+
+def make_room(
+    baseline: Baseline, workload: Source, namespace: str | None, effort: Effort, *, move_local_data: bool
+) -> RoomPlan:
+    """Return the plan of `ClusterWhatIf.make_room`."""
+    # Preemption is what the plan is there to avoid.
+    policy = baseline.policy.map_profiles(lambda profile: replace(profile, post_filter=None))
+    patient = replace(baseline, policy=policy, steady_states={})
+    if isinstance(workload, str) and not (workload == "-" or Path(workload).is_file()):
+        request = _named(Settled(patient, move_local_data=move_local_data), workload, namespace)
+    else:
+        request = _applied(patient, workload, namespace, move_local_data=move_local_data)
+    return _Planner(request, effort).plan(baseline)
+
+
+def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
+    """Find the pods without a node in the dump that have a name, or whose workload or gang has it."""
+    rows = _not_running(cluster)
+    gangs = cluster.state.pod_columns(rows).labels.get(GANG)
+    groups: dict[str, list[int]] = {}
+    for index, row in enumerate(rows.tolist()):
+        pod = cluster.pods[row]
+        gang = f"{pod.name.partition('/')[0]}/{gangs[index].rpartition('/')[2]}" if gangs and gangs[index] else ""
+        for key in {pod.name, pod.workload, gang} - {""}:
+            groups.setdefault(key, []).append(row)
+    bare = name.rpartition("/")[2]
+    matches = [key for key in groups if key == name]
+    if not matches and (name == bare or name.partition("/")[0].lower() in _KINDS):
+        scope = name.split("/")[1] if name.count("/") == 2 else namespace
+        matches = [key for key in groups if key.partition("/")[2] == bare and scope in (None, key.partition("/")[0])]
+    if len(matches) > 1:
+        raise InputError(f"several pending workloads are named {name!r}; use one of {', '.join(sorted(matches))}")
+    if not groups:
+        raise InputError(f"{name!r} is not a file, and the dump has no Pending pod; expected one of the two")
+    if not matches:
+        raise UnknownName("Pending pod, gang or workload", name, sorted(groups), "It is not a manifest file either.")
+    # A member of a gang cannot start alone.
+    members = next(
+        (group for key, group in groups.items() if _is_gang(cluster, key, group) and groups[matches[0]][0] in group), []
+    )
+    chosen = np.union1d(groups[matches[0]], members).astype(np.int64)
+    return _Request(matches[0], cluster, chosen, [])
+
+
+def _is_gang(cluster: Settled, key: str, rows: list[int]) -> bool:
+    column = cluster.state.pod_columns(np.array(rows[:1])).labels.get(GANG)
+    return column is not None and (column[0] or "").rpartition("/")[2] == key.partition("/")[2]
+
+
+def _applied(baseline: Baseline, manifests: Source, namespace: str | None, *, move_local_data: bool) -> _Request:
+    """Apply manifests, and find the pods that they add."""
+    change = Change(apply=manifests, namespace=namespace)
+    evaluation = Evaluation(baseline, change)
+    answer = evaluation.change_answer()
+    cluster = Settled(evaluation.as_baseline(), move_local_data=move_local_data)
+    changed = answer.pods[answer.pods["outcome"] != ALREADY_PENDING]
+    names = {*changed["pod"], *changed["replacement"]}
+    rows = np.array([row for row in _not_running(cluster).tolist() if cluster.pods[row].name in names], dtype=np.int64)
+    unevaluated = [notice for notice in answer.unevaluated if notice.code != "depends-on-order"]
+    for reason in answer.pods.loc[answer.pods["outcome"] == NOT_CREATED, "reason"].unique():
+        unevaluated.append(Notice("not-created", f"The plan leaves out pods that are not created yet: {reason}."))
+    if len(answer.stuck):
+        unevaluated.append(
+            Notice("stuck-rollout", "The plan covers only the next pods of a rollout, and not all of it.")
+        )
+    sources = [name_of(source) for source in split_sources(manifests)]
+    name = joined("the given objects" if source == UNNAMED else source for source in sources)
+    if not len(rows):
+        reasons = " ".join(notice.message for notice in unevaluated) or answer.text
+        raise InputError(f"applying {name} adds no pod to make room for. {reasons}")
+    return _Request(name, cluster, rows, unevaluated)
+
+
+def _not_running(cluster: Settled) -> Ints:
+    """Return the pods that have no node in the dump, whether or not the scheduler would find one."""
+    bound = cluster.baseline.adoption.cluster.bound
+    running = set(() if bound is None else bound.names)
+    return np.array(
+        [row for row, pod in cluster.pods.items() if pod.name not in running or not pod.node], dtype=np.int64
+    )
+
+
+class _Planner:
+    def __init__(self, request: _Request, effort: Effort) -> None:
+        self._request = request
+        self._cluster = cluster = request.cluster
+        self._effort = effort
+        staying = [*_not_running(cluster), *(item.pod for item in cluster.blockers)]
+        movable = np.setdiff1d(cluster.relocating, staying)
+        rows = np.concatenate([request.rows, movable])
+        home = np.concatenate([np.full(len(request.rows), -1), cluster.state.pod_node[movable]]).astype(np.int64)
+        self._problem: Problem = read_problem(
+            cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home
+        )
+        self._rows = rows[self._problem.order]
+
+    def plan(self, baseline: Baseline) -> RoomPlan:
+        cluster = self._cluster
+        targets = self._request.rows
+        unevaluated = list(self._request.unevaluated)
+        search = RoomSearch(self._problem, cluster.nodes.alive, self._effort)
+        bound = search.lower_bound()
+        nodes = cluster.state.pod_node[targets].astype(np.int64)
+        moves: list[Move] = []
+        if (nodes < 0).any():
+            found = None if math.isinf(bound) else search.run()
+            moves, nodes, is_schedulers_choice = self._verified(found or [])
+            if len(nodes) and not is_schedulers_choice:
+                unevaluated.append(_OTHER_CHOICE)
+        placed = targets[: len(nodes)]
+        moved = self._rows[[item.pod for item in moves]]
+        to_nodes = np.array([item.node for item in moves], dtype=np.int64)
+        names = cluster.nodes.names
+        pending = targets[cluster.state.pod_node[targets] < 0].tolist()
+        return RoomPlan(
+            question=f"Which pods must move so that {self._request.name} fits?",
+            inputs=baseline.inputs() | {"effort": self._effort.factor},
+            notices=(*cluster.notices(), *self._caveats()),
+            unevaluated=tuple(
+                dict.fromkeys([*unevaluated, *self._gates(), *cluster.unevaluated(np.append(moved, targets))])
+            ),
+            moves=cluster.moves(moved, [names[node] for node in to_nodes.tolist()]),
+            usage=cluster.usage_after(np.append(moved, placed), np.append(to_nodes, nodes), cluster.nodes.alive),
+            limits=limits_frame(self._causes(), names),
+            interrupted=self._effort.interrupted,
+            workload=self._request.name,
+            pods=len(targets),
+            placements=cluster.moves(placed, [names[node] for node in nodes.tolist()])[["pod", "to_node"]],
+            bound=None if math.isinf(bound) else int(bound),
+            reason=cluster.baseline.steady_state().pending_reasons(pending[:1])[0] if pending else "",
+        )
+
+    def _verified(self, found: list[Move]) -> tuple[list[Move], Ints, bool]:
+        """Make the moves one at a time with the filters, and then place the new pods.
+
+        Returns the moves in order, the nodes of the new pods, and whether the scheduler chooses these by itself. There
+        are neither moves nor nodes if any step fails.
+        """
+        cluster = self._cluster
+        home = self._problem.model.home
+        targets = self._request.rows
+        waiting = [item for item in found if home[item.pod] >= 0]
+        index_of = {item.pod: len(targets) + index for index, item in enumerate(waiting)}
+        rows = np.concatenate([targets, self._rows[list(index_of)]])
+        verifier = Verifier(cluster.scheduler, cluster.without(rows), cluster.state.pod_columns(rows))
+        failure: tuple[list[Move], Ints, bool] = [], targets[:0], False
+        for pod, index in index_of.items():
+            verifier.assume(index, int(home[pod]))
+        done: list[Move] = []
+        while waiting:
+            possible = [item for item in waiting if verifier.relocate(index_of[item.pod], item.node)]
+            if not possible:
+                return failure
+            done += possible
+            waiting = [item for item in waiting if item not in possible]
+        new = list(range(len(targets)))
+        for index in new:
+            verifier.assume(index, verifier.scheduler_choice(index))
+        if (verifier.node_of[new] >= 0).all():
+            return done, verifier.node_of[new], True
+        for index in new:
+            verifier.assume(index, -1)
+        planned = {int(self._rows[item.pod]): item.node for item in found}
+        wanted = np.array([planned.get(row, -1) for row in targets.tolist()])
+        return (
+            failure
+            if not found or verifier.place(new, wanted, cluster.nodes.alive)
+            else (done, verifier.node_of[new], False)
+        )
+
+    def _causes(self) -> dict[int, Cause]:
+        """Return why the largest new pod cannot use a node even if all pods leave that may move."""
+        cluster = self._cluster
+        problem = self._problem
+        model = problem.model
+        pod_class = model.class_of[np.flatnonzero(model.home < 0)[0]]
+        allowed = model.allowed[model.mask_of[pod_class]]
+        lacking = (model.request[pod_class] > 0) & (model.request[pod_class] > problem.room)
+        causes = dict.fromkeys(
+            np.flatnonzero(~allowed).tolist(),
+            Cause("its selectors, tolerations or volumes exclude the node", self._request.name),
+        )
+        rows = [cluster.nodes.schema.index(problem.resources[resource]) for resource in problem.exact.tolist()]
+        is_large_enough = (model.request[pod_class, problem.exact] <= cluster.nodes.allocatable[rows].T).all(axis=1)
+        for node in np.flatnonzero(allowed & lacking.any(axis=1)).tolist():
+            causes[node] = Cause(f"the node has too little {problem.resources[lacking[node].argmax()]}, whatever moves")
+        for item in reversed(cluster.blockers):
+            if item.pod in cluster.pods and item.node in causes and allowed[item.node] and is_large_enough[item.node]:
+                causes[item.node] = Cause(item.reason, cluster.subject(item.pod))
+        return causes
+
+    def _gates(self) -> list[Notice]:
+        pods = self._cluster.state.pod_columns(self._request.rows)
+        gates = sorted({gate for index in range(len(pods)) for gate in pods.spec(index).gates})
+        return [Notice("gated", f"The pods also wait for the scheduling gates {joined(gates)}.")] if gates else []
+
+    def _caveats(self) -> list[Notice]:
+        cluster = self._cluster
+        others = np.setdiff1d(cluster.pending, self._request.rows)
+        priority = cluster.state.pod_priority
+        others = others[priority[others] >= priority[self._request.rows].min()]
+        if not len(others):
+            return []
+        message = (
+            f"{counted(len(others), 'other Pending pod')} of {cluster.listed(others.tolist())} may take the room first."
+        )
+        return [Notice("other-pending", message, len(others))]

@@ -1,0 +1,183 @@
+"""The questions of `ClusterWhatIf` whose answer is a plan. The searches are imported on first use."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from dataclasses import replace
+from os import PathLike
+from typing import TYPE_CHECKING, Literal, TypeVar
+
+from k8slab.datasets.kubernetes.sources import Source
+from k8slab.errors import InputError, UnknownName
+from k8slab.experiments.cluster_what_if.evaluation import Baseline
+from k8slab.experiments.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
+from k8slab.experiments.plans.right_sizing import Requests, overcommitted, resized
+from k8slab.experiments.plans.settled import Settled
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
+from k8slab.validation import check_number
+
+if TYPE_CHECKING:
+    from k8slab.experiments.plans.effort import Effort
+
+Catalogue = InstanceCatalogue | str | PathLike[str]
+P = TypeVar("P", bound=Plan)
+
+
+class PlanQuestions(ABC):
+    """The base class of `ClusterWhatIf` that searches for changes."""
+
+    def consolidate(
+        self,
+        catalogue: Catalogue | None = None,
+        *,
+        requests: Requests | None = None,
+        move_local_data: bool = False,
+        effort: float = 1.0,
+    ) -> ConsolidationPlan:
+        """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
+
+        A node stays if a pod on it may not move, by the rules of `removable_nodes`. Pods are evicted one after
+        another, so a disruption budget keeps a node only if it allows no disruption.
+
+        Parameters
+        ----------
+        catalogue : InstanceCatalogue or path, optional
+            The price of each instance type in use. By default, every node counts the same.
+        requests : "vpa", path or pandas.DataFrame, optional
+            Other requests for the pods: the recommendations of the dump's VerticalPodAutoscalers, or a table of usage
+            with the columns workload or pod, cpu and memory, and optionally namespace and container.
+        move_local_data : bool, default False
+            Whether pods with emptyDir or hostPath volumes may move, and lose that data.
+        effort : float, default 1.0
+            Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+
+        Returns
+        -------
+        ConsolidationPlan
+            The nodes that a plain drain empties, the best plan with chosen destinations, and a bound.
+
+        Raises
+        ------
+        InputError
+            If `catalogue` lacks the type of a node that may go, or `requests` applies to no workload.
+        """
+        from k8slab.experiments.plans.consolidation import Consolidation
+
+        prices = None if catalogue is None else as_catalogue(catalogue, "consolidate")
+        limits = self._effort(effort)
+
+        def plan(baseline: Baseline) -> ConsolidationPlan:
+            return Consolidation(Settled(baseline, move_local_data=move_local_data), prices, limits).plan()
+
+        return self._with_requests(plan, requests)
+
+    def cheapest_nodes(
+        self,
+        catalogue: Catalogue,
+        *,
+        headroom: float = 0.0,
+        survive: Literal["node", "zone"] | None = None,
+        requests: Requests | None = None,
+        effort: float = 1.0,
+    ) -> CheapestNodesPlan:
+        """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
+
+        A new node has an instance type of the catalog, and the zone, pool labels and taints of an existing node. It
+        runs the DaemonSet pods that select it.
+
+        Parameters
+        ----------
+        catalogue : InstanceCatalogue or path
+            The instance types, with their allocatable resources, prices and limits.
+        headroom : float, default 0.0
+            The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
+        survive : {"node", "zone"}, optional
+            Require that the pods of any one node, or of any one zone, fit on the other nodes.
+        requests : "vpa", path or pandas.DataFrame, optional
+            Other requests for the pods; see `consolidate`.
+        effort : float, default 1.0
+            Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+
+        Returns
+        -------
+        CheapestNodesPlan
+            The nodes, the node of each pod, the price and a lower bound.
+
+        Raises
+        ------
+        InputError
+            If an argument is invalid, or no instance type has room for the DaemonSet pods.
+        """
+        from k8slab.experiments.plans.cheapest import CheapestNodes, Survive
+
+        if catalogue is None:
+            raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
+        types = as_catalogue(catalogue, "cheapest_nodes")
+        if check_number(headroom, "headroom", 0) >= 1:
+            raise InputError(f"headroom={headroom!r}; expected a share below 1, such as 0.2 for 20%")
+        if survive is not None and survive not in tuple(Survive):
+            raise UnknownName("value of survive", str(survive), list(Survive))
+        lost = None if survive is None else Survive(survive)
+        limits = self._effort(effort)
+
+        def plan(baseline: Baseline) -> CheapestNodesPlan:
+            return CheapestNodes(Settled(baseline), types, headroom, lost, limits).plan()
+
+        return self._with_requests(plan, requests)
+
+    def make_room(
+        self, workload: Source, *, namespace: str | None = None, move_local_data: bool = False, effort: float = 1.0
+    ) -> RoomPlan:
+        """Find the fewest moves after which a Pending pod, a gang or a manifest fits without preemption.
+
+        Pods move one at a time, each to a node that has room for it. Those that `consolidate` may not move stay.
+
+        Parameters
+        ----------
+        workload : str, path, open file, parsed objects, or a list of these
+            The name of a Pending pod, or of its gang or workload, as ``[NAMESPACE/]NAME``; or manifests to apply.
+        namespace : str, optional
+            The namespace of a name or of manifests without one; see `apply`.
+        move_local_data : bool, default False
+            Whether pods with emptyDir or hostPath volumes may move, and lose that data.
+        effort : float, default 1.0
+            Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+
+        Returns
+        -------
+        RoomPlan
+            The moves, the nodes of the new pods and a lower bound. It is not `ok` if no plan was found.
+
+        Raises
+        ------
+        InputError
+            If the name is unknown or ambiguous, or the manifests add no pod.
+        """
+        from k8slab.experiments.plans.make_room import make_room
+
+        return make_room(self._baseline(), workload, namespace, self._effort(effort), move_local_data=move_local_data)
+
+    @abstractmethod
+    def _baseline(self) -> Baseline:
+        """Return the cluster without a change."""
+
+    def _effort(self, factor: float) -> Effort:
+        from k8slab.experiments.plans.effort import Effort
+
+        baseline = self._baseline()
+        return Effort(factor, baseline.seed, progress=baseline.progress)
+
+    def _with_requests(self, plan: Callable[[Baseline], P], requests: Requests | None) -> P:
+        if requests is None:
+            return plan(self._baseline())
+        other = resized(self._baseline(), requests)
+        found = plan(other.baseline)
+        current = None if found.interrupted else plan(self._baseline())
+        return replace(
+            found,
+            notices=(*found.notices, *other.notices),
+            unevaluated=(*found.unevaluated, *overcommitted(found.usage)),
+            resized=other.frame,
+            with_current_requests=None if current is None or current.interrupted else current,
+        )

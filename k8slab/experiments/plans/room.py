@@ -1,0 +1,187 @@
+"""Find the fewest moves after which some pending pods fit."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.experiments.plans.effort import Effort
+from k8slab.experiments.plans.model import Problem
+from k8slab.experiments.progress import progress_bar
+from k8slab.kernels.plans.packing import EFFORT, admitting_nodes, fewest_victims, move, select_victims
+
+# By the depth of the chain, the nodes and the sets of victims on each that are tried. At depth 1, the victims
+# themselves displace others.
+_NODES: Final = (64, 6)
+_ORDERS: Final = (12, 3)
+# What a call from Python costs, in units of effort.
+_CALL_EFFORT: Final = 2000
+
+
+class Move(NamedTuple):
+    """A pod of the model, and its new node."""
+
+    pod: int
+    node: int
+
+
+class RoomSearch:
+    """Places the pods that have no home, the largest first, each with as few moves as possible.
+
+    Every pod moves to a node that has room at that time, so that the pods can move one at a time.
+    """
+
+    def __init__(self, problem: Problem, alive: Mask, effort: Effort) -> None:
+        self._problem = problem
+        self._model = problem.model
+        self._effort = effort
+        self._packing = problem.packing(problem.model.home, alive, effort.seed)
+        self._random = np.random.default_rng(effort.seed)
+        self._targets = np.flatnonzero(problem.model.home < 0).tolist()
+        self._end = 0
+
+    def lower_bound(self) -> float:
+        """Return a lower bound on the moves, or infinity if no moves help. Call it before `run`."""
+        model = self._model
+        bound = 0.0
+        classes, counts = np.unique(model.class_of[self._targets], return_counts=True)
+        for pod_class, count in zip(classes.tolist(), counts.tolist(), strict=True):
+            bound = max(bound, self._fewest_moves(pod_class, count))
+        if len(self._targets) == 1 and not self._admitting(self._targets[0]).any():
+            return max(bound, 1)
+        return bound
+
+    def run(self) -> list[Move] | None:
+        """Return the moves in order, with those of the new pods among them, or None if no plan was found."""
+        moves: list[Move] = []
+        waiting = self._targets
+        share = self._effort.limit(len(self._model.home)) * 4 // len(waiting)
+        with progress_bar("searching for a plan", len(waiting), show=self._effort.progress) as bar:
+            while waiting:
+                failed = []
+                for pod in waiting:
+                    self._end = self._packing.totals[EFFORT] + share
+                    if (found := self._insert(pod)) is None:
+                        failed.append(pod)
+                        continue
+                    self._apply(found)
+                    moves += found
+                    bar.advance()
+                if len(failed) == len(waiting):
+                    return None
+                waiting = failed
+        return moves
+
+    def _insert(self, pod: int) -> list[Move] | None:
+        """Return the shortest list of moves that was found for a pod. After Ctrl-C, the first one is taken."""
+        before = self._packing.node_of.copy()
+        is_open = self._packing.is_open.copy()
+        best = None
+        with self._effort.interruptible():
+            for moves in self._ever_shorter(pod, math.inf, 0):
+                best = moves
+            return best
+        self._packing = self._problem.packing(before, is_open, self._effort.seed)
+        return best or next(self._ever_shorter(pod, math.inf, 0), None)
+
+    def _ever_shorter(self, pod: int, limit: float, depth: int) -> Iterator[list[Move]]:
+        """Yield ways to place a pod that has no node, each with fewer other moves than the last and than `limit`."""
+        model = self._model
+        packing = self._packing
+        admitting = np.flatnonzero(self._admitting(pod))
+        if len(admitting):
+            yield [Move(pod, int(admitting[(packing.free[admitting] @ model.scale).argmin()]))]
+            return
+        if depth == len(_NODES):
+            return
+        pod_class = model.class_of[pod]
+        needed = np.maximum(self._victims_needed(model.request[pod_class]), 1)
+        nodes = np.flatnonzero(packing.is_open & model.allowed[model.mask_of[pod_class]] & (needed <= len(model.home)))
+        nodes = nodes[np.lexsort((-(packing.free[nodes] @ model.scale), needed[nodes]))]
+        for number, node in enumerate(nodes.tolist()):
+            is_spent = packing.totals[EFFORT] > self._end or self._effort.interrupted
+            may_stop = is_spent and (depth > 0 or limit < math.inf)
+            if needed[node] >= limit or may_stop or (number >= _NODES[depth] and (depth > 0 or is_spent)):
+                return
+            for victims in self._victim_sets(pod, node, depth):
+                if len(victims) < limit and (moves := self._displace(pod, node, victims, limit, depth)):
+                    limit = len(moves) - 1
+                    yield moves
+
+    def _displace(self, pod: int, node: int, victims: list[int], limit: float, depth: int) -> list[Move] | None:
+        """Return the moves that put a pod in the place of others, if those are fewer than `limit`. Nothing changes."""
+        undo = self._apply([*(Move(victim, -1) for victim in victims), Move(pod, node)])
+        self._packing.is_open[node] = False
+        moves: list[Move] = []
+        for index, victim in enumerate(victims):
+            left = limit - len(moves) - (len(victims) - index)
+            found = [*self._ever_shorter(victim, left, depth + 1)]
+            if not found:
+                moves = []
+                break
+            undo = self._apply(found[-1]) + undo
+            moves += found[-1]
+        self._packing.is_open[node] = True
+        self._apply(undo)
+        return [*moves, Move(pod, node)] if moves else None
+
+    def _victim_sets(self, pod: int, node: int, depth: int) -> list[list[int]]:
+        """Return sets of pods without which a pod fits a node, the smallest first."""
+        model = self._model
+        packing = self._packing
+        members = np.flatnonzero((packing.node_of == node) & (model.home == node))
+        packing.is_open[node] = False
+        is_stuck = np.array([not self._admitting(member).any() for member in members.tolist()], dtype=np.bool_)
+        packing.is_open[node] = True
+        deficit = np.maximum(model.request[model.class_of[pod]] - packing.free[node], 0)
+        relief = np.minimum(model.request[model.class_of[members]], deficit) @ (1 / np.maximum(deficit, 1))
+        found: dict[bytes, list[int]] = {}
+        for number in range(_ORDERS[depth]):
+            # The node keeps the pods that free the least, and in every other order first those that cannot go.
+            noise = self._random.lognormal(sigma=number // 2 * 0.2, size=len(members))
+            is_preferred = is_stuck & (number % 2 == 0)
+            order = members[np.lexsort((-members, relief * noise, ~is_preferred))]
+            count = select_victims(model, packing, pod, node, order)
+            if count > 0:
+                victims = np.sort(order[:count])
+                found.setdefault(model.class_of[victims].tobytes(), victims.tolist())
+        return sorted(found.values(), key=len)
+
+    def _apply(self, moves: list[Move]) -> list[Move]:
+        """Make moves, and return those that undo them."""
+        undo = []
+        for pod, node in moves:
+            undo.append(Move(pod, int(self._packing.node_of[pod])))
+            move(self._model, self._packing, pod, node)
+        self._packing.totals[EFFORT] += _CALL_EFFORT * len(moves)
+        return undo[::-1]
+
+    def _admitting(self, pod: int) -> Mask:
+        admitting = np.zeros_like(self._packing.is_open)
+        admitting_nodes(self._model, self._packing, pod, admitting)
+        self._packing.totals[EFFORT] += _CALL_EFFORT
+        return admitting
+
+    def _victims_needed(self, request: Ints) -> Ints:
+        needed = np.zeros(len(self._packing.is_open), dtype=np.int64)
+        exact = np.zeros_like(request)
+        exact[self._problem.exact] = request[self._problem.exact]
+        fewest_victims(self._model, self._packing, exact, needed)
+        return needed
+
+    def _fewest_moves(self, pod_class: int, count: int) -> float:
+        """Return the fewest pods that must leave their nodes so that the resources suffice for `count` of a class."""
+        problem = self._problem
+        most = np.minimum(problem.most_pods(pod_class, problem.room), count)
+        needed = [self._victims_needed(copies * self._model.request[pod_class]) for copies in range(1, most.max() + 1)]
+        # By the number of pods that the nodes so far take: the fewest moves.
+        fewest = np.append(0, np.full(count, np.inf))
+        for node in np.flatnonzero(most).tolist():
+            before = fewest.copy()
+            for copies in range(1, most[node] + 1):
+                np.minimum(fewest[copies:], before[:-copies] + needed[copies - 1][node], out=fewest[copies:])
+        return float(fewest[count])

@@ -1,0 +1,195 @@
+"""The cluster that a plan starts from: the dump, after its controllers and its scheduler have come to rest."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import cached_property
+from typing import Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.application.node_autoscaling.running_pods import (
+    BARE,
+    BLOCK_REASONS,
+    LOCAL,
+    SYSTEM_POD,
+    UNSAFE,
+    is_node_bound,
+)
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.notices import Notice
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.experiments.cluster_what_if.evaluation import Baseline
+from k8slab.experiments.cluster_what_if.outcomes import pods_of
+from k8slab.experiments.cluster_what_if.removals import unevaluated_moves
+from k8slab.experiments.node_autoscaling.drain_blockers import BUDGET, CONTROL_PLANE, POD, Blocker, DrainBlockers
+from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.feasibility import GpuConstraints, with_required_filters
+from k8slab.policies.routing import scheduler_names
+from k8slab.policies.trial_placement import filters_only, without_pods
+from k8slab.policies.versions import version_notices
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.units import counted, joined
+
+NO_CONTROLLER: Final = "no controller recreates it"
+# cluster-autoscaler's names for blocking pods, in words.
+_REASONS: Final = {
+    BLOCK_REASONS[BARE]: "no built-in controller recreates it",
+    BLOCK_REASONS[LOCAL]: "it has local storage (--move-local-data lets it move)",
+    BLOCK_REASONS[UNSAFE]: "it has the annotation safe-to-evict: false",
+    BLOCK_REASONS[SYSTEM_POD]: "it is a kube-system pod without a budget, and is less than an hour old",
+}
+_MAX_NAMED: Final = 3
+
+
+class Settled:
+    """The nodes and pods of a steady state. Pods are given as rows of `state`.
+
+    scheduler  : the policy, with the filters for volumes and GPUs, and without preemption
+    policy     : the same without scores
+    pods       : the pods by row, with their names and workloads
+    relocating : the running pods that need another node if theirs goes: all but DaemonSet and static pods
+    pending    : the pods without a node, other than those of DaemonSets
+    """
+
+    def __init__(self, baseline: Baseline, *, move_local_data: bool = False) -> None:
+        self.baseline = baseline
+        self._move_local_data = move_local_data
+        steady = baseline.steady_state()
+        self.state = steady.world.state
+        self.nodes = replace(self.state.node_columns(), nominated=None)
+        self.pods = {pod.row: pod for pod in pods_of(steady).values()}
+        rows = np.array(list(self.pods), dtype=np.int64)
+        columns = self.state.pod_columns(rows)
+        gpus = GpuConstraints.from_pods(self.nodes.labels, [columns])
+        self.scheduler = filters_only(with_required_filters(baseline.policy, claims=True, gpus=gpus), scoring=True)
+        self.policy = filters_only(self.scheduler, scoring=False)
+        rows = rows[~is_node_bound(columns.specs) & (columns.leaving == 0)]
+        self.relocating = rows[self.state.pod_node[rows] >= 0]
+        self.pending = rows[self.state.pod_node[rows] < 0]
+
+    @cached_property
+    def blockers(self) -> list[Blocker]:
+        """The nodes that may not go, and the pods that may not move."""
+        taken_ns = self.baseline.dump.taken_ns
+        now = None if taken_ns is None else datetime.fromtimestamp(taken_ns / SECOND_NS, UTC)
+        rules = DrainBlockers(self.state, now, storage_block=not self._move_local_data)
+        found = [item._replace(reason=_REASONS.get(item.reason, item.reason)) for item in rules]
+        rows = self.relocating
+        reasons = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), (BUDGET, "it has several budgets"))
+        reasons |= {row: (POD, NO_CONTROLLER) for row in rows.tolist() if not self.pods[row].workload}
+        reasons |= {row: (POD, f"the dump has no {kind}") for row, kind in self.missing_objects(rows).items()}
+        reasons |= dict.fromkeys(self.in_one_domain(rows).tolist(), (POD, "its gang must stay in one topology domain"))
+        return found + [Blocker(int(self.state.pod_node[row]), *reason, row) for row, reason in reasons.items()]
+
+    @cached_property
+    def control_plane(self) -> Mask:
+        """bool[N]: the control-plane nodes."""
+        return np.isin(
+            np.arange(len(self.nodes)), [item.node for item in self.blockers if item.reason == CONTROL_PLANE]
+        )
+
+    def missing_objects(self, rows: Ints) -> dict[int, str]:
+        """Return, for the pods whose claims need objects that the dump lacks, the first such object."""
+        claiming = claiming_pods(self.state.pod_columns(rows))
+        if not claiming:
+            return {}
+        ledger = claim_ledger(self.nodes)
+        return {int(rows[index]): missing[0] for index, pod in claiming.items() if (missing := ledger.missing(pod))}
+
+    def in_one_domain(self, rows: Ints) -> Ints:
+        """Return those of the pods whose gang must share a topology domain, which plans do not model."""
+        column = self.state.pod_columns(rows).labels.get(TOPOLOGY_KEY)
+        return rows[:0] if column is None else rows[column.codes >= 0]
+
+    def without(self, rows: Ints) -> NodeColumns:
+        """Return the nodes without these pods."""
+        is_removed = np.isin(np.flatnonzero(self.state.pod_node >= 0), rows)
+        return without_pods(self.nodes, lambda _: is_removed)
+
+    def subject(self, row: int) -> str:
+        """Return the workload of a pod, or its name if it has none."""
+        return self.pods[row].workload or self.pods[row].name
+
+    def label(self, key: str) -> list[str]:
+        """Return each node's value of a label, or ""."""
+        return _label(self.nodes, key)
+
+    def prices(self, catalogue: InstanceCatalogue) -> Floats:
+        """Return the price of each node by its instance type, or NaN if the catalog lacks that."""
+        types = self.label(TYPE_LABEL)
+        return np.array(
+            [catalogue[name].price_per_hour if name in catalogue else np.nan for name in types], dtype=float
+        )
+
+    def moves(self, rows: Ints, to_nodes: Sequence[str]) -> pd.DataFrame:
+        """Return the frame of these moves."""
+        pods = [self.pods[row] for row in rows.tolist()]
+        cells = [(pod.name, pod.node, node, pod.workload) for pod, node in zip(pods, to_nodes, strict=True)]
+        return pd.DataFrame(cells, columns=["pod", "from_node", "to_node", "workload"], dtype=object)
+
+    def notices(self) -> list[Notice]:
+        """Return the notices that every answer about the dump has."""
+        cluster = self.baseline.adoption.cluster
+        return [*cluster.notices, *version_notices(self.baseline.policy, cluster.objects)]
+
+    def unevaluated(self, rows: Ints) -> list[Notice]:
+        """Return what could keep the replacements of these pods from running where the pods themselves fit."""
+        baseline = self.baseline
+        names = pd.DataFrame({"pod": [self.pods[row].name for row in rows.tolist()]})
+        found = list(unevaluated_moves(names, baseline.dump, baseline.adoption, scheduler_names([baseline.policy])))
+        if missing := self.missing_objects(rows):
+            message = f"The claims of {self.listed(missing)} need a {min(missing.values())}, which the dump lacks."
+            found.append(Notice("missing-objects", message, len(missing)))
+        if len(gangs := self.in_one_domain(rows)):
+            message = f"The pods of {self.listed(gangs.tolist())} must share a topology domain, which is not evaluated."
+            found.append(Notice("gang-topology", message, len(gangs)))
+        if not baseline.steady_state().settled:
+            found.append(Notice("not-settled", "Even without a change, pods keep being evicted or replaced."))
+        return found
+
+    def listed(self, rows: Iterable[int]) -> str:
+        """Return the workloads of some pods, for a message."""
+        names = list(dict.fromkeys(map(self.subject, rows)))
+        if len(names) > _MAX_NAMED:
+            names[_MAX_NAMED:] = [counted(len(names) - _MAX_NAMED, "other workload")]
+        return joined(names)
+
+    def usage_after(self, rows: Ints, to_nodes: Ints, remaining: Mask) -> pd.DataFrame:
+        """Return the `usage` frame of a plan that moves pods to other nodes of the cluster."""
+        after = with_pods(self.without(rows), self.state.pod_columns(rows).requests, to_nodes)
+        return pd.concat(
+            [usage(self.nodes, "before"), usage(replace(after, alive=remaining), "after")], ignore_index=True
+        )
+
+
+def with_pods(nodes: NodeColumns, requests: Ints, to_nodes: Ints) -> NodeColumns:
+    """Return the nodes with more requests, int64[P, R], on them."""
+    requested = nodes.requested.copy()
+    np.add.at(requested.T, to_nodes, requests)
+    return replace(nodes, requested=requested)
+
+
+def usage(nodes: NodeColumns, when: str) -> pd.DataFrame:
+    """Return the rows of a plan's `usage` frame for the nodes that are alive."""
+    frame = pd.DataFrame({"when": when, "node": list(nodes.names)})
+    frame["instance_type"] = _label(nodes, TYPE_LABEL)
+    frame["zone"] = _label(nodes, ZONE)
+    for resource, column in ((CPU, "cpu_milli"), (MEMORY, "memory_bytes")):
+        frame[f"allocatable_{column}"] = nodes.allocatable[nodes.schema.index(resource)]
+        frame[f"requested_{column}"] = nodes.requested[nodes.schema.index(resource)]
+    return frame[nodes.alive]
+
+
+def _label(nodes: NodeColumns, key: str) -> list[str]:
+    column = nodes.labels.get(key)
+    return [""] * len(nodes) if column is None else [value or "" for value in column.to_array()]

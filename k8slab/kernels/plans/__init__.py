@@ -1,0 +1,1 @@
+"""Kernels that search for plans: which nodes to keep, and which pods to move."""

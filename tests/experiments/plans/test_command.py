@@ -1,0 +1,50 @@
+"""The options of `k8slab what-if` that ask for a plan."""
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from k8slab.cli import app as command
+from tests.support.kubernetes.packed import app, case_of, catalogue_of, objects_of
+
+CASE = case_of("xyz", app("web", 1000, "aabbcc"), app("big", 3000, [""]))
+
+
+@pytest.fixture
+def ask(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "dump.json").write_text(json.dumps({"kind": "List", "items": objects_of(CASE)}))
+    catalogue_of(CASE).save(tmp_path / "types.csv")
+    return lambda line: CliRunner().invoke(command, ["what-if", "dump.json", *line.split()])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("line", "start"),
+    [
+        ("--consolidate --catalogue types.csv", "1 of 3 nodes can be drained together, which saves 0.190 per hour"),
+        ("--cheapest-nodes types.csv --headroom 10% --survive node --effort 0.2", "The pods fit on "),
+        ("--make-room big -n default", "There is room for default/big after 1 move."),
+    ],
+)
+def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, line, start):
+    printed = ask(line)
+    assert printed.exit_code == 0, printed.output
+    assert printed.stdout.startswith(start)
+    assert "\n".join(json.loads(ask(f"{line} --json").stdout)["commands"]) in printed.stdout
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("--consolidate --drain a", "--consolidate cannot be combined with --drain"),
+        ("--consolidate --make-room big", "cannot be combined with --make-room"),
+        ("--drain a --headroom 10%", "--headroom requires --cheapest-nodes"),
+        ("--cheapest-nodes types.csv --headroom 20", "expected a share below 100%"),
+    ],
+)
+def test_options_that_do_not_fit_together_are_an_error(ask, line, message):
+    result = ask(line)
+    assert result.exit_code == 2
+    assert message in result.output

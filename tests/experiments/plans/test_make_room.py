@@ -1,0 +1,102 @@
+"""`make_room`: the fewest moves for a pod, a gang or a manifest."""
+
+import itertools
+import random
+
+import pytest
+
+import k8slab
+from k8slab.errors import InputError, UnknownName
+from tests.support.kubernetes.packed import (
+    app,
+    case_of,
+    destinations,
+    is_valid,
+    nodes_of,
+    objects_of,
+    pod_spec,
+    what_if,
+)
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+FRAGMENTED = case_of("xxx", app("web", 1000, "aabbcc"), app("big", 3000, [""]))
+
+
+def fewest_moves_by_enumeration(case):
+    running = [
+        f"default/{one['name']}-{index}" for one in case["apps"] for index, node in enumerate(one["nodes"]) if node
+    ]
+    nodes = nodes_of(case)
+    for count in range(4):
+        for moving in itertools.combinations(running, count):
+            for targets in itertools.product(nodes, repeat=count + 1):
+                if is_valid(case, dict(zip([*moving, "default/big-0"], targets, strict=True)), nodes):
+                    return count
+    return 4
+
+
+@pytest.mark.parametrize("name", ["big", "default/big", "big-0", "pod/big-0"])
+def test_one_move_makes_room(name):
+    plan = what_if(FRAGMENTED).make_room(name)
+    assert (len(plan.moves), plan.bound, plan.ok) == (1, 1, True)
+    assert plan.placements["to_node"].tolist() == plan.moves["from_node"].tolist()
+    assert sum("/eviction" in line for line in plan.commands) == 1
+    assert "Insufficient cpu" in plan.reason
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(10))
+def test_bound_and_plan_enclose_an_enumeration(seed):
+    rng = random.Random(seed)
+    apps = [
+        app(f"app{number}", rng.choice([500, 900, 1300]), rng.sample("abc", 2), apart=number == 0)
+        for number in range(3)
+    ]
+    case = case_of("xxx", *apps, app("big", rng.choice([3200, 3900]), [""]))
+    plan = what_if(case).make_room("big")
+    fewest = fewest_moves_by_enumeration(case)
+    assert plan.bound <= fewest == len(plan.moves)
+    assert is_valid(case, destinations(plan.moves) | destinations(plan.placements), nodes_of(case))
+
+
+def test_victim_displaces_a_smaller_pod_first():
+    apps = app("mid", 2000, "a"), app("low", 1000, "b"), app("fixed", 1500, "bcc", bare=True), app("big", 4000, [""])
+    plan = what_if(case_of("xxx", *apps)).make_room("big")
+    assert plan.moves[["pod", "to_node"]].to_numpy().tolist() == [["default/low-0", "c"], ["default/mid-0", "b"]]
+
+
+def test_member_of_a_gang_gets_room_for_the_whole_gang():
+    objects = objects_of(case_of("xxxx", app("web", 1000, "abcd"), app("train", 3500, ["", ""], bare=True)))
+    for pod in objects[-2:]:
+        pod["metadata"]["labels"] = {"scheduling.x-k8s.io/pod-group": "training"}
+    group = {
+        "apiVersion": "scheduling.x-k8s.io/v1alpha1",
+        "kind": "PodGroup",
+        "metadata": {"name": "training"},
+        "spec": {"minMember": 2},
+    }
+    cluster = k8slab.ClusterWhatIf([*objects, group])
+    for name in ("training", "train-0"):
+        plan = cluster.make_room(name)
+        assert (len(plan.placements), len(plan.moves), plan.bound) == (2, 2, 2)
+
+
+def test_manifest_gets_room_without_preemption():
+    cluster = what_if(case_of("xxx", app("web", 1000, "aabbcc")))
+    pod = {"kind": "Pod", "metadata": {"name": "new"}, "spec": pod_spec([4000, 100]) | {"priority": 1000}}
+    assert len(cluster.make_room(pod).moves) == 2
+    pod["spec"] = pod_spec([100, 100])
+    assert cluster.make_room(pod).headline == "There is room for the given objects without any move."
+
+
+def test_pods_that_may_not_move_rule_out_a_plan():
+    plan = what_if(case_of("xx", app("shell", 2000, "ab", bare=True), app("big", 3000, [""]))).make_room("big")
+    assert (plan.ok, plan.bound, plan.commands) == (False, None, [])
+    assert plan.limits["reason"].str.contains("controller").all()
+
+
+def test_name_must_be_that_of_pending_pods():
+    with pytest.raises(UnknownName, match="default/big"):
+        what_if(FRAGMENTED).make_room("default/bgi")
+    with pytest.raises(InputError, match="no Pending pod"):
+        what_if(case_of("x", app("web", 100, "a"))).make_room("web")
