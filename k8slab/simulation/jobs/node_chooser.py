@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ctypes import CFUNCTYPE, c_void_p, cast
 from dataclasses import replace
+from functools import partial
 from typing import Final, Protocol
 
 import numpy as np
@@ -32,7 +33,7 @@ from k8slab.policies.node_plugins.inputs import reads_lifetimes, reads_usage
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.runtime.world import World
 
-_CHANGES_NODES: Final = np.array([name in ("NODE_ADDED", "NODE_UPDATED", "NODE_REMOVED") for name in EVENT_TYPES])
+_CHANGES_NODES: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
 
 
 class _Scores(Protocol):
@@ -108,6 +109,8 @@ class NodeChooser:
         self.error: BaseException | None = None
         self._scores: _Scores | None = None
         self._follows_estimate = False
+        # The loop has only its address, so this reference keeps it alive.
+        self._function = CFUNCTYPE(None)()
         # What `_scores` was built from.
         self._estimate: object = None
         self._index: object = None
@@ -134,16 +137,16 @@ class NodeChooser:
             loop.conditions.stop_pods[pod] = True
         sample_of = np.zeros(state.pod_count, dtype=np.int64)
         sample_of[rows] = np.arange(len(rows))
-        self._function = CFUNCTYPE(None)(lambda: self._call(loop, chooser, scores, sample_of))
         chooser = Chooser(
-            address=cast(self._function, c_void_p).value or 0,
+            address=0,
             scores=np.zeros(state.node_count),
             draw=np.zeros(1),
             message=np.zeros(3, dtype=np.int64),
             # A job that fails may write beyond the last event.
             devices=np.zeros(len(loop.events.pod) + len(loop.needs.trial_node), dtype=np.int64),
         )
-        return chooser
+        self._function = CFUNCTYPE(None)(partial(self._call, loop, chooser, scores, sample_of))
+        return chooser._replace(address=cast(self._function, c_void_p).value or 0)
 
     def _new_scores(self, nodes: NodeColumns, rows: Ints, view: IndexView, loop: Loop) -> _Scores | None:
         world = self._world
