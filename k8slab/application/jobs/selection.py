@@ -94,10 +94,10 @@ class _SelectingPass(PreemptivePass):
             raise _Overruled(job)
         super()._bind(pods, nodes)
 
-    def _start_in_place_of(self, job: int, candidates: dict[int, Ints]) -> bool:
+    def _start_in_place_of(self, job: int, victims: list[int]) -> bool:
         # Only starts on free capacity are selected.
         self._asks = False
-        is_started = super()._start_in_place_of(job, candidates)
+        is_started = super()._start_in_place_of(job, victims)
         self._asks = True
         return is_started
 
