@@ -129,7 +129,7 @@ class ClassConstraints:
 
     def _anti_affinity(self) -> list[Row]:
         existing = [self._existing(listed) for listed in self._existing_terms() if listed[0] == "anti"]
-        return existing + [self._incoming(term) for term in self._spec.anti_affinity]
+        return [*existing, *map(self._incoming, self._spec.anti_affinity)]
 
     def _affinity(self) -> list[Row]:
         terms = self._spec.affinity

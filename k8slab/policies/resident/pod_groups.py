@@ -102,7 +102,8 @@ class PodGroups:
         for label in added.labels:
             self._by_label[label].append(number)
         gains: dict[PodGroup, int] = {}
-        for item, times in Counter((*listed_terms(added.spec), *added.spec.ports)).items():
+        items: list[ListedTerm | HostPort] = [*listed_terms(added.spec), *added.spec.ports]
+        for item, times in Counter(items).items():
             self._carriers_of(item)[number] = gains[Carrying(item)] = times
         for group in self._selectors.matching(labels):
             if group.with_terminating or not added.is_terminating:

@@ -74,8 +74,12 @@ class StaticRows:
         snapshot = _bare_snapshot(nodes, replace(pods, specs=pods.specs.compact()))
         rows, tables = static_tables(self._policy, snapshot, np.zeros(len(nodes)), [*range(len(pods))])
         scored = len(pods) if self._policy.scores else 0
-        scores = (table[numbers[:scored]] for table, numbers in zip(tables[1:], rows[1:], strict=True))
-        return StaticTables(tables.allowed[rows[0]], *scores)
+        return StaticTables(
+            allowed=tables.allowed[rows[0]],
+            bonus=tables.bonus[rows[1, :scored]],
+            taints=tables.taints[rows[2, :scored]],
+            preferences=tables.preferences[rows[3, :scored]],
+        )
 
     def widen(self, extra: int) -> None:
         """Add columns for spare nodes."""
