@@ -339,7 +339,7 @@ def _failure_outcome(failure):
 def candidate_outcome(claims: int, claim_options: Mask, prices: Floats, price: float) -> int:
     """Return the outcome of a candidate with this price, from its simulation's result and options, bool[., G]."""
     if claims < 0:
-        return _failure_outcome(claims)
+        return int(_failure_outcome(claims))
     if claims == 0:
         return DELETE
     for g in range(prices.shape[0]):

@@ -61,7 +61,7 @@ class _Claims(NamedTuple):
 
     options   : bool[X, G]   the remaining options of each claim
     used      : int64[X, R]  the total requests of its pods
-    count     : int64[X]     the number of its pods
+    pod_count : int64[X]     the number of its pods
     order     : int64[X]     the claims by that number
     host      : int64[X]
     in_domain : int64[D]     the number of claims in each domain
@@ -72,7 +72,7 @@ class _Claims(NamedTuple):
 
     options: Mask
     used: Ints
-    count: Ints
+    pod_count: Ints
     order: Ints
     host: Ints
     in_domain: Ints
@@ -146,7 +146,7 @@ def _cheapest_option(
             if feasible[best] and _satisfies(pod, step, host, tables):
                 for g in range(feasible.shape[0]):
                     feasible[g] = feasible[g] and hosts.domain[g] == hosts.domain[best]
-                return best
+                return int(best)
     return -1
 
 
@@ -161,7 +161,7 @@ def _open_claim(c: int, pool: int, claim: int, pods: ClaimPods, options: LaunchO
         claims.used[claim, r] = pods.request[c, r]
     for g in range(claims.feasible.shape[0]):
         claims.options[claim, g] = claims.feasible[g]
-    count_new_claim(claim, claims.count, claims.order)
+    count_new_claim(claim, claims.pod_count, claims.order)
 
 
 @no_refcount_kernel
@@ -175,8 +175,8 @@ def _add_to_claim(
         if not _satisfies(pod, step, claims.host[claim], tables):
             continue
         if _narrow_claim(c, step, pods, options, tables.steps, claims.options[claim], claims.used[claim]):
-            count_claim_pod(position, opened, claims.count, claims.order)
-            return claim
+            count_claim_pod(position, opened, claims.pod_count, claims.order)
+            return int(claim)
     best = _cheapest_option(pod, step, pods, options, tables, claims)
     if best < 0:
         return UNSCHEDULABLE
@@ -234,7 +234,7 @@ def _find_target(
                 return node
         claim = _add_to_claim(pod, step, opened, pods, options, tables, claims)
         if claim != UNSCHEDULABLE:
-            return count + claim if claim >= 0 else claim
+            return int(count + claim if claim >= 0 else claim)
     return UNSCHEDULABLE
 
 
@@ -277,7 +277,7 @@ def _place_pods(
             opened = max(opened, found - nodes.row.shape[0] + 1)
             failures = 0
         elif found != UNSCHEDULABLE:
-            return found
+            return int(found)
         elif tables.steps.retry[tables.steps.kind[pod]]:
             ring[(head + queued) % size] = pod
             queued += 1
@@ -320,7 +320,7 @@ def _simulate(
     for i in range(closed.shape[0]):
         nodes.is_open[closed[i]] = was_open[i]
     undo(tables.resident, mark)
-    return result
+    return int(result)
 
 
 @kernel
@@ -354,7 +354,7 @@ def schedule_with_constraints(
     """
     tables = _Constraints(steps, hosts, resident, volume_row, by_volumes)
     claims = _no_claims(claim_options, options, hosts)
-    return _simulate(queue, closed, strict, pods, nodes, options, tables, claims, target)
+    return int(_simulate(queue, closed, strict, pods, nodes, options, tables, claims, target))
 
 
 @kernel
@@ -390,4 +390,4 @@ def find_consolidatable_with_constraints(
         outcome[n] = candidate_outcome(result, claims.options, options.price, price[n])
         if outcome[n] == DELETE or outcome[n] == REPLACE:
             return n
-    return candidates.shape[0]
+    return int(candidates.shape[0])

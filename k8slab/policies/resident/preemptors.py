@@ -52,13 +52,13 @@ def filter_pod(policy: Policy, state: ClusterStatePort, tables: ResidentTables, 
     refusals = np.empty(len(tables.nodes), dtype=np.int64)
     fits = next_feasible(arrays, nominees, 0, refusals) == 0
     # The first filter that rejects a node decides whether evictions can help there.
-    undecided = refusals & placement.BY_STATIC_FILTER == 0
+    undecided = (refusals & placement.BY_STATIC_FILTER) == 0
     potential = np.zeros_like(undecided)
     for item in policy.filters:
         if type(item) in REFUSAL_BITS:
             own = refusals & REFUSAL_BITS[type(item)]
             final = (
-                _exceeds_allocatable(item, state, pod) if type(item) is NodeResourcesFit else own & _UNRESOLVABLE > 0
+                _exceeds_allocatable(item, state, pod) if type(item) is NodeResourcesFit else (own & _UNRESOLVABLE) > 0
             )
             potential |= undecided & (own > 0) & ~final
             undecided &= own == 0

@@ -33,11 +33,7 @@ from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.feasibility import gpu_filters, tracks_devices
 from k8slab.policies.filtering import passing_nodes
-from k8slab.policies.plugins import (
-    Filter,
-    GpuDeviceFit,
-    NodeResourcesFit,
-)
+from k8slab.policies.plugins import Filter, GpuDeviceFit, NodeResourcesFit
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
 from k8slab.policies.trial_placement import without_nodes
