@@ -165,7 +165,7 @@ function pendingList(view, panel) {
     const request = pods.requests[resource][pod];
     const summary = request > 0 ? [formatAmount(request, view.resources[resource])] : [];
     if (view.hasTime) summary.push(formatDuration(cursor - waits.start[row], 1).split(" ", 2).join(" "));
-    const name = element("span", "", pods.name[pod]);
+    const name = element("span", "", element("bdi", "", pods.name[pod]));
     const item = element("button", "item", name, element("span", "faint", summary.join(", ")));
     item.title = pods.name[pod];
     item.addEventListener("click", () => view.select(panel, pod));
