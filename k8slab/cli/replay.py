@@ -149,7 +149,6 @@ def replay_command(
         typer.Option(
             "--explain",
             metavar="JOB[@TIME]",
-            rich_help_panel=_KUEUE_PANEL,
             help="Say why a job waits, by default in its longest wait. Repeatable.",
         ),
     ] = None,
@@ -295,8 +294,8 @@ def replay_command(
     placer = load_policy(policy)
     queues = list(dict.fromkeys(map(load_queue, queue or (() if kueue else DEFAULT_QUEUES))))
     configurations = _read_kueue(kueue or [], _pairs(local_queue, "--local-queue"), eviction_delay, fair_sharing)
-    if not kueue and (local_queue or eviction_delay or fair_sharing is not None or explain):
-        raise InputError("--local-queue, --eviction-delay, --fair-sharing and --explain require --kueue FILE")
+    if not kueue and (local_queue or eviction_delay or fair_sharing is not None):
+        raise InputError("--local-queue, --eviction-delay and --fair-sharing require --kueue FILE")
     weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
     times = [None if text is None else parse_time(text) for text in (checkpoint_interval, restart_cost)]
     checkpoints = None if times == [None, None] else Checkpoints(times[0], times[1] or 0)
@@ -351,12 +350,13 @@ def replay_command(
         f"{name}: {run.explain_job(job, parse_time(at) if at else None)}"
         for job, _, at in (text.partition("@") for text in explain or ())
         for name, run in comparison.runs.items()
-        if run.simulation.kueue is not None
+        if run.simulation.kueue is not None or not kueue
     ]
     if as_json:
         tables = {"summary": comparison.summary, "differences": comparison.differences()}
         of_kueue = {} if by_queue is None else {"kueue_queues": by_queue, "explanations": explanations}
-        print_json(answer=comparison.answer(), **tables, **of_kueue, files=files)
+        explained = {"explanations": explanations} if explanations else {}
+        print_json(answer=comparison.answer(), **tables, **(of_kueue | explained), files=files)
     else:
         Console().print(plain(f"{jobs.card.credit}\n"))
         used = [name for name in comparison.main_metrics if name.endswith("_utilization")]

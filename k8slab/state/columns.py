@@ -108,8 +108,13 @@ class StateColumns:
 
     def keep_history(self) -> None:
         """From now on, record the taints, requests, tolerations and specs that updates replace."""
-        columns = self.node_state, self.pod_started, self.pod_leaving
-        self.history = StateHistory(len(self.journal), *(column.copy() for column in columns), updates=[])
+        self.history = StateHistory(
+            first_row=len(self.journal),
+            node_states=self.node_state.copy(),
+            started_ns=self.pod_started.copy(),
+            terminating=self.pod_leaving.copy(),
+            updates=[],
+        )
 
     def _record_update(self, row: int, before: dict[str, Any], after: dict[str, Any]) -> None:
         if self.history is not None:

@@ -14,14 +14,15 @@ from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import Fit, amount_text, listed
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import PluginError
 from k8slab.state.past import NotRecorded
 from k8slab.units import counted, format_duration, joined
 
 # Smaller holders of a resource are not named.
 _LEAST_SHARE: Final = 0.02
-_NEED_CAPACITY: Final = (Cause.UNAVAILABLE, Cause.FULL, Cause.FRAGMENTED)
+_NEED_CAPACITY: Final = (Cause.UNAVAILABLE, Cause.FULL, Cause.FRAGMENTED, Cause.CONSTRAINTS)
 # The causes that a new node can remove.
-_NEED_NODES: Final = (*_NEED_CAPACITY, Cause.NO_MATCHING_NODE, Cause.TOO_LARGE, Cause.CONSTRAINTS)
+_NEED_NODES: Final = (*_NEED_CAPACITY, Cause.NO_MATCHING_NODE, Cause.TOO_LARGE)
 
 
 def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding:
@@ -35,17 +36,23 @@ def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding
         sentences += _outages(diagnosis, fit) if cause in _NEED_CAPACITY and len(fit.unavailable) else []
         sentences += _holders(diagnosis, fit) if cause in (Cause.FULL, Cause.FRAGMENTED) else []
         sentences += _filter_message(fit)
-        sentences += _scale_ups(diagnosis, fit) if diagnosis.run.world.has_node_autoscaler else []
+        sentences += autoscaler_message(diagnosis, pod, cause)
+        sentences += _booting_nodes(diagnosis)
     if cause in (Cause.FULL, Cause.FRAGMENTED, Cause.QUEUE_ORDER, Cause.RESERVATION):
         sentences += _position(diagnosis, pod)
     return Finding(cause, " ".join(filter(None, sentences)))
 
 
 def _filter_message(fit: Fit) -> list[str]:
-    with suppress(NotRecorded):
+    with suppress(NotRecorded, PluginError):
         subject = "its largest pod" if len(fit.demand.pods) > 1 else "it"
         return [f"kube-scheduler's message for {subject}: {fit.evaluation.message()}"]
     return []
+
+
+def fault_text(name: str) -> str:
+    """Name a fault of `frames.faults` at the start of a sentence."""
+    return "A listed failure" if name == "list" else f"The fault {name!r}"
 
 
 def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
@@ -56,7 +63,7 @@ def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     faults = faults[(faults["start_ns"] <= state.now_ns) & (state.now_ns <= faults["end_ns"])]
     sentences = [f"Down, cordoned or being removed: {counted(len(names), 'matching node')} ({listed(names)})."]
     sentences += [
-        f"A fault ({name}) affected {len(rows):,} of them from {format_duration(rows['start_ns'].min())} to "
+        f"{fault_text(str(name))} affected {len(rows):,} of them from {format_duration(rows['start_ns'].min())} to "
         f"{format_duration(rows['end_ns'].max())}."
         for name, rows in faults.groupby("fault")
     ]
@@ -103,24 +110,28 @@ def _holder_names(diagnosis: Diagnosis, pods: Ints) -> npt.NDArray[np.object_]:
     return holders
 
 
-def _scale_ups(diagnosis: Diagnosis, fit: Fit) -> list[str]:
-    """Quote the node autoscaler's latest message about the pod, and count the nodes that were booting."""
+def autoscaler_message(diagnosis: Diagnosis, pod: int, cause: Cause) -> list[str]:
+    """Quote the node autoscaler's latest message about a pod that needs a node, at the time of the state."""
     run, now_ns = diagnosis.run, diagnosis.state.now_ns
+    if cause not in _NEED_NODES or not run.world.has_node_autoscaler:
+        return []
     events = run.frames.events
-    names = diagnosis.state.pod_names.take(fit.demand.pods).to_array()
+    names = diagnosis.state.pod_names.take(diagnosis.fit(pod).demand.pods).to_array()
     events = events[events["event"].isin(["NotTriggerScaleUp", "FailedScheduling"]) & events["pod"].isin(names)]
     events = events[events["controller"] != run.world.scheduler.name]
     # The first message follows the start of a wait by up to one scan.
     shown = events[events["time_ns"] <= now_ns].tail(1) if (events["time_ns"] <= now_ns).any() else events.head(1)
-    sentences = [
+    return [
         f"At {format_duration(time_ns)}, {controller} reported: {detail.rstrip('.')}."
         for time_ns, controller, detail in shown[["time_ns", "controller", "detail"]].to_numpy()
     ]
-    nodes, now_s = run.frames.node_intervals, now_ns / SECOND_NS
+
+
+def _booting_nodes(diagnosis: Diagnosis) -> list[str]:
+    nodes = diagnosis.run.frames.node_intervals
+    now_s = diagnosis.state.now_ns / SECOND_NS
     booting = (nodes["launched_s"] <= now_s) & ~(nodes["joined_s"] <= now_s) & (now_s <= nodes["ended_s"])
-    if booting.any():
-        sentences.append(f"Nodes that were booting: {int(booting.sum()):,}.")
-    return sentences
+    return [f"Nodes that were booting: {int(booting.sum()):,}."] if booting.any() else []
 
 
 def _position(diagnosis: Diagnosis, pod: int) -> list[str]:

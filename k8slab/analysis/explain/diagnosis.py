@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -18,6 +17,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS
+from k8slab.errors import PluginError
 from k8slab.state.past import NotRecorded, PastState
 from k8slab.units import counted, format_duration
 
@@ -86,6 +86,8 @@ class Diagnosis:
             return self._before_filters(pod, demand) or self._by_filters(pod, Fit(self.filters, demand), end_ns)
         except NotRecorded as error:
             return Finding(Cause.UNKNOWN, f"It cannot be checked, because {error}.")
+        except PluginError as error:
+            return Finding(Cause.UNKNOWN, f"It cannot be checked, because a plugin failed: {error}")
 
     def _before_filters(self, pod: int, demand: Demand) -> Finding | None:
         state = self.state
@@ -104,7 +106,8 @@ class Diagnosis:
         if fit.gate:
             return Finding(Cause.GATE, f"The scheduler reports: {fit.gate}.")
         if not fit.fits:
-            return self._victims(pod) or self._booting(pod, end_ns) or fit.why_not(self._capacity())
+            expected = self._victims(pod) or self._booting(pod, end_ns)
+            return expected or fit.why_not(self._capacity(), self._recovered_nodes(pod, end_ns))
         held = None
         if self.queue is not None and (job := self.job_of(pod)) >= 0:
             held = self.queue.why_held(job)
@@ -124,8 +127,26 @@ class Diagnosis:
             Cause.PREEMPTION, f"It was nominated to {state.node_name(node)}, and waited for {names} to stop."
         )
 
+    def _final_nodes(self, pod: int, end_ns: int) -> Ints:
+        """Return the nodes to which a pod, or its gang, was bound at the end of a wait."""
+        spans = self.spans
+        started = slice(spans.start_ns.searchsorted(end_ns), spans.start_ns.searchsorted(end_ns, side="right"))
+        nodes = spans.node[started][self.units_of(spans.pod[started]) == self.units_of(np.array([pod]))]
+        return np.unique(nodes[nodes >= 0])
+
+    def _recovered_nodes(self, pod: int, end_ns: int) -> Ints:
+        events = self.run.world.state.record(0)
+        step = slice(events.at_ns.searchsorted(end_ns), events.at_ns.searchsorted(end_ns, side="right"))
+        changed = events.node[step][events.pod[step] < 0]
+        return np.intersect1d(changed, self._final_nodes(pod, end_ns)) if len(changed) else changed
+
     def _booting(self, pod: int, end_ns: int) -> Finding | None:
-        leases = self.new_nodes(pod, end_ns)
+        if not self._leases:
+            return None
+        nodes = self._final_nodes(pod, end_ns)
+        # After the first pod has left a node, a binding may be due to that instead.
+        nodes = nodes[end_ns < self._first_release_ns[nodes]]
+        leases = (self._leases[node] for node in nodes.tolist() if node in self._leases)
         booting = [lease for lease in leases if lease.launched_ns <= self.state.now_ns < lease.joined_ns]
         if not booting:
             return None
@@ -137,27 +158,19 @@ class Diagnosis:
             f"{format_duration(last.joined_ns - last.launched_ns)} to join.{others}",
         )
 
-    def new_nodes(self, pod: int, end_ns: int) -> list[Lease]:
-        """Return the nodes that joined during a wait, and to which the pod or its gang was bound at its end."""
-        return list(self._new_nodes.get((self.units_of(np.array([pod])).item(), end_ns), {}).values())
+    @cached_property
+    def _leases(self) -> dict[int, Lease]:
+        cloud = self.run.world.parts.cloud
+        return {} if cloud is None else {lease.node_row: lease for lease in cloud.leases}
 
     @cached_property
-    def _new_nodes(self) -> dict[tuple[int, int], dict[int, Lease]]:
-        cloud = self.run.world.parts.cloud
-        if cloud is None:
-            return {}
-        leases = {lease.node_row: lease for lease in cloud.leases}
-        stays = self.spans.take(self.spans.node >= 0)
-        joined_ns, _ = self.run.history.node_lifetimes()
-        # After the first pod has left a node, a binding may be due to that instead.
-        first_release_ns = np.full(self.state.node_count, NEVER)
-        np.minimum.at(first_release_ns, stays.node, np.where(stays.end_ns > stays.start_ns, stays.end_ns, NEVER))
-        joined_in_wait = joined_ns[stays.node] > stays.start_ns - stays.wait_ns
-        stays = stays.take(joined_in_wait & (stays.start_ns < first_release_ns[stays.node]))
-        found: dict[tuple[int, int], dict[int, Lease]] = defaultdict(dict)
-        for unit, at_ns, node in np.column_stack([self.units_of(stays.pod), stays.start_ns, stays.node]).tolist():
-            found[unit, at_ns][node] = leases[node]
-        return found
+    def _first_release_ns(self) -> Ints:
+        """int64[N]: when a pod that had run for some time first left each node, or NEVER."""
+        spans = self.spans
+        stays = spans.take((spans.node >= 0) & (spans.last >= 0) & (spans.end_ns > spans.start_ns))
+        first_ns = np.full(self.state.node_count, NEVER)
+        np.minimum.at(first_ns, stays.node, stays.end_ns)
+        return first_ns
 
     def _commit(self) -> Finding | None:
         asked_ns, committed_ns = self._commits
@@ -183,7 +196,7 @@ class Diagnosis:
         pods = self._daemon_pods[state.pod_node[self._daemon_pods] >= 0]
         capacity = state.allocatable - state.foreign
         np.subtract.at(capacity.T, state.pod_node[pods], state.pod_request[pods])
-        return np.maximum(capacity, 0)
+        return np.asarray(np.maximum(capacity, 0))
 
     @cached_property
     def _daemon_pods(self) -> Ints:

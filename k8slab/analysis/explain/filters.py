@@ -56,7 +56,12 @@ class PastFilters:
 
     def kinds(self, pods: PodColumns) -> dict[tuple[int, ...], int]:
         """Return the position of one pod of each kind that the static filters can tell apart, by a key."""
-        columns = [pods.tolerations.codes, pods.specs.codes, model_codes(pods), self.policy.profile_indices(pods)]
+        columns: list[Any] = [
+            pods.tolerations.codes,
+            pods.specs.codes,
+            model_codes(pods),
+            self.policy.profile_indices(pods),
+        ]
         keys = np.column_stack([*columns, pods.rows] if self._has_custom_static else columns)
         return {tuple(key): position for position, key in enumerate(keys.tolist())}
 
@@ -83,11 +88,17 @@ class PastFilters:
         kept = tuple(tuple(taint for taint in item if taint.key not in _UNAVAILABLE) for item in nodes.taints.values)
         return replace(nodes, state=np.zeros_like(nodes.state), taints=Codes(nodes.taints.codes, kept))
 
+    def stuck_pods(self) -> Ints:
+        """Return the terminating pods on nodes that are not ready or are cordoned. A node that is down keeps them."""
+        state = self.state
+        pods = np.flatnonzero((state.pod_leaving != 0) & (state.pod_node >= 0))
+        return np.asarray(pods[state.node_state[state.pod_node[pods]] != 0])
+
     def free(self, pods: PodColumns) -> Ints:
         """Return int64[R, N]: the free amounts as the scheduler counts them."""
         state = self.state
         nodes = state if self._charges_requests else SchedulingSnapshot(state.node_columns(), pods).nodes
-        return np.maximum(state.allocatable - nodes.requested, 0)
+        return np.asarray(np.maximum(state.allocatable - nodes.requested, 0))
 
     def depend_on_amounts(self, pods: PodColumns) -> bool:
         """Return whether pods are equal, and fit wherever they match and the amounts suffice, nominated pods aside."""

@@ -13,7 +13,9 @@ from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.filters import DEVICE_FILTERS, PastFilters
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, NodeColumns
+from k8slab.domain.resources import CPU
 from k8slab.policies import Evaluation, plugins
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.units import counted, format_amount, joined
 
 _NAMES_LISTED: Final = 3
@@ -37,7 +39,7 @@ class Fit:
 
     The filters run only if the free amounts do not decide, because their snapshot takes time for each bound pod.
 
-    all_available   : assume that no node is down, cordoned or being removed
+    all_available   : assume that no node is down, cordoned or being removed, and that their terminating pods are gone
     with_nominated  : whether nominated pods reserve capacity
     """
 
@@ -54,6 +56,8 @@ class Fit:
         self._domain = self._domains()
         self.matching: Mask = filters.matching(self._pods, all_available=all_available) & (self._domain >= 0)
         self.free = filters.free(self._pods)
+        self._gone = filters.stuck_pods() if all_available else np.zeros(0, dtype=np.int64)
+        np.add.at(self.free.T, self._state.pod_node[self._gone], self._state.pod_request[self._gone])
         requests = self._pods.requests * filters.is_checked
         self._smallest = requests.min(axis=0)
         self._total = np.sort(requests, axis=0)[: demand.needed].sum(axis=0)
@@ -71,6 +75,13 @@ class Fit:
         nodes = self._filters.nodes(all_available=self._all_available)
         return nodes if self._with_nominated else replace(nodes, nominated=None)
 
+    def _snapshot(self) -> SchedulingSnapshot:
+        snapshot = self._filters.policy.snapshot(self._nodes, self._pods)
+        if len(self._gone):
+            for position in snapshot.placed.pods.rows.searchsorted(self._gone).tolist():
+                snapshot.evict(position)
+        return snapshot
+
     @property
     def gate(self) -> str:
         """Why the scheduler does not attempt the largest pod, or ""."""
@@ -79,7 +90,7 @@ class Fit:
     @cached_property
     def evaluation(self) -> Evaluation:
         """The result of the filters for the largest pod."""
-        return self._profile.evaluate_snapshot(self._filters.policy.snapshot(self._nodes, self._pods), 0)
+        return self._profile.evaluate_snapshot(self._snapshot(), 0)
 
     @property
     def has_room(self) -> Mask:
@@ -114,7 +125,7 @@ class Fit:
     def _placed_in(self, domain: int) -> int:
         """Place the pods first fit in one domain, and count those that get a node."""
         policy = self._filters.policy
-        snapshot = policy.snapshot(self._nodes, self._pods)
+        snapshot = self._snapshot()
         placed = 0
         for pod in range(len(self._pods)):
             evaluation = policy.for_pod(self._pods, pod).evaluate_snapshot(snapshot, pod)
@@ -130,8 +141,12 @@ class Fit:
         matching = self._filters.matching(self._pods, all_available=True) & (self._domain >= 0)
         return np.flatnonzero(matching & ~self.matching)
 
-    def why_not(self, capacity: Ints) -> Finding:
-        """Say why the pods do not fit. `capacity`, int64[R, N], is what is free on a node with only DaemonSet pods."""
+    def why_not(self, capacity: Ints, recovered: Ints) -> Finding:
+        """Say why the pods do not fit.
+
+        capacity  : int64[R, N]  what is free on a node with only its DaemonSet pods
+        recovered : the nodes that end the wait in the time step in which their state or taints change
+        """
         available = Fit(self._filters, self.demand, all_available=True) if len(self.unavailable) else self
         if not available.matching.any():
             return Finding(Cause.NO_MATCHING_NODE, "" if self._state.node_alive.any() else "The cluster had no nodes.")
@@ -140,21 +155,25 @@ class Fit:
         if not len(self.domains_with_room(capacity)):
             return Finding(Cause.UNAVAILABLE, "The available nodes could not hold it, even if they were empty.")
         finding = self._why_not_on_available()
-        if available is not self and self._backlog_fits(self.unavailable) and available.fits:
-            is_short = finding.cause in (Cause.FULL, Cause.FRAGMENTED)
-            start = f"The available nodes were {finding.cause}. " if is_short else ""
-            return Finding(Cause.UNAVAILABLE, f"{start}{finding.detail} It would have fit with the unavailable nodes.")
+        if available is self:
+            return finding
+        lacks_room = finding.cause in (Cause.FULL, Cause.FRAGMENTED)
+        detail = f"The available nodes were {finding.cause}. {finding.detail}" if lacks_room else finding.detail
+        if len(awaited := np.intersect1d(recovered, self.unavailable)):
+            names = listed(map(self._state.node_name, awaited.tolist()))
+            return Finding(Cause.UNAVAILABLE, f"{detail} It started as soon as {names} became available.")
+        if (not lacks_room or available._holds_backlog(self.unavailable)) and available.fits:
+            return Finding(Cause.UNAVAILABLE, f"{detail} It would have fit with the unavailable nodes.")
         return finding
 
-    def _backlog_fits(self, nodes: Ints) -> bool:
-        """Return whether nodes have enough free for all pending pods that are small enough for one of them.
+    def _holds_backlog(self, nodes: Ints) -> bool:
+        """Return whether enough is free for all pending pods that are small enough for one of some nodes.
 
         Otherwise one cordoned node would be blamed for every wait in an overloaded cluster.
         """
         requests = self._state.pod_request[self._state.pending_rows()] * self._filters.is_checked
-        free = self.free[:, nodes]
-        backlog = requests[(requests <= free.max(axis=1)).all(axis=1)].sum(axis=0)
-        return bool((backlog <= free.sum(axis=1) + self.free[:, self.matching].sum(axis=1)).all())
+        backlog = requests[(requests <= self.free[:, nodes].max(axis=1)).all(axis=1)].sum(axis=0)
+        return bool((backlog <= self.free[:, self.matching].sum(axis=1)).all())
 
     def _why_not_on_available(self) -> Finding:
         if not len(self.domains_with_room(self.free)):
@@ -207,10 +226,10 @@ class Fit:
             return Finding(Cause.FRAGMENTED, "Some nodes had enough free GPU capacity, but on devices in partial use.")
         if filters:
             names = joined(item.name for item in filters)
-            return Finding(Cause.CONSTRAINTS, f"{counted(int(has_room.sum()), 'node')} had room. Rejected by {names}.")
+            return Finding(Cause.CONSTRAINTS, f"{names} rejected the {counted(int(has_room.sum()), 'node')} with room.")
         if len(self._pods) == 1:
             prefilter = self.evaluation.prefilter
-            return Finding(Cause.CONSTRAINTS, "" if prefilter is None else f"Rejected by {prefilter.plugin}.")
+            return Finding(Cause.CONSTRAINTS, "" if prefilter is None else f"{prefilter.plugin} rejected it.")
         cause = Cause.FRAGMENTED if self._state.plain(self.demand.pods).all() else Cause.CONSTRAINTS
         return Finding(
             cause, f"Enough was free in total, but fewer than {self.demand.needed:,} of its pods fit at once."
@@ -219,7 +238,7 @@ class Fit:
 
 def amount_text(resource: str, amount: int) -> str:
     """Format an amount with the name of its resource."""
-    text = format_amount(resource, amount)
+    text = "0 cores" if resource == CPU and not amount else format_amount(resource, amount)
     return text if text.endswith(("core", "cores")) else f"{text} {resource}"
 
 

@@ -13,6 +13,7 @@ from k8slab.analysis.explain.fit import Demand, Fit
 from k8slab.application.jobs.capacity import share_capacity
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.selection import SelectingQueue
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.errors import PluginError
@@ -88,7 +89,8 @@ class PastQueue:
         pods = self._running_pods()
         used = np.zeros((len(self._table.tenants), len(self._state.schema)), dtype=np.int64)
         np.add.at(used, self._table.tenant[self.job_of[pods]], self._state.pod_request[pods])
-        return np.asarray((used / share_capacity(self._state)).max(axis=1) / self._scheduler.tenant_weights())
+        capacity = share_capacity(self._state)  # type: ignore[arg-type]  # it only reads
+        return np.asarray((used / capacity).max(axis=1) / self._scheduler.tenant_weights())
 
     def why_held(self, job: int) -> Finding | None:
         """Say why a job that fits did not start, or return None if the queue gives no reason."""
@@ -96,6 +98,8 @@ class PastQueue:
         if queue.allocate is not None:
             when = "last call" if queue.every is None else f"last round, which it holds every {queue.every}"
             return Finding(Cause.QUEUE_ORDER, f"Queue {queue.name} had not allocated these pods in its {when}.")
+        if isinstance(queue, SelectingQueue):
+            return Finding(Cause.QUEUE_ORDER, f"It fit, but the agent of queue {queue.name} had not selected it.")
         if queue.when_blocked == "skip":
             return None
         before = self.jobs_before(job)

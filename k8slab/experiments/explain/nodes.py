@@ -3,21 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.explain.context import fault_text
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import listed
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import PODS
 from k8slab.experiments.explain.kept_nodes import why_kept
 from k8slab.experiments.explain.result import Event, RunExplanation, history_frame
 from k8slab.simulation.node_autoscaling.cloud import Lease
 from k8slab.units import counted, format_duration, joined
+
+_DRAIN_STEPS: Final = {
+    "drain": "a drain of {detail} began ({reason})",
+    "drained": "the drain had evicted all pods ({detail})",
+    "uncordon": "uncordon ({detail})",
+}
 
 
 def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExplanation:
@@ -31,7 +38,7 @@ def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExpla
     if when_ns < joined_ns:
         fate = f"At {format_duration(when_ns)}, it had not yet joined."
     elif when_ns >= removed_ns:
-        fate = _removal(diagnosis, name, removed_ns)
+        fate = _removal(diagnosis, node, removed_ns)
     else:
         when = "the end of the run" if at_ns is None else format_duration(at_ns)
         fate = f"At {when}, {_load(diagnosis, node, when_ns)} {why_kept(diagnosis, node, lease, when_ns)}".rstrip()
@@ -60,7 +67,8 @@ def _origin(diagnosis: Diagnosis, node: int, lease: Lease | None) -> tuple[str, 
     return f"was launched at {format_duration(lease.launched_ns)}{by} ({reasons}).", details
 
 
-def _removal(diagnosis: Diagnosis, name: str, removed_ns: int) -> str:
+def _removal(diagnosis: Diagnosis, node: int, removed_ns: int) -> str:
+    name = diagnosis.state.node_name(node)
     actions = diagnosis.run.frames.node_scaling
     actions = actions[(actions["node"] == name) & actions["action"].isin(["scale-down", "scale-down-empty", "removed"])]
     # The decision has the fuller reason, unless it failed and something else removed the node.
@@ -68,7 +76,10 @@ def _removal(diagnosis: Diagnosis, name: str, removed_ns: int) -> str:
     if not len(actions):
         return f"It was removed at {format_duration(removed_ns)}; the cause is unknown."
     reason = actions["reason"].iloc[0] or "no reason was recorded"
-    return f"It was removed at {format_duration(removed_ns)} by {actions['autoscaler'].iloc[0]} ({reason})."
+    diagnosis.state.seek(int(actions["time_ns"].iloc[0]))
+    is_down = NODE_STATES[diagnosis.state.node_state[node]] in (NodeState.NOT_READY, NodeState.UNKNOWN)
+    note = " It was not ready at that time." if is_down else ""
+    return f"It was removed at {format_duration(removed_ns)} by {actions['autoscaler'].iloc[0]} ({reason}).{note}"
 
 
 def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
@@ -91,7 +102,7 @@ def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
 
     def rows(frame: pd.DataFrame) -> list[dict[Any, Any]]:
         own = frame[(frame["node"] == name) & (frame["pod"].isna() if "pod" in frame else True)]
-        return own.to_dict("records")
+        return list(own.to_dict("records"))
 
     for row in rows(frames.node_intervals):
         yield round(row["launched_s"] * SECOND_NS), f"billing began in group {row['group']}"
@@ -100,10 +111,11 @@ def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
     for row in rows(frames.disruptions):
         yield row["time_ns"], f"{row['autoscaler']}: {row['decision']} ({row['detail'] or row['method']})"
     for row in rows(frames.faults):
-        yield row["start_ns"], f"fault {row['fault']} ({row['detail']}) until {format_duration(row['end_ns'])}"
+        end = format_duration(row["end_ns"])
+        yield row["start_ns"], f"{fault_text(row['fault'])} began, with the effect {row['detail']!r} until {end}"
     for row in rows(frames.health):
         yield row["time_ns"], f"detector {row['detector']} reported {row['condition']}"
     for row in rows(frames.healing):
-        yield row["time_ns"], f"{row['action']} {row['reason']} {row['detail']}".strip()
+        yield row["time_ns"], _DRAIN_STEPS.get(row["action"], "{action}").format_map(row).removesuffix(" ()")
     for row in rows(frames.events):
         yield row["time_ns"], f"{row['controller']} reported {row['event']}: {row['detail']}"

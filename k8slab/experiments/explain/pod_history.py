@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import listed
-from k8slab.analysis.explain.stays import BOUND, Spans, stay_ends
+from k8slab.analysis.explain.stays import BOUND, REMOVED, Spans, stay_ends
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.kueue.explanation import flavor_text
@@ -47,7 +47,16 @@ def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
     events += _kueue_events(diagnosis, pods.item(0))
     events += _controller_events(diagnosis, pods)
     events += _stay_events(diagnosis, stays)
+    events += _pending_ends(diagnosis, pods)
     return sorted(dict.fromkeys(events), key=lambda event: event[0])
+
+
+def _pending_ends(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
+    spans, event = diagnosis.spans, diagnosis.run.world.state.record(0).event_type
+    waits = spans.take(np.isin(spans.pod, pods) & (spans.node < 0) & (spans.last >= 0))
+    for at_ns, last in zip(waits.end_ns.tolist(), event[waits.last].tolist(), strict=True):
+        if last != BOUND:
+            yield at_ns, "was deleted while pending" if last == REMOVED else "failed while pending"
 
 
 def _stay_events(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:
@@ -82,7 +91,8 @@ def _controller_events(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
         action, reason, detail = (healing[name][row] for name in ("action", "reason", "detail"))
         yield healing["time_ns"].item(row), f"{_ACTIONS.get(action, 'its container ended')}: {reason} {detail}".strip()
     # The scheduler's own event says only that no node fits.
-    for row in np.flatnonzero(np.isin(events["pod_row"], pods) & (events["controller"] != world.scheduler.name)):
+    is_informative = events["controller"] != world.scheduler.name
+    for row in np.flatnonzero(np.isin(events["pod_row"], pods) & is_informative).tolist():
         controller, event, detail = (events[name][row] for name in ("controller", "event", "detail"))
         yield events["time_ns"].item(row), f"{controller} reported {event}: {detail}"
     journal = world.state.journal.columns(copy=False)

@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.explain.causes import MEANINGS, Cause
-from k8slab.analysis.explain.context import describe
+from k8slab.analysis.explain.context import autoscaler_message, describe
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import listed
 from k8slab.analysis.explain.waits import Waits, default_samples, moments, totals_frame, typical_moment, with_causes
@@ -87,10 +87,13 @@ class PodStory:
         details.append(self._ending(longest, "The wait" if len(lengths_ns) == 1 else "The longest wait"))
         if self._checked["sampled"].any():
             details.append(f"The split by cause is estimated from {len(self._checked):,} moments of the waiting.")
-        result = self._result(f"{answer}{MEANINGS[main]}.", details, self._stay_after(longest))
-        return replace(
-            result, cause=main.value, rejection=self._rejection(main, *typical_moment(self._checked, main)[:2])
-        )
+        pod, at_ns, _ = typical_moment(self._checked, main)
+        self._diagnosis.state.seek(at_ns)
+        sentences = [f"{answer}{MEANINGS[main]}.", *autoscaler_message(self._diagnosis, pod, main)]
+        if not len(self._stays.pod):
+            sentences.append("It never ran.")
+        result = self._result(" ".join(sentences), details, self._stay_after(longest))
+        return replace(result, cause=main.value, rejection=self._rejection(main, pod, at_ns))
 
     def _at(self, at_ns: int, events: list[Event]) -> RunExplanation:
         waits, stays, start = self._waits, self._stays, f"At {format_duration(at_ns)}, {self._kind} {self._name}"
@@ -132,13 +135,20 @@ class PodStory:
         if self._is_open(wait):
             text = f"{subject} had not ended when the run did."
         elif self._stay_after(wait) is None:
-            text = f"{subject} ended at {format_duration(end_ns)}, when the {self._kind} failed or was deleted."
+            text = f"{subject} ended at {format_duration(end_ns)}, when the {self._kind} {self._ended_unbound()}."
         else:
             stays = self._stays.take(self._stays.start_ns == end_ns)
             text = f"{subject} ended at {format_duration(end_ns)}{wait_end(self._diagnosis, stays)}."
         history = self._run.history
-        overtaking = np.count_nonzero((history.arrived_ns > start_ns) & (history.bound_ns < end_ns))
-        return f"{text} Meanwhile, {counted(overtaking, 'pod')} arrived and got a node." if overtaking else text
+        overtaking = np.flatnonzero((history.arrived_ns > start_ns) & (history.bound_ns < end_ns))
+        if self._kind == "job":
+            jobs = self._run.frames.job_outcomes.table.jobs_of(overtaking)
+            overtaking = np.unique(jobs[jobs >= 0])
+        count = counted(len(overtaking), self._kind)
+        return f"{text} Meanwhile, {count} arrived and started." if len(overtaking) else text
+
+    def _ended_unbound(self) -> str:
+        return "failed" if self._run.world.state.pod_alive[self._pods].any() else "was deleted"
 
     def _rejection(self, cause: Cause, pod: int, at_ns: int) -> Explanation | None:
         if cause not in _REJECTED:

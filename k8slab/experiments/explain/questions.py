@@ -29,10 +29,16 @@ _NO_CAUSES: Final = "an earlier release saved this run, without the causes of it
 class RunExplanations:
     """The explaining methods of a `Run`, whose `RunRecord` provides the attributes."""
 
-    diagnosis: Diagnosis
-    wait_tables: WaitTables | None
-    waiting_kind: str
     until_ns: int
+
+    if TYPE_CHECKING:
+
+        @property
+        def diagnosis(self) -> Diagnosis: ...
+        @property
+        def wait_tables(self) -> WaitTables | None: ...
+        @property
+        def waiting_kind(self) -> str: ...
 
     def explain(
         self, name: str | None = None, at: str | float | None = None, *, kind: str | None = None
@@ -168,7 +174,7 @@ class SavedExplanations(RunExplanations):
     """The explanations that remain without the journal."""
 
     @property
-    def diagnosis(self) -> Never:  # type: ignore[override]
+    def diagnosis(self) -> Never:
         raise InputError(_NO_CAUSES if self.wait_tables is None else _NO_JOURNAL)
 
     def explain(

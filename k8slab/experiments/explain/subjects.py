@@ -88,6 +88,6 @@ def _longest_wait(diagnosis: Diagnosis, at_ns: int | None, kind: str | None) -> 
     if not len(waits.pod):
         when = "" if at_ns is None else " at that time"
         raise InputError(f"no {kind} waited{when}. Pass the name of a pod, job, workload or node to explain")
-    rows = _total_ns(diagnosis, waits).argmax(keepdims=True)
+    rows = np.array([_total_ns(diagnosis, waits).argmax()])
     rows = rows if kind == "pod" else diagnosis.run.frames.job_outcomes.table.jobs_of(rows)
     return _explain_rows(diagnosis, kind, _names(diagnosis, kind)[rows[0]], rows, at_ns)

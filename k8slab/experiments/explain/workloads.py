@@ -10,6 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.fit import listed
 from k8slab.analysis.explain.waits import default_samples, moments, pod_waits, totals_frame, with_causes
 from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler
 from k8slab.domain.instants import SECOND_NS
@@ -27,19 +28,13 @@ _LIMITS: Final = {
 
 def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> RunExplanation:
     """Explain the latest scaling decision before a time, or else the one that set the most replicas."""
-    run, state = diagnosis.run, diagnosis.state
+    run = diagnosis.run
     name = run.world.workloads.names[owner]
     scaling = run.frames.scaling[run.frames.scaling["workload"] == name]
     rescales = scaling[scaling["desired"] != scaling["replicas"]]
     when_ns = run.until_ns if at_ns is None else at_ns
-    state.seek(when_ns)
-    pods = np.flatnonzero(state.pod_owner == owner)
-    pods = pods[state.pod_leaving[pods] == 0]
-    bound = int(np.count_nonzero(state.pod_node[pods] >= 0))
-    pending = np.count_nonzero(state.is_pending(pods))
     when = "the end of the run" if at_ns is None else format_duration(at_ns)
-    answer = f"At {when}, {run.world.workloads.spec(owner).kind} {name} had {counted(bound, 'pod')} on nodes"
-    answer += f" and {pending:,} pending." if pending else "."
+    answer = f"At {when}, {_status(diagnosis, owner, when_ns, rescales)}"
     if at_ns is None and len(rescales):
         low, high = (function(rescales[["replicas", "desired"]].to_numpy()) for function in (np.min, np.max))
         answer += f" It was rescaled {counted(len(rescales), 'time')}, between {low:,} and {high:,} replicas."
@@ -48,11 +43,34 @@ def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> Run
         shown = scaling[scaling["time_ns"] <= when_ns].tail(1)
     details = []
     for row in shown.to_dict("records"):
-        answer += f" At {format_duration(row['time_ns'])}, autoscaler {row['autoscaler']} {_change(row)}."
+        answer += f" At {format_duration(row['time_ns'])}, its autoscaler {_change(row)}."
         details.append(_arithmetic(diagnosis, row))
     details += _latest_sample(diagnosis, name, when_ns)
     details += _waiting(diagnosis, owner, at_ns)
     return RunExplanation("workload", name, answer, tuple(details), history_frame(_events(diagnosis, name, scaling)))
+
+
+def _status(diagnosis: Diagnosis, owner: int, at_ns: int, rescales: pd.DataFrame) -> str:
+    """Count a workload's pods at a time, and name those that could not run or terminate."""
+    run, state = diagnosis.run, diagnosis.state
+    spec, simulation = run.world.workloads.spec(owner), run.simulation
+    state.seek(at_ns)
+    pods = np.flatnonzero(state.pod_owner == owner)
+    bound = pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)]
+    text = f"{spec.kind} {spec.name} had {counted(len(bound), 'pod')} on nodes"
+    if pending := np.count_nonzero(state.is_pending(pods)):
+        text += f" and {pending:,} pending"
+    # Only autoscalers record their changes of the replicas.
+    has_other_writers = run.world.parts.updater is not None or simulation.controllers or simulation.manual_actions
+    if spec.kind in ("Deployment", "StatefulSet") and not has_other_writers:
+        later = rescales.loc[rescales["time_ns"] > at_ns, "replicas"]
+        text += f", of {later.iloc[0] if len(later) else run.world.workloads.desired(owner):,} desired"
+    stuck = np.intersect1d(diagnosis.filters.stuck_pods(), pods)
+    if not len(stuck):
+        return f"{text}."
+    names = listed(f"{state.pod_name(pod)} on {state.node_name(state.pod_node.item(pod))}" for pod in stuck.tolist())
+    rule = " A StatefulSet replaces a pod only once it is gone." if spec.kind == "StatefulSet" else ""
+    return f"{text}. Still terminating on a node that was down or cordoned: {names}.{rule}"
 
 
 def _change(row: dict[Any, Any]) -> str:
@@ -117,13 +135,15 @@ def _latest_sample(diagnosis: Diagnosis, name: str, at_ns: int) -> list[str]:
     if not len(samples):
         return ["No HPA or threshold autoscaler scales it."]
     samples = samples[samples["time_ns"] == samples.loc[samples["time_ns"] <= at_ns, "time_ns"].max()]
-    return [
+    return [*map(_sample_text, samples.to_dict("records"))]
+
+
+def _sample_text(row: dict[Any, Any]) -> str:
+    value = "unavailable" if math.isnan(row["value"]) else f"{row['value']:g} {row['unit']}".rstrip()
+    return (
         f"In the sample of {format_duration(row['time_ns'])}, with {row['ready']:,} of {row['replicas']:,} replicas "
-        f"ready, {row['metric']} was {'unavailable' if math.isnan(row['value']) else format(row['value'], 'g')}, for a "
-        f"target of {row['target']:g} {row['unit']}".rstrip()
-        + "."
-        for row in samples.to_dict("records")
-    ]
+        f"ready, {row['metric']} was {value}, for a target of {row['target']:g}."
+    )
 
 
 def _waiting(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> list[str]:
@@ -151,7 +171,7 @@ def _events(diagnosis: Diagnosis, name: str, scaling: pd.DataFrame) -> Iterator[
         used = "" if math.isnan(row["utilization_percent"]) else f"{row['metric']} {row['utilization_percent']:g} %, "
         yield (
             row["time_ns"],
-            f"{row['autoscaler']} {_change(row)} ({used}proposal {row['proposed']:,}; {_conditions(row)})",
+            f"the autoscaler {_change(row)} ({used}proposal {row['proposed']:,}; {_conditions(row)})",
         )
     for row in frames.rollouts[frames.rollouts["workload"] == name].to_dict("records"):
         yield (

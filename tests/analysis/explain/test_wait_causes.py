@@ -5,6 +5,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError
+from tests.support.kubernetes.dumps import node
 from tests.support.kueue.manifests import jobs, two_teams
 from tests.support.simulation.small_inputs import nodes, pods
 
@@ -44,6 +45,24 @@ def test_cordoned_node_is_the_cause_only_if_it_could_hold_the_backlog():
     health = sim.Health(drains=[sim.Drain(node="n1", at=0)])
     workload = pods(name=list("abc"), cpu=4, arrival_s=10, duration_s=100)
     assert causes(nodes(2), workload, health=health) == {"full": 200, "nodes unavailable": 100}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("duration", [700, 5000])
+def test_outage_is_the_cause_if_anti_affinity_rejects_the_other_nodes(duration):
+    spread = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": "kubernetes.io/hostname"}
+    spec = {
+        "containers": [{"name": "db", "resources": {"requests": {"cpu": "3"}}}],
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [spread]}},
+    }
+    template = {"metadata": {"labels": {"app": "db"}}, "spec": spec}
+    deployment = {"replicas": 2, "selector": spread["labelSelector"], "template": template}
+    objects = [*(node(name) for name in "ab"), {"kind": "Deployment", "metadata": {"name": "db"}, "spec": deployment}]
+    faults = [sim.ListedFailures(events=[{"node": "b", "at": 10, "duration": duration}])]
+    run = k8slab.Simulation.from_kubernetes(objects, faults=faults).run(1000)
+    assert list(run.wait_causes()["cause"]) == ["nodes unavailable"]
+    assert "A listed failure affected 1 of them" in run.explain().text
+    assert "of 2 desired. Still terminating" in run.explain("default/db", at=600).answer
 
 
 def test_preemptor_waits_for_its_victim():
