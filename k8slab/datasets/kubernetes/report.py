@@ -154,7 +154,10 @@ _MESSAGES: Final = {
     "steady-metric": ("autoscaler metric", "Assumed that {0} without a current value will start on target: {1}."),
     "container-metric": ("ContainerResource metric", "Applied {0} to the whole pod: {1}."),
     "node-pool-setting": ("NodePool setting", "Ignored {0} that no known instance type or resource models: {1}."),
-    "estimated-price": ("catalog", "No catalog is given, so NodePools launch these types, at estimated prices: {1}."),
+    "estimated-price": (
+        "catalog", "No catalog is given, so NodePools launch these types, at estimated prices: {1}. Each is also "
+        "taken to be available as spot capacity, at about a third of the price."
+    ),
     "no-instance-type": (
         "NodePool", "Skipped {0} whose requirements no known instance type meets: {1}. Give a catalog with such types."
     ),

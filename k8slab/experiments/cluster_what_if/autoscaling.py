@@ -13,6 +13,7 @@ import pandas as pd
 from k8slab.application.node_autoscaling.karpenter.pools import DRIFTED_LABEL
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
 from k8slab.experiments.cluster_what_if.steady_state import SteadyState
 from k8slab.units import counted, format_duration, joined
 
@@ -40,6 +41,7 @@ class Autoscaling:
     cost_after     : when the cluster has come to rest after the change
     cost_unchanged : when it has come to rest without the change
     still_drifted  : the drifted nodes that are not replaced
+    is_estimated   : whether a price is estimated, because no catalog has it
     """
 
     name: str
@@ -48,6 +50,7 @@ class Autoscaling:
     cost_after: float
     cost_unchanged: float
     still_drifted: tuple[str, ...]
+    is_estimated: bool = False
 
     @property
     def summary(self) -> dict[str, Any]:
@@ -81,10 +84,28 @@ class Autoscaling:
         span = format_duration(round(summary["autoscaled_s"]) * SECOND_NS)
         sentences.append(f"{self.name} {joined(actions)} within {span}.")
         difference = self.cost_after - self.cost_before
-        sentences.append(f"Its nodes cost {self.cost_after:,.3f} per hour ({difference:+,.3f}).")
+        subject = "At estimated prices, its nodes" if self.is_estimated else "Its nodes"
+        sentences.append(f"{subject} cost {self.cost_after:,.3f} per hour ({difference:+,.3f}).")
         if not np.isclose(self.cost_unchanged, self.cost_before):
             sentences.append(f"Without the change, it would also act, and reach {self.cost_unchanged:,.3f} per hour.")
         return sentences
+
+    def own_outage(self, pods: pd.DataFrame, outages: list[str]) -> list[Notice]:
+        """Return a notice if the autoscaler acts although its own pods are gone and fit on no remaining node.
+
+        The simulated autoscaler needs no pod. Its workload is recognized by its name.
+        """
+        launched = self.nodes.loc[self.nodes["action"] == "launched", "node"]
+        remaining = pods[(pods["to_node"] != "") & ~pods["to_node"].isin(launched)]
+        own = (name for name in outages if self.name.lower() in name.partition("/")[2])
+        down = [name for name in own if name not in set(remaining["workload"])]
+        if not down or not len(self.nodes):
+            return []
+        message = (
+            f"{self.name} itself has no pod left, and {joined(down)} fits on none of the remaining nodes. It would "
+            "then launch no node, not even for itself, although the simulation lets it act."
+        )
+        return [Notice("autoscaler-down", message, len(down))]
 
 
 def autoscaling_of(

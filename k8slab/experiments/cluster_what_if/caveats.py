@@ -66,6 +66,14 @@ def outage_by_chance(workloads: list[str]) -> Notice:
     return Notice("outage-by-chance", message, len(workloads))
 
 
+def absent_volumes(workloads: list[str]) -> list[Notice]:
+    """Return the notice for workloads that cannot be placed again, because the dump lacks their volumes."""
+    if not workloads:
+        return []
+    message = f"It is unknown where the pods of {_named(workloads, 'workload')} can run: the dump lacks their volumes."
+    return [Notice("absent-volumes", message, len(workloads))]
+
+
 def applied_autoscalers(before: Dump, after: Dump) -> list[Notice]:
     """Return the caveat for the HorizontalPodAutoscalers that a change adds."""
     kind = "HorizontalPodAutoscaler"

@@ -27,7 +27,7 @@ from k8slab.experiments.cluster_what_if.change import Change, select_nodes, zone
 from k8slab.experiments.cluster_what_if.checks import verdict
 from k8slab.experiments.cluster_what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.experiments.cluster_what_if.findings.remedies import Remedy, RemedySearch
-from k8slab.experiments.cluster_what_if.findings.table import DEFAULT_FAILURES, Finding
+from k8slab.experiments.cluster_what_if.findings.table import DEFAULT_FAILURES, Finding, lacking_volumes
 from k8slab.experiments.cluster_what_if.headroom import add_replicas, find_workload
 from k8slab.experiments.cluster_what_if.kueue import Decision, admit_applied, decisions_table
 from k8slab.experiments.cluster_what_if.losses import LossAnswer, loss_answer
@@ -65,6 +65,7 @@ _NOT_SETTLED: Final = Notice("not-settled", "Pods are still being evicted or rep
 _DEPENDS_ON_ORDER: Final = Notice(
     "depends-on-order", "It succeeds or fails depending on the order in which pods are placed, which is left to chance."
 )
+_ESTIMATED_PRICES: Final = ("estimated-price", "group-price")
 _MAX_ORDERS: Final = 12
 # Limits the time for further orders to that of one question about a cluster of this many pods.
 _PODS_IN_ALL_ORDERS: Final = 500
@@ -301,7 +302,7 @@ class Evaluation:
             stopped_at=after.stopped_at,
             rollouts=rollouts,
             admissions=decisions_table(self._decisions),
-            unevaluated=self._unevaluated(after, checks.report),
+            unevaluated=(*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(pods))),
             fail_on=self._fail_on,
             later_blockers=outcome_table(self._later_blockers(after, order)) if after.stopped_at else None,
         )
@@ -316,8 +317,10 @@ class Evaluation:
     def _with_autoscaling(self, answer: ChangeAnswer, name: str, after: SteadyState) -> ChangeAnswer:
         since_ns = after.start_ns if self._change.takes_nodes_away else 0
         zones = dict(zip(answer.nodes["node"], answer.nodes["zone"], strict=True))
+        is_estimated = any(notice.code in _ESTIMATED_PRICES for notice in answer.notices)
         autoscaling = autoscaling_of(name, after, self._unchanged_with_autoscaler(), since_ns, zones)
-        unevaluated = answer.unevaluated
+        autoscaling = replace(autoscaling, is_estimated=is_estimated)
+        unevaluated = (*answer.unevaluated, *autoscaling.own_outage(answer.pods, answer.outages))
         edits_pools = self._dump.of("NodePool") != self._baseline.dump.of("NodePool")
         if edits_pools and autoscaling.still_drifted:
             message = (

@@ -70,12 +70,15 @@ class LossAnswer(Answer):
         if unsafe := self.unsafe:
             names = f": {joined(unsafe)}" if len(unsafe) <= _MAX_NAMED else ""
             sentences = [f"Unsafe. {len(unsafe):,} of {total} cannot be lost{names}."]
+            if unknown := self.summary["not_evaluated"]:
+                sentences.append(f"The loss of {unknown:,} more is not confirmed.")
         elif self.unevaluated:
             sentences = [f"Not evaluated. The loss of {self.summary['not_evaluated']:,} of {total} is not confirmed."]
         else:
             sentences = [f"Safe. Any one of {total} can be lost."]
         if outages := int(np.count_nonzero(self.losses["outages"])):
-            sentences.append(f"The loss of {outages:,} of them causes an outage.")
+            of_all = f"the {total}" if unsafe else "them"
+            sentences.append(f"The loss of {outages:,} of {of_all} causes an outage.")
         return " ".join(sentences)
 
     @property

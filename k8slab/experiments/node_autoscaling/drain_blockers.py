@@ -80,6 +80,8 @@ class DrainBlockers:
             status = int(self.statuses[index])
             if status > STAYS:
                 yield Blocker(node, STORAGE if status == LOCAL else POD, BLOCK_REASONS[status], row)
+            elif self.budget_counts[row] > 1:
+                yield Blocker(node, BUDGET, "more than one budget selects the pod, so it cannot be evicted", row)
             else:
                 budget = budgets[int(pod_budgets[index])]
                 yield Blocker(node, BUDGET, f"budget {budget.namespace}/{budget.name} allows no disruption", row)

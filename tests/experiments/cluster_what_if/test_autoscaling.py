@@ -78,3 +78,18 @@ def test_answer_says_that_the_dump_has_no_autoscaler():
     answer = k8slab.ClusterWhatIf([*karpenter()[:2], *PODS]).change(drain="a", with_autoscalers=True)
     assert (answer.ok, answer.autoscaling) == (False, None)
     assert "no autoscaler acts" in answer.text
+
+
+@pytest.mark.parametrize(("cores", "verdict"), [("2", "not evaluated"), ("100m", "safe")])
+def test_autoscaler_cannot_launch_the_node_that_its_own_pod_needs(cores, verdict):
+    own = autoscaled.replicas("karpenter", ["a"], {"cpu": cores}, namespace="kube-system")
+    web = autoscaled.replicas("web", ["b"], {"cpu": "3"})
+    answer = k8slab.ClusterWhatIf([*karpenter(), *own, *web]).change(lose_zone="a", with_autoscalers=True)
+    assert answer.verdict == verdict
+    assert ("Karpenter itself has no pod left" in answer.text) == (verdict != "safe")
+
+
+def test_cost_without_a_catalog_is_called_an_estimate():
+    answer = k8slab.ClusterWhatIf([*karpenter(), *PODS]).change(lose_zone="a", with_autoscalers=True)
+    assert "At estimated prices, its nodes cost" in answer.text
+    assert any("available as spot capacity" in notice.message for notice in answer.caveats)

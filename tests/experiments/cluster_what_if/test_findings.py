@@ -189,3 +189,10 @@ def test_scaling_a_workload_of_keda_is_not_evaluated(scaler):
     assert (scaled.verdict, "KEDA" in scaled.text) == ("not evaluated", True)
     assert cluster.apply(manifest("Deployment", "web", replicas=1)).ok
     assert cluster.apply(manifest("Deployment", "other")).ok
+
+
+def test_running_pod_whose_claim_the_dump_lacks_is_not_evaluated():
+    template = pod_spec(volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])
+    answer = k8slab.ClusterWhatIf([node("a"), node("b"), *running("Deployment", "db", ["a"], template)]).drain("a")
+    assert (answer.verdict, answer.untested_findings) == ("not evaluated", [])
+    assert "the dump lacks their volumes" in answer.text

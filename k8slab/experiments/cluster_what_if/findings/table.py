@@ -25,6 +25,7 @@ EVICTION_LOOP: Final = "eviction loop"
 OUTAGE: Final = "outage"
 DEFAULT_FAILURES: Final = (*outcomes.FAILURES, STUCK_ROLLOUT, NOT_ADMITTED, EVICTION_LOOP)
 KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED)
+_ABSENT_VOLUME: Final = r'persistentvolume(?:claim)? "[^"]*" not found'
 
 
 class Finding(NamedTuple):
@@ -75,11 +76,24 @@ def findings_of(answer: ChangeAnswer) -> list[Finding]:
     for row in map(Outcome._make, [*answer.pods.to_numpy().tolist(), *later]):
         by_workload[row.workload or row.pod].append(row)
     found = [*_of_pods(by_workload), *_of_controllers(answer), *_outages(answer.workloads, by_workload)]
+    undecided = set(lacking_volumes(answer.pods))
+    found = [item for item in found if item.workload not in undecided or item.finding not in (outcomes.PENDING, OUTAGE)]
     if answer.stopped_at and not any(item.finding == outcomes.BLOCKED for item in found):
         found.append(Finding("", outcomes.BLOCKED, 0, answer.stopped_at, "its pods do not terminate"))
     return sorted(
         found, key=lambda item: (item.finding not in answer.fail_on, KINDS.index(item.finding), item.workload)
     )
+
+
+def lacking_volumes(pods: pd.DataFrame) -> list[str]:
+    """Return the workloads whose moved pods are Pending only because the dump lacks their volumes.
+
+    A pod cannot run without its claim and its volume, so the cluster has them.
+    """
+    pending = pods[pods["outcome"] == outcomes.PENDING]
+    is_lacking = (pending["from_node"] != "") & pending["reason"].str.contains(_ABSENT_VOLUME)
+    by_workload = is_lacking.groupby(pending["workload"].where(pending["workload"] != "", pending["pod"])).all()
+    return list(by_workload.index[by_workload])
 
 
 def as_frame(findings: list[Finding], fail_on: Iterable[str]) -> pd.DataFrame:
