@@ -66,7 +66,8 @@ class Candidates:
             model.free(), model.needs, waiting.pods, waiting.needed, model.domains(job, waiting), self._running, later
         )
         tried = later[:count]
-        return self._place[tried[tried >= 0]].tolist()
+        places: list[int] = self._place[tried[tried >= 0]].tolist()
+        return places
 
     def remove(self, places: list[int]) -> None:
         """Record that the jobs at these places have stopped."""

@@ -124,7 +124,7 @@ class PreemptivePass(SchedulingPass):
         places = self._progress.position[waiting[~parts.tracker.is_extra[waiting]]]
         places = np.sort(places[places >= first])
         # With "wait", a job that cannot start matters too.
-        if len(places) > 1 and self._candidates and parts.queue.when_blocked != "wait" and not parts.force:
+        if len(places) > 1 and parts.queue.when_blocked != "wait" and not parts.force and self._candidates:
             places = places[self._candidates.may_make_room(places, self._free.total)]
         turns: list[int] = places[::-1].tolist()
         return turns

@@ -188,7 +188,7 @@ def test_error_in_a_node_score_is_raised_from_the_loop():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["timeouts", "priorities", "faults", "order"] * 2)))
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["timeouts", "priorities", "faults", "order", "fgd"] * 2)))
 def test_loop_equals_a_step_by_step_run_with_flavors_that_change_pods(seed, feature):
     assert compiled_attempts((feature, "kueue", "flavors"), seed) > 0
 
