@@ -99,6 +99,7 @@ def test_variants_zoom_together_and_bars_never_overlap(page, show):
     assert all(zoomed < whole for zoomed, whole in zip(drawn(page, bar_counts), before, strict=True))
     start = drawn(page, "view.range.start")
     page.mouse.down()
+    page.wait_for_timeout(400)  # a drag must also work after a pause
     page.mouse.move(*point_at(page, 0.3, 0.5), steps=3)
     page.mouse.up()
     assert drawn(page, "view.range.start") > start

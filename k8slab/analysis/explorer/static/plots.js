@@ -2,7 +2,8 @@
 "use strict";
 
 const FONT = "system-ui, Helvetica, Arial, sans-serif";
-const PIXELS_PER_TICK = 120;
+const PIXELS_PER_TICK = 84;
+const LONG_PRESS_MS = 60000;
 
 /** One glyph with its data. `add` collects rows, and `show` replaces the drawn ones by them. */
 class Layer {
@@ -90,7 +91,7 @@ class Scale {
 
   /** Return round positions whose labels fit between the edges. */
   ticks(axis) {
-    const step = axis.steps.find((size) => size >= PIXELS_PER_TICK * 0.7 * this.perPixel) ?? this.end - this.start;
+    const step = axis.steps.find((size) => size >= PIXELS_PER_TICK * this.perPixel) ?? this.end - this.start;
     const ticks = [];
     for (let count = Math.ceil(this.start / step); count * step <= this.end; count++) ticks.push(count * step);
     const margin = (at) => 3.5 * axis.tick(at).length;
@@ -127,6 +128,8 @@ function addNavigation(plot, dimensions) {
 
 /** Show each plot of a map in its container. Plots that share a range must belong to one document. */
 async function showPlots(containers) {
+  // Bokeh ignores a drag that starts more than 300 ms after the button went down, because it takes that for a press.
+  Bokeh.require("core/ui_gestures").UIGestures.press_threshold = LONG_PRESS_MS;
   const plots = new Bokeh.Document();
   const targets = [];
   for (const [plot, container] of containers) {
