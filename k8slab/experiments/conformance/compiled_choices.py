@@ -104,22 +104,28 @@ def _batch_decisions(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> It
 
 def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterator[dict[str, int]]:
     """Yield each pod's node by compiled path, on the state as it is when the next item is requested."""
+    from k8slab.policies.engine.compiled import tie_break_args
     from k8slab.policies.incremental.pod_classes import class_label_keys
     from k8slab.policies.incremental.resident_scan import ResidentScan, cannot_keep_scan
     from k8slab.policies.incremental.service import PlacementService
+    from k8slab.policies.resident.cache import TableCache
 
     service, nodes, pods = PlacementService(policy, state), state.node_columns(), state.pod_columns(rows)
     label_keys = class_label_keys(policy, nodes, pods)
     unsupported = cannot_keep_scan(policy, nodes, pods)
     scan = unsupported or ResidentScan.build(policy, state, nodes, pods, label_keys, 0, "lowest")
+    cache = TableCache(policy, state)
     for row in rows[:, np.newaxis]:
         indexed = sum(use.attempts for use in service.paths if use.path == "tree")
         node_row = service.place(row).item()
         service.forget(row)
         used_index = sum(use.attempts for use in service.paths if use.path == "tree") > indexed
         chosen = {"incremental tree": node_row} if used_index else {}
-        if not isinstance(scan, str) and scan.sync(state.node_columns()):
-            decisions = scan.decide(state.node_columns(), state.pod_columns(row), 0)
+        if not isinstance(scan, str) and scan.sync(nodes := state.node_columns()):
+            pod = state.pod_columns(row)
+            with cache.current(nodes) as tables:
+                decisions = tables and tables.decide(pod, tie_break_args(pod, 0, "lowest"))
+            decisions = decisions or scan.decide(nodes, pod, 0)
             assert decisions is not None, "every pod is a sample"
             chosen["incremental scan"] = decisions.node_rows.item()
         yield chosen
