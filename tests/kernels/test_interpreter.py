@@ -19,9 +19,9 @@ from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.utilization import usage
 from k8slab.policies.trial_placement import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
-from tests.policies.trials.test_trials import DEFAULT, bind_some, exercise
 from tests.support.paths import ROOT
 from tests.support.scheduling.changing_cluster import ChangingCluster
+from tests.support.scheduling.trials import DEFAULT, bind_some, exercise
 
 
 @kernel

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from benchmarks.generated import constraint
 from k8slab import Simulation, Workload
 from k8slab import simulation as sim
 from k8slab.application.disruption.budgets import DisruptionBudgets
@@ -23,6 +24,8 @@ from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.run_tables import TABLES
 from k8slab.policies.incremental.placer import Placer
+from k8slab.policies.resident import cache
+from k8slab.policies.trials.compiled import CompiledTrial
 from k8slab.simulation.health.heartbeats import Heartbeats
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 
@@ -223,3 +226,44 @@ def test_balanced_and_limited_scans_are_identical_without_fast_paths(soft_taints
     assert quick == run_tables(simulation)
     assert any("removed" in row for row in quick["node_scaling"])
     assert any("max cluster cpu limit" in row for row in quick["events"])
+
+
+def constrained_services(seed: int) -> Simulation:
+    random = Random(seed)
+    node = sim.InstanceType(name="x4", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2)
+    groups = [sim.NodeGroup(name=zone, instance_type=node, zone=zone, initial=2, max_size=8) for zone in "abc"]
+    web = [
+        sim.Deployment(
+            kind or "plain",
+            {"cpu": random.choice(["500m", "1"]), "memory": "1Gi"},
+            labels={"app": kind or "plain"},
+            replicas=3,
+            load=sim.Load(random.choice([2, 4]), swing=0.9, period="30m"),
+            spec=constraint(kind, kind),
+        )
+        for kind in ("", "hard-anti", "soft-anti", "hard-spread")
+    ]
+    budget = sim.DisruptionBudget(name="spread", workload="hard-spread", max_unavailable=1)
+    nodes = sim.ClusterAutoscaler(groups=groups, unneeded_time="2m", delay_after_add="1m", scan_interval="30s")
+    scalers = [nodes, *(sim.HorizontalAutoscaler(each.name, 1, 12) for each in web)]
+    agent = sim.DaemonSet("agent", {"cpu": "100m"})
+    health = sim.Health(budgets=[budget])
+    return Simulation(sim.cluster_of(groups), [*web, agent], autoscalers=scalers, health=health, seed=seed)
+
+
+@pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Pods used more CPU")
+def test_cluster_autoscaler_is_identical_with_the_numpy_plugins(monkeypatch):
+    drains = []
+    drain_in_order = CompiledTrial.drain_in_order
+    monkeypatch.setattr(CompiledTrial, "drain_in_order", lambda *args: drains.append(1) or drain_in_order(*args))
+    monkeypatch.setattr("k8slab.policies.incremental.scan_cache.SHORT_RUN", 0)
+    compiled = run_tables(constrained_services(1))
+    assert drains
+    drains.clear()
+    disable_fast_paths(monkeypatch)
+    monkeypatch.setattr("k8slab.policies.incremental.scan_cache.SHORT_RUN", 10**9)
+    monkeypatch.setattr(cache, "has_kernels", lambda _: False)
+    assert compiled == run_tables(constrained_services(1))
+    assert not drains
+    assert all(any(action in row for row in compiled["node_scaling"]) for action in ("'scale-up'", "'scale-down'"))
