@@ -1,10 +1,14 @@
 """`Run.explain`, `Run.at` and `Counterfactual.first_difference`, also after saving."""
 
+import json
+
 import pandas as pd
 import pytest
+from typer.testing import CliRunner
 
 import k8slab
 from k8slab import simulation as sim
+from k8slab.cli import app
 from k8slab.errors import InputError, UnknownName
 from tests.support.simulation.small_inputs import nodes, pods
 
@@ -153,3 +157,10 @@ def test_first_difference_gives_the_cause_of_the_wait_on_one_side():
     text = run.counterfactual(queue="easy").first_difference().text
     assert "pod c was bound to n0 under queue=easy, but not under queue=fcfs" in text
     assert "behind job b" in text
+
+
+@pytest.mark.long
+def test_command_line_explains_a_job_without_kueue(tmp_path):
+    result = CliRunner().invoke(app, ["replay", "-q", "fcfs", "--explain", "100", "--json", "--out", str(tmp_path)])
+    (text,) = json.loads(result.stdout)["explanations"]
+    assert text.startswith("fcfs: Job 100 ")
