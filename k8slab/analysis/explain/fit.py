@@ -229,7 +229,8 @@ class Fit:
             return Finding(Cause.CONSTRAINTS, f"{names} rejected the {counted(int(has_room.sum()), 'node')} with room.")
         if len(self._pods) == 1:
             prefilter = self.evaluation.prefilter
-            return Finding(Cause.CONSTRAINTS, "" if prefilter is None else f"{prefilter.plugin} rejected it.")
+            detail = "" if prefilter is None else f"{prefilter.plugin} rejected it: {prefilter.message}."
+            return Finding(Cause.CONSTRAINTS, detail)
         cause = Cause.FRAGMENTED if self._state.plain(self.demand.pods).all() else Cause.CONSTRAINTS
         return Finding(
             cause, f"Enough was free in total, but fewer than {self.demand.needed:,} of its pods fit at once."

@@ -17,6 +17,7 @@ from k8slab.analysis.explain.waits import Waits, default_samples, moments, total
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.errors import InputError
 from k8slab.experiments.explain.decisions import decision_at, placement_of
 from k8slab.experiments.explain.pod_history import pod_events, wait_end
@@ -25,6 +26,8 @@ from k8slab.experiments.scheduling.explanation import Explanation
 from k8slab.units import counted, format_duration
 
 _CAUSES_DESCRIBED: Final = 4
+# The causes whose meaning alone does not say which filter or job it was.
+_NEED_DETAIL: Final = (Cause.CONSTRAINTS, Cause.RESERVATION, Cause.QUEUE_ORDER)
 # The causes for which the filters reject the pod.
 _REJECTED: Final = frozenset(Cause) - {Cause.DEPENDENCY, Cause.QUOTA, Cause.GANG, Cause.UNKNOWN}
 
@@ -87,9 +90,12 @@ class PodStory:
         details.append(self._ending(longest, "The wait" if len(lengths_ns) == 1 else "The longest wait"))
         if self._checked["sampled"].any():
             details.append(f"The split by cause is estimated from {len(self._checked):,} moments of the waiting.")
-        pod, at_ns, _ = typical_moment(self._checked, main)
-        self._diagnosis.state.seek(at_ns)
-        sentences = [f"{answer}{MEANINGS[main]}.", *autoscaler_message(self._diagnosis, pod, main)]
+        pod, at_ns, end_ns = typical_moment(self._checked, main)
+        detail = self._diagnosis.find(pod, at_ns, end_ns).detail
+        sentences = [f"{answer}{MEANINGS[main]}."]
+        if main in _NEED_DETAIL and detail:
+            sentences.append(f"At {format_duration(at_ns)}: {detail}")
+        sentences += autoscaler_message(self._diagnosis, pod, main)
         if not len(self._stays.pod):
             sentences.append("It never ran.")
         result = self._result(" ".join(sentences), details, self._stay_after(longest))
@@ -108,13 +114,28 @@ class PodStory:
         if len(current):
             nodes = listed(dict.fromkeys(self._run.world.state.node_names.take(stays.node[current]).to_array()))
             since = format_duration(stays.start_ns[current].max())
-            return self._result(f"{start} was on {nodes}, since {since}.", [], current.item(0))
+            answer = " ".join([f"{start} was on {nodes}, since {since}.", *self._troubles(current, at_ns)])
+            return self._result(answer, [], current.item(0))
         earlier = [event for event in events if event[0] <= at_ns]
         if not earlier:
             arrival = f" It arrived at {format_duration(events[0][0])}." if events else ""
             raise InputError(f"{self._kind} {self._name} had not arrived at {format_duration(at_ns)}.{arrival}")
         last_ns, last = earlier[-1]
         return self._result(f"{start} neither waited nor ran. At {format_duration(last_ns)}: {last}.", [], None)
+
+    def _troubles(self, stays: Ints, at_ns: int) -> list[str]:
+        """Say whether bound pods were terminating, or on nodes that were not ready."""
+        state = self._diagnosis.state
+        state.seek(at_ns)
+        sentences = []
+        if state.pod_leaving[self._stays.pod[stays]].any():
+            sentences.append("It was terminating." if self._kind == "pod" else "It had terminating pods.")
+        nodes = np.unique(self._stays.node[stays])
+        for code in np.unique(state.node_state[nodes]).tolist():
+            if NODE_STATES[code] is not NodeState.READY:
+                names = listed(map(state.node_name, nodes[state.node_state[nodes] == code].tolist()))
+                sentences.append(f"The state of {names} was {NODE_STATES[code].value}.")
+        return sentences
 
     def _is_open(self, wait: int) -> bool:
         """Return whether only the end of the run ended a wait."""

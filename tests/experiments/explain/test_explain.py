@@ -133,6 +133,7 @@ def test_replay_has_the_causes_of_each_queue(tmp_path):
     for one in (result, loaded):
         assert list(one.wait_causes()["cause"]) == ["full", "queue order", "full", "reservation"]
         assert "had a reservation for 1m 40s" in one.report()
+    assert "behind job b" in result.runs["easy"].explain("c").answer
     assert loaded.runs["easy"].explain("c").cause == "reservation"
 
 

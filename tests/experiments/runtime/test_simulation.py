@@ -158,7 +158,7 @@ def test_report_lists_health_settings_and_truncates_workloads(tmp_path):
     web = [Deployment(f"web-{n}", {"cpu": "10m"}) for n in range(9)]
     health = Health(budgets=[DisruptionBudget(name="web", workload="web-1", min_available=1)])
     report = Simulation(NODES, web, health=health).run("1m").to_html(tmp_path / "report.html")
-    table = report.read_text(encoding="utf-8").split("Inputs and settings")[1].split("Manifest")[0]
+    table = report.read_text(encoding="utf-8").split("<h2>Inputs and settings")[1].split("Manifest")[0]
     assert "<td>DisruptionBudget</td><td>name: web; workload: web-1;" in table
     assert "web-4" in table
     assert "web-5" not in table
