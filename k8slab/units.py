@@ -169,7 +169,7 @@ def format_duration(span_ns: int) -> str:
         unit, scale = next(((u, s) for u, s in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)) if seconds * s >= 1), ("ns", 1e9))
         return f"{sign}{_format_number(seconds * scale)}{unit}" if seconds else "0s"
     remaining = round(seconds) if seconds < 86_400 else 60 * round(seconds / 60)
-    parts = []
+    parts: list[str] = []
     for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
         count, remaining = divmod(remaining, size)
         if count or (parts and remaining):

@@ -54,7 +54,7 @@ def _rejections_html(frame: pd.DataFrame) -> str:
 
 
 def _numbers_html(table: pd.DataFrame) -> str:
-    return table.to_html(na_rep="", float_format=lambda number: f"{number:,.6g}")
+    return str(table.to_html(na_rep="", float_format=lambda number: f"{number:,.6g}"))
 
 
 def _folded(summary: str, html: str) -> str:

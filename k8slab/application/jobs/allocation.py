@@ -92,10 +92,9 @@ class Allocator:
             active = {*progress.running, *self._parts.tracker.waiting} - ending
             self._allocate(np.fromiter(active, dtype=np.int64), now_ns)
             progress.update_timed_speeds(now_ns)
+            self._update_speeds(now_ns)
             self._last_ns = now_ns
             self._round_ns = (now_ns // period_ns + 1) * period_ns if period_ns else NEVER
-        if self._sets_speeds:
-            self._update_speeds(now_ns)
         return min(self._round_ns, self._asked_ns)
 
     def _call_hooks(self, now_ns: int) -> None:
@@ -119,10 +118,13 @@ class Allocator:
         except Exception as error:
             where = f"queue {queue.name} at {format_duration(now_ns)}"
             raise PluginError(f"{where}: {name} failed with {type(error).__name__}: {error}") from error
+        self._update_speeds(now_ns)
 
     def _update_speeds(self, now_ns: int) -> None:
+        """Evaluate the speeds that a call of the user's object may have changed."""
         progress = self._inputs.progress
-        assert progress.speeds is not None
+        if not self._sets_speeds or progress.speeds is None:
+            return
         for job in sorted(progress.running):
             if progress.speeds.speed(job, now_ns) != progress.speed[job]:
                 progress.update_speed(job, now_ns)

@@ -195,4 +195,5 @@ def _first_of_group(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> Float
             links += [(row, row_of[name]) for name in parents.split(SEPARATOR) if name in row_of]
     ends = np.array(links, dtype=np.int64).reshape(-1, 2).T
     graph = coo_array((np.ones(len(links)), (ends[0], ends[1])), shape=(len(jobs), len(jobs)))
-    return submit_s.groupby(connected_components(graph, directed=False)[1]).transform("min").to_numpy()
+    groups = connected_components(graph, directed=False)[1]
+    return np.asarray(submit_s.groupby(groups).transform("min"))

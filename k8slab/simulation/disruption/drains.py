@@ -13,7 +13,7 @@ from k8slab.errors import UnknownName
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
-    from k8slab.simulation.health.faults import Duration
+    from k8slab.simulation.distributions import Duration
 
 
 @dataclass(frozen=True, kw_only=True)

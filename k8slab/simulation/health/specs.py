@@ -49,7 +49,7 @@ from k8slab.simulation.workloads.kubelets import ContainerStarts
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
-    from k8slab.simulation.health.faults import Duration
+    from k8slab.simulation.distributions import Duration
 
 _JOB_POLICY: Final = "Never"
 
