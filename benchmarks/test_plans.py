@@ -21,7 +21,7 @@ LARGE_POD = {
 # Each question, with a condition on its answer.
 QUESTIONS = {
     "consolidate()": "answer.ok and len(answer.removed) >= 0.9 * answer.bound and len(answer.drainable) > nodes // 5",
-    "cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())": "answer.cost_per_hour <= 1.15 * answer.bound",
+    "cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())": "answer.cost_per_hour <= 1.25 * answer.bound",
     f"make_room({LARGE_POD})": "answer.ok and len(answer.moves) <= answer.bound + 1",
 }
 

@@ -186,7 +186,7 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     if "resized" in tables:
         found.append(table_section("New requests", _new_requests(tables["resized"])))
     limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
-    found.append(table_section("What limits the plan", limits))
+    found.append(table_section("What limits the plan with chosen destinations", limits))
     return found if "placements" in tables else [*found, moves._replace(is_detail=True)]
 
 

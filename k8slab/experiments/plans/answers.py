@@ -23,7 +23,7 @@ _HOURS_PER_MONTH: Final = 730
 _TOLERANCE: Final = 1e-6
 _MAX_NAMED: Final = 3
 _DRAIN_FLAGS: Final = "--ignore-daemonsets --delete-emptydir-data"
-_TAINT: Final = "k8slab.io/plan"
+STEERING_TAINT: Final = "k8slab.io/plan"
 
 
 def _money(per_hour: float) -> str:
@@ -245,7 +245,8 @@ class ConsolidationPlan(Plan):
                 f"{counted(len(self.removed), 'node')} can go{saving}."
             )
         if self.saving_per_hour is None:
-            sentences.append(f"No plan removes more than {self.bound:,}." if self.bound else "No plan removes any.")
+            is_best = self.bound == len(self.removed)
+            sentences.append("No plan removes more." if is_best else f"The upper bound for any plan is {self.bound:,}.")
         else:
             sentences.append(f"No plan saves more than {self.bound:,.3f} per hour.")
         if isinstance(current := self.with_current_requests, ConsolidationPlan):
@@ -334,7 +335,10 @@ class CheapestNodesPlan(Plan):
             return []
         lines = [*self._resize_first(), "# Create the new nodes with your provider, and wait until they are Ready."]
         if self.not_recreated:
-            lines.append("# Recreate the pods without a controller on them. Until then, the drain refuses to start.")
+            lines.append(
+                "# Recreate the pods without a controller there. The drain refuses until the old ones are gone."
+            )
+        lines += [f"# {notice.message}" for notice in self.notices if notice.code == "drain-blocker"]
         lines.append("# The scheduler chooses its own destinations, so it may need more room than the plan.")
         return [*lines, f"kubectl drain {_DRAIN_FLAGS} {shlex.join(self.replaced)}"]
 
@@ -344,13 +348,15 @@ class CheapestNodesPlan(Plan):
 
     def _result(self) -> str:
         nodes = f"{counted(len(self.nodes), 'new node')} for {_money(self.cost_per_hour)}"
+        if self.kept:
+            nodes += f", plus {counted(len(self.kept), 'kept node')} that this price leaves out"
         if self._left_behind:
             left = counted(len(self._left_behind), "running pod")
             return f"No new node was found for {left}. The other pods fit on {nodes}."
         if self.stranded:
             return (
-                f"The pods fit on {nodes}, but {len(self.stranded):,} of them "
-                f"cannot move if their {self.survive} is lost."
+                f"The pods fit on {nodes}, but {counted(len(self.stranded), 'pod')} "
+                f"cannot move after the loss of a {self.survive}."
             )
         if self.current_cost_per_hour is None:
             return f"The pods fit on {nodes}."
@@ -445,24 +451,24 @@ class RoomPlan(Plan):
 
     @property
     def commands(self) -> list[str]:
-        if not len(self.moves):
+        if not len(self.moves) or any(notice.code == "unsteerable" for notice in self.unevaluated):
             return []
         lines = [
             "# kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move.",
             "# An eviction that a budget refuses fails. Repeat it when the workload's pods are ready.",
-            f"kubectl taint nodes --all {_TAINT}:NoSchedule",
+            f"kubectl taint nodes --all {STEERING_TAINT}:NoSchedule",
         ]
         for node, moves in groupby(
             zip(self.moves["to_node"], self.moves["pod"], strict=True), key=lambda item: item[0]
         ):
-            lines.append(f"kubectl taint node {shlex.quote(node)} {_TAINT}-")
+            lines.append(f"kubectl taint node {shlex.quote(node)} {STEERING_TAINT}-")
             for _, pod in moves:
                 lines += [
                     _eviction(pod),
                     f"read -p {shlex.quote(f'Press Enter when its replacement runs on {node}: ')}",
                 ]
-            lines.append(f"kubectl taint node {shlex.quote(node)} {_TAINT}:NoSchedule")
-        return [*lines, f"kubectl taint nodes --all {_TAINT}-"]
+            lines.append(f"kubectl taint node {shlex.quote(node)} {STEERING_TAINT}:NoSchedule")
+        return [*lines, f"kubectl taint nodes --all {STEERING_TAINT}-"]
 
     def _result(self) -> str:
         subject = f"{self.workload} ({counted(self.pods, 'pod')})" if self.pods > 1 else self.workload

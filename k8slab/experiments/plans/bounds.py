@@ -66,7 +66,7 @@ def demands(problem: Problem, pods: Mask, usable: Mask | bool = True) -> list[De
     popular = np.argsort(-np.bincount(mask_of[pods], minlength=len(model.allowed)), kind="stable")[:_MAX_SETS]
     found = []
     for nodes in (model.allowed.any(axis=0), *model.allowed[popular]):
-        inside = pods & ~(model.allowed & ~nodes).any(axis=1)[mask_of]
+        inside = pods & ~np.asarray((model.allowed & ~nodes).any(axis=1))[mask_of]
         for resource in problem.exact.tolist():
             amounts = np.where(inside, model.request[model.class_of, resource], 0).astype(np.float64)
             if total := amounts.sum():
@@ -153,7 +153,7 @@ def _spare_room(problem: Problem) -> Ints:
 
 def _at_home(problem: Problem, amounts: Floats) -> Floats:
     """Return the sum of the pods' amounts on each home node."""
-    return np.bincount(problem.model.home + 1, amounts, minlength=len(problem.room) + 1)[1:]
+    return np.bincount(problem.model.home + 1, amounts, minlength=len(problem.room) + 1)[1:].astype(np.float64)
 
 
 def _further_pods(problem: Problem, pod_class: int, spare: Ints, at_home: Floats) -> Ints:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from dataclasses import replace
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -13,6 +14,8 @@ from scipy.optimize import LinearConstraint
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.notices import Notice
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.experiments.plans.answers import CheapestNodesPlan
 from k8slab.experiments.plans.bounds import Cover, Demand, cheapest_cover, demands, supply_matrix
@@ -304,7 +307,11 @@ class CheapestNodes:
             question="Which new nodes are the cheapest for all pods?",
             inputs=self._original.baseline.inputs()
             | {"effort": self._effort.factor, "catalogue": self._catalogue.source},
-            notices=(*self._original.notices(), *self._caveats(after.take(np.arange(len(kinds))))),
+            notices=(
+                *self._original.notices(),
+                *self._drain_blockers(),
+                *self._caveats(after.take(np.arange(len(kinds))), rows),
+            ),
             unevaluated=tuple(cluster.unevaluated(rows)),
             moves=moves,
             usage=pd.concat([usage(self._original.nodes, "before"), usage(after, "after")], ignore_index=True),
@@ -353,8 +360,33 @@ class CheapestNodes:
         frame["reason"] = [reasons[pod_class] for pod_class in model.class_of[pods].tolist()]
         return frame
 
-    def _caveats(self, new: NodeColumns) -> list[Notice]:
-        found = []
+    def _drain_blockers(self) -> list[Notice]:
+        """Return what stands against emptying the old nodes. The new nodes do not depend on it."""
+        cluster = self._original
+        pods: defaultdict[str, list[int]] = defaultdict(list)
+        for item in cluster.blockers:
+            if self._offers.replaced[item.node] and item.pod in cluster.pods and cluster.pods[item.pod].workload:
+                pods[item.reason.partition(" (--")[0]].append(item.pod)
+        return [
+            Notice("drain-blocker", f"The drain would wait for, or harm, {cluster.listed(rows)}: {reason}.", len(rows))
+            for reason, rows in pods.items()
+        ]
+
+    def _caveats(self, new: NodeColumns, rows: Ints) -> list[Notice]:
+        found: list[Notice] = []
+        if not len(new):
+            return found
+        cluster = self._offers.cluster
+        requests = cluster.state.pod_columns(rows).requests[:, [new.schema.index(CPU), new.schema.index(MEMORY)]]
+        if unsized := rows[~requests.all(axis=1)].tolist():
+            message = f"Pods of {cluster.listed(unsized)} request no CPU or no memory, so the plan leaves them none."
+            found.append(Notice("no-requests", message, len(unsized)))
+        zones = set(np.array(self._original.label(ZONE))[self._offers.replaced].tolist()) - {""}
+        if zones and (unused := sorted(zones - set(new.labels[ZONE].to_array()))):
+            message = f"The plan has no new node in zone {joined(unused)}. --survive zone requires several zones."
+            found.append(Notice("fewer-zones", message, len(unused)))
+        if "windows" in new.labels["kubernetes.io/os"].to_array():
+            found.append(Notice("windows-prices", "Windows nodes get the same prices as Linux nodes."))
         existing = {name or "amd64" for name in self._original.label(ARCH)}
         if others := sorted(set(new.labels[ARCH].to_array().tolist()) - existing):
             message = f"The plan has {joined(others)} nodes, and the dump does not show whether the images run on them."

@@ -9,13 +9,12 @@ from typing import Final, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab.domain.arrays import Mask
 from k8slab.experiments.plans.model import Problem
-from k8slab.kernels.plans.packing import Packing, admitting_nodes
+from k8slab.kernels.plans.packing import Model, Packing
 from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
 
 _APART: Final = "its pods need a node each"
-_TIED: Final = "its selectors, tolerations or volumes allow no other node"
+_TIED: Final = "its selectors, tolerations or volumes allow none of the other nodes that stay"
 _RULES: Final = "affinity, spread or host ports reject the other nodes that have room"
 
 
@@ -47,13 +46,11 @@ def why_open(problem: Problem, packing: Packing, fleet: Fleet, subject: Callable
         domains=len(is_open),
         is_exempt=np.zeros_like(fleet.is_exempt),
     )
-    search = new_search(each_alone, packing)
-    node = -1
-    while (pod := first_stranded(model, packing, each_alone, search, node + 1, np.zeros(0, dtype=np.int64))) >= 0:
-        node = int(packing.node_of[pod])
-        others = packing.is_open & model.allowed[model.mask_of[model.class_of[pod]]]
-        others[node] = False
-        causes[node] = _why_stranded(problem, packing, pod, others, subject(pod))
+    causes |= {node: Cause(_RULES, subject(pod)) for node, pod in _stranded(model, packing, each_alone).items()}
+    # Where the pods do not fit even without the rules between them, those rules are not the cause.
+    without_rules = model._replace(rule_start=np.zeros_like(model.rule_start))
+    for node, pod in _stranded(without_rules, packing, each_alone).items():
+        causes[node] = _why_no_room(problem, packing, pod, subject(pod))
     return causes
 
 
@@ -67,15 +64,26 @@ def limits_frame(causes: Mapping[int, Cause], names: Sequence[str]) -> pd.DataFr
     return frame.astype({"nodes": np.int64}).sort_values("nodes", ascending=False, kind="stable", ignore_index=True)
 
 
-def _why_stranded(problem: Problem, packing: Packing, pod: int, others: Mask, workload: str) -> Cause:
+def _stranded(model: Model, packing: Packing, fleet: Fleet) -> dict[int, int]:
+    """Return by node the first pod that finds no other node. Each node of the fleet is a failure domain."""
+    search = new_search(fleet, packing)
+    found = {}
+    node = -1
+    while (pod := first_stranded(model, packing, fleet, search, node + 1, np.zeros(0, dtype=np.int64))) >= 0:
+        node = int(packing.node_of[pod])
+        found[node] = pod
+    return found
+
+
+def _why_no_room(problem: Problem, packing: Packing, pod: int, workload: str) -> Cause:
+    if packing.is_open.sum() == 1:
+        return Cause("the pods need at least one node")
+    model = problem.model
+    others = packing.is_open & model.allowed[model.mask_of[model.class_of[pod]]]
+    others[packing.node_of[pod]] = False
     if not others.any():
         return Cause(_TIED, workload)
-    model = problem.model
     request = model.request[model.class_of[pod]]
     lacking = (request > 0) & (request > packing.free[others])
-    admitting = np.zeros_like(others)
-    admitting_nodes(model, packing, pod, admitting)
-    if not lacking.any(axis=1).all() and not admitting[others].any():
-        return Cause(_RULES, workload)
     scarcest = lacking.sum(axis=0) if lacking.any() else request / np.maximum(packing.free[others].sum(axis=0), 1)
     return Cause(f"the other nodes have too little free {problem.resources[int(scarcest.argmax())]}")

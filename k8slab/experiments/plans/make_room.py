@@ -11,13 +11,14 @@ import numpy as np
 
 from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_sources
 from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import Taint
 from k8slab.domain.job_columns import GANG
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if.change import Change
 from k8slab.experiments.cluster_what_if.evaluation import Baseline, Evaluation
 from k8slab.experiments.cluster_what_if.outcomes import ALREADY_PENDING, NOT_CREATED
-from k8slab.experiments.plans.answers import RoomPlan
+from k8slab.experiments.plans.answers import STEERING_TAINT, RoomPlan
 from k8slab.experiments.plans.effort import Effort
 from k8slab.experiments.plans.limits import Cause, limits_frame
 from k8slab.experiments.plans.model import Problem, read_problem
@@ -159,11 +160,18 @@ class _Planner:
             inputs=baseline.inputs() | {"effort": self._effort.factor},
             notices=(*cluster.notices(), *self._caveats()),
             unevaluated=tuple(
-                dict.fromkeys([*unevaluated, *self._gates(), *cluster.unevaluated(np.append(moved, targets))])
+                dict.fromkeys(
+                    [
+                        *unevaluated,
+                        *self._gates(),
+                        *self._unsteerable(moved),
+                        *cluster.unevaluated(np.append(moved, targets)),
+                    ]
+                )
             ),
             moves=cluster.moves(moved, [names[node] for node in to_nodes.tolist()]),
             usage=cluster.usage_after(np.append(moved, placed), np.append(to_nodes, nodes), cluster.nodes.alive),
-            limits=limits_frame(self._causes(), names),
+            limits=limits_frame(self._causes() if pending else {}, names),
             interrupted=self._effort.interrupted,
             workload=self._request.name,
             pods=len(targets),
@@ -235,6 +243,18 @@ class _Planner:
         pods = self._cluster.state.pod_columns(self._request.rows)
         gates = sorted({gate for index in range(len(pods)) for gate in pods.spec(index).gates})
         return [Notice("gated", f"The pods also wait for the scheduling gates {joined(gates)}.")] if gates else []
+
+    def _unsteerable(self, moved: Ints) -> list[Notice]:
+        tolerations = self._cluster.state.pod_columns(moved).tolerations
+        rows = [
+            row
+            for index, row in enumerate(moved.tolist())
+            if any(item.tolerates(Taint(STEERING_TAINT)) for item in tolerations[index] or ())
+        ]
+        if not rows:
+            return []
+        message = f"No command can choose the node of {self._cluster.listed(rows)}, whose pods tolerate every taint."
+        return [Notice("unsteerable", message, len(rows))]
 
     def _caveats(self) -> list[Notice]:
         cluster = self._cluster

@@ -86,6 +86,7 @@ class Settled:
         found = [item._replace(reason=_REASONS.get(item.reason, item.reason)) for item in rules]
         rows = self.relocating
         reasons = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), (BUDGET, "it has several budgets"))
+        found = [item for item in found if item.held_by != BUDGET or item.pod not in reasons]
         reasons |= {row: (POD, NO_CONTROLLER) for row in rows.tolist() if not self.pods[row].workload}
         reasons |= {row: (POD, f"the dump has no {kind}") for row, kind in self.missing_objects(rows).items()}
         reasons |= dict.fromkeys(self.in_one_domain(rows).tolist(), (POD, "its gang must stay in one topology domain"))

@@ -113,3 +113,10 @@ def test_invalid_options_are_an_error(options):
     case = case_of("x", app("web", 100, "a"))
     with pytest.raises((InputError, k8slab.errors.UnknownName)):
         what_if(case).cheapest_nodes(catalogue_of(case), **options)
+
+
+def test_notices_name_protected_pods_missing_requests_and_abandoned_zones():
+    volumes = {"volumes": [{"name": "data", "emptyDir": {}}]}
+    plan = cheapest(case_of("xy", app("cache", 100, "a", spec=volumes), app("idle", 0, "b")))
+    assert {"drain-blocker", "no-requests", "fewer-zones"} <= {notice.code for notice in plan.caveats}
+    assert any("default/cache: it has local storage" in line for line in plan.commands)

@@ -141,6 +141,7 @@ def test_hard_spread_keeps_a_node_in_each_zone():
     case = case_of("xxyyzz", app("web", 100, "abcdef", spec={"topologySpreadConstraints": [spread]}))
     plan = what_if(case).consolidate(effort=0.1)
     assert sorted(zone for _, zone in nodes_of(case, plan.removed).values()) == ["x", "y", "z"]
+    assert plan.limits["reason"].str.contains("spread").all()
 
 
 def test_pod_follows_the_pod_that_it_needs():

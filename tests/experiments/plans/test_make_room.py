@@ -100,3 +100,9 @@ def test_name_must_be_that_of_pending_pods():
         what_if(FRAGMENTED).make_room("default/bgi")
     with pytest.raises(InputError, match="no Pending pod"):
         what_if(case_of("x", app("web", 100, "a"))).make_room("web")
+
+
+def test_pod_that_tolerates_every_taint_gets_no_commands():
+    web = app("web", 1000, "aabb", spec={"tolerations": [{"operator": "Exists"}]})
+    plan = what_if(case_of("xx", web, app("big", 3000, [""]))).make_room("big")
+    assert (len(plan.moves), plan.ok, plan.commands) == (1, False, [])
