@@ -151,15 +151,13 @@ class CheapestNodes:
         can_run = allowed.any(axis=1)[model.mask_of[model.class_of]]
         zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
         found = self._demands(one_of_each, kinds, can_run, zones[model.mask_of[model.class_of]] < 2)
+        totals = found[: len(one_of_each.exact)]
         if (model.rules[:, 1] == SKEW).any():
-            found += self._even_shares(one_of_each, found[: len(one_of_each.exact)])
+            found += self._even_shares(one_of_each, totals)
         needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
-        economy = self._price / np.maximum(
-            np.minimum.reduce(
-                [np.ones(len(kinds)), *(item.supply[: len(kinds)] for item in found[: len(one_of_each.exact)])]
-            ),
-            TOLERANCE,
-        )
+        # What all pods would cost on nodes of one kind.
+        shares = supply_matrix(totals, len(one_of_each.room))[: len(kinds)].min(axis=1, initial=1)
+        economy = self._price / np.maximum(shares, TOLERANCE)
         is_offered = needed > 0
         is_offered[np.argsort(economy, kind="stable")[:_ECONOMICAL_KINDS]] = True
         is_offered[np.argsort(self._price, kind="stable")[:_CHEAP_KINDS]] = True

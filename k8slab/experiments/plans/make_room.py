@@ -61,10 +61,12 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
     rows = _not_running(cluster)
     gangs = cluster.state.pod_columns(rows).labels.get(GANG)
     groups: dict[str, list[int]] = {}
+    gang_of = {}
     for index, row in enumerate(rows.tolist()):
         pod = cluster.pods[row]
-        gang = f"{pod.name.partition('/')[0]}/{gangs[index].rpartition('/')[2]}" if gangs and gangs[index] else ""
-        for key in {pod.name, pod.workload, gang} - {""}:
+        gang = (gangs and gangs[index]) or ""
+        gang_of[row] = gang and f"{pod.name.partition('/')[0]}/{gang.rpartition('/')[2]}"
+        for key in {pod.name, pod.workload, gang_of[row]} - {""}:
             groups.setdefault(key, []).append(row)
     bare = name.rpartition("/")[2]
     matches = [key for key in groups if key == name]
@@ -77,17 +79,10 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
         raise InputError(f"{name!r} is not a file, and the dump has no Pending pod; expected one of the two")
     if not matches:
         raise UnknownName("Pending pod, gang or workload", name, sorted(groups), "It is not a manifest file either.")
+    chosen = groups[matches[0]]
     # A member of a gang cannot start alone.
-    members = next(
-        (group for key, group in groups.items() if _is_gang(cluster, key, group) and groups[matches[0]][0] in group), []
-    )
-    chosen = np.union1d(groups[matches[0]], members).astype(np.int64)
-    return _Request(matches[0], cluster, chosen, [])
-
-
-def _is_gang(cluster: Settled, key: str, rows: list[int]) -> bool:
-    column = cluster.state.pod_columns(np.array(rows[:1])).labels.get(GANG)
-    return column is not None and (column[0] or "").rpartition("/")[2] == key.partition("/")[2]
+    members = [row for gang in {gang_of[row] for row in chosen} - {""} for row in groups[gang]]
+    return _Request(matches[0], cluster, np.unique([*chosen, *members]), [])
 
 
 def _applied(baseline: Baseline, manifests: Source, namespace: str | None, *, move_local_data: bool) -> _Request:

@@ -156,7 +156,7 @@ def obeys_rules(model: Model, packing: Packing, pod_class: int, node: int) -> bo
 def admits(model: Model, packing: Packing, pod_class: int, node: int) -> bool:
     """Return whether a node, open or not, can take another pod of a class."""
     return (
-        model.allowed[model.mask_of[pod_class], node]
+        bool(model.allowed[model.mask_of[pod_class], node])
         and has_room(model, packing, pod_class, node)
         and obeys_rules(model, packing, pod_class, node)
     )
