@@ -83,4 +83,4 @@ class StaticRows:
 
     def widen(self, extra: int) -> None:
         """Add columns for spare nodes."""
-        self.tables = StaticTables(*(np.pad(table, ((0, 0), (0, extra))) for table in self.tables))
+        self.tables = StaticTables._make(np.pad(table, ((0, 0), (0, extra))) for table in self.tables)
