@@ -24,6 +24,8 @@ def run_timeline(run: RunRecord, name: str = "") -> Timeline:
     frames = run.frames
     if "pod_intervals" not in frames or "added_s" not in frames.nodes:
         raise InputError("this run was saved before release 0.3.0, without the pods of each node. Run it again")
+    if not {"pod", "node", "start_s", "end_s", "ended_by", "reason"} <= set(frames.pod_intervals):
+        raise InputError("a custom reporter has replaced the frame pod_intervals; give its frame another name")
     end = run.until_ns / SECOND_NS
     nodes = _nodes(frames, end)
     pods = described_pods(frames.pods, frames.pods["pending_s"])

@@ -34,9 +34,9 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 # The other files of a saved run, and the frames that only some runs have.
-_RESERVED_FRAMES: Final = (
-    "summary", "differences", "manifest", "result", "report", "commits", "leaderless", "wait_causes", "longest_waits",
-)  # fmt: skip
+_RESERVED_FRAMES: Final = ("summary", "differences", "manifest", "result", "report", "commits", "leaderless")
+# Release 0.2.0 let custom reporters use these names, so such a frame replaces the built-in one.
+_REPLACEABLE_FRAMES: Final = ("pod_intervals",)
 
 
 def built_in_reporters() -> tuple[Reporter, ...]:
@@ -142,6 +142,8 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
     def __getitem__(self, name: str) -> pd.DataFrame:
         if name == "jobs":
             return self.jobs
+        if name in _REPLACEABLE_FRAMES and self._complete is not None:
+            self._complete()
         if name not in self._cache and name not in list(self):
             raise UnknownName("frame", name, list(self))
         frame = self._cache[name]
@@ -311,7 +313,8 @@ class RunRecord:
         frames, metrics = self.frames, self._metrics
         with reporting.blamed_on(owner, "frames"):
             for name, frame in reporting.checked_names(reporter.frames(self), "frame").items():
-                self._claim(owner, "frame", name, taken=name in (*_RESERVED_FRAMES, *dir(frames)))
+                is_taken = name in (*_RESERVED_FRAMES, *dir(frames)) and name not in _REPLACEABLE_FRAMES
+                self._claim(owner, "frame", name, taken=is_taken)
                 frames._cache[name] = partial(build, name, frame) if callable(frame) else build(name, frame)
         with reporting.blamed_on(owner, "metrics"):
             for name, metric in reporting.checked_names(reporter.metrics(self), "metric").items():

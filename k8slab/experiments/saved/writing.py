@@ -70,7 +70,10 @@ def write_run(run: Run, output: OutputFolder, suffix: str) -> dict[str, Path]:
     """Write the files of `Run.save`, and return the paths of the tables and the manifest."""
     writer = ResultWriter(output, "run")
     frames = {**run.frames, "summary": run.summary()}
-    frames |= {} if run.wait_tables is None else run.wait_tables._asdict()
+    wait_tables = {} if run.wait_tables is None else run.wait_tables._asdict()
+    if frames.keys() & wait_tables.keys():  # a custom reporter's frame keeps its file
+        wait_tables = {}
+    frames |= wait_tables
     paths = {name: writer.add_frame(name, frame, suffix) for name, frame in frames.items()}
     paths["manifest"] = writer.add_manifest(run.manifest())
     simulation = run.simulation
@@ -81,7 +84,7 @@ def write_run(run: Run, output: OutputFolder, suffix: str) -> dict[str, Path]:
         store_members=None if simulation.store is None else simulation.store.members,
         queue=simulation.queue.name,
         to_completion=run.to_completion,
-        has_wait_tables=run.wait_tables is not None,
+        has_wait_tables=bool(wait_tables),
         waiting_kind=run.waiting_kind,
         share_curves=run.frames.share_curves._asdict() if len(frames.get("jobs", ())) else None,
         end_notices=[asdict(notice) for notice in run.end_notices],

@@ -254,3 +254,17 @@ def test_reporter_may_keep_its_own_data_under_the_name_notices():
     reporter = Warner([])
     reporter.notices = ["mine"]
     assert Simulation(NODES, Deployment("web", {"cpu": 1}), reporters=[reporter]).run("1m").notices == ()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["pod_intervals", "wait_causes"])
+def test_frame_may_have_a_name_that_was_free_in_an_earlier_release(name, tmp_path, undrawn):
+    class Mine(Reporter):
+        def frames(self, run):
+            return {name: pd.DataFrame({"mine": [1]})}
+
+    pods = k8slab.Workload.from_frame({"pod": ["p"], "cpu": [1], "memory": ["1Gi"]})
+    run = Simulation(NODES, pods, reporters=[Mine()]).run("1h")
+    assert list(run.frames[name]) == ["mine"]
+    run.save(tmp_path / "run")
+    assert list(k8slab.load(tmp_path / "run").frames[name]) == ["mine"]
