@@ -122,7 +122,9 @@ class CheapestNodes:
         """Return the nodes with a pod that no new node suits, as with a local volume, unless all nodes have one."""
         model = one_of_each.model
         cluster = self._offers.cluster
-        rows = self._offers.rows[one_of_each.order][~model.allowed.any(axis=1)[model.mask_of[model.class_of]]]
+        rows = self._offers.rows[one_of_each.order][
+            ~np.asarray(model.allowed.any(axis=1))[model.mask_of[model.class_of]]
+        ]
         causes = {cluster.pods[row].node: Cause(_IRREPLACEABLE, cluster.subject(row)) for row in rows.tolist()}
         causes.pop("", None)
         return causes if len(causes) < self._offers.replaced.sum() else {}
@@ -148,7 +150,7 @@ class CheapestNodes:
         model = one_of_each.model
         kinds = np.arange(len(self._price))
         allowed = model.allowed[:, : len(kinds)]
-        can_run = allowed.any(axis=1)[model.mask_of[model.class_of]]
+        can_run = np.asarray(allowed.any(axis=1))[model.mask_of[model.class_of]]
         zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
         found = self._demands(one_of_each, kinds, can_run, zones[model.mask_of[model.class_of]] < 2)
         totals = found[: len(one_of_each.exact)]

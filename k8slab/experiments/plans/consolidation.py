@@ -120,7 +120,9 @@ class Consolidation:
         search = new_search(fleet, packing)
         lowest = 0.0
         with self._effort.interruptible():
-            cover = cheapest_cover(fleet.cost, fleet.supply, (alive & ~fleet.is_optional) * 1.0, alive * 1.0)
+            cover = cheapest_cover(
+                fleet.cost, fleet.supply, (alive & ~fleet.is_optional).astype(float), alive.astype(float)
+            )
             lowest = self._rounded(cover.bound)
             room = np.maximum(problem.room, 0) @ model.scale
             load = np.bincount(model.home, model.size[model.class_of], minlength=len(room))

@@ -84,7 +84,7 @@ class DrainSearch:
         orders = np.array([self._random.permutation(len(self._rows)) for _ in range(count)])
         remaining = closed
         while (blame := self._estimate(remaining, orders)).any():
-            remaining = self._reduced(remaining, blame, max(1, np.count_nonzero(blame) // 4))
+            remaining = self._reduced(remaining, blame, max(1, int(np.count_nonzero(blame)) // 4))
         return closed & ~remaining
 
     def run(self, closed: Mask) -> Drain:
@@ -118,7 +118,9 @@ class DrainSearch:
                     closed = closed & self._is_optional
                     excess = simulations - self._careful_simulations
                     if excess > 0 or not self._may_search:
-                        closed = self._reduced(closed, blame, max(2 ** max(excess - 1, 0), np.count_nonzero(blame)))
+                        closed = self._reduced(
+                            closed, blame, max(2 ** max(excess - 1, 0), int(np.count_nonzero(blame)))
+                        )
                         ceiling = self._cost[closed].sum()
 
     @property
@@ -131,7 +133,7 @@ class DrainSearch:
             closed, blame = self._improved(closed, ceiling)
             if not blame.any():
                 break
-            closed = self._reduced(closed, blame, max(1, np.count_nonzero(blame) // 4))
+            closed = self._reduced(closed, blame, max(1, int(np.count_nonzero(blame)) // 4))
         for node in np.argsort(-self._cost, kind="stable").tolist():
             is_affordable = self._cost[closed].sum() + self._cost[node] <= ceiling + TOLERANCE
             if self._is_optional[node] and not closed[node] and is_affordable and self._may_search:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from fractions import Fraction
 from os import PathLike
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 import pandas as pd
 
@@ -24,7 +24,7 @@ from k8slab.simulation.adoption.mutations import with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.units import amount, counted, parse_quantity
 
-Requests = str | PathLike[str] | pd.DataFrame
+Requests: TypeAlias = str | PathLike[str] | pd.DataFrame
 # By container name, or "" for a whole pod: the amount of each resource.
 Targets = dict[str, dict[str, Fraction]]
 

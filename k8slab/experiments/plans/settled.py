@@ -105,7 +105,9 @@ class Settled:
         if not claiming:
             return {}
         ledger = claim_ledger(self.nodes)
-        return {int(rows[index]): missing[0] for index, pod in claiming.items() if (missing := ledger.missing(pod))}
+        return {
+            int(rows[index]): str(missing[0]) for index, pod in claiming.items() if (missing := ledger.missing(pod))
+        }
 
     def in_one_domain(self, rows: Ints) -> Ints:
         """Return those of the pods whose gang must share a topology domain, which plans do not model."""
