@@ -11,6 +11,7 @@
     ├── NotEnoughCapacity               an operation would exceed a node's allocatable resources
     ├── AdmissionRefused                a namespace quota or limit rejects a pod
     ├── StateConflict                   an operation that the state forbids, such as binding a bound pod
+    │   ├── NotRecorded                 the journal lacks what is needed to rebuild an earlier state
     │   ├── LogConflict                 a Raft log would contradict committed entries; the member must stop
     │   ├── IncompatibleLog             a Raft log holds something that this member cannot apply
     │   ├── StoreCorrupted              a Raft member's store holds data that the member cannot have written
@@ -32,7 +33,7 @@
     └── Interrupted (KeyboardInterrupt) Ctrl-C; `partial` holds the finished results
 
 Errors that are specific to one subsystem are defined there: in `k8slab.domain.raft.errors`,
-`k8slab.domain.object_store`, `k8slab.experiments.saved.folder`,
+`k8slab.domain.object_store`, `k8slab.state.past`, `k8slab.experiments.saved.folder`,
 `k8slab.domain.pod_autoscaling.horizontal.values` and `k8slab.simulation.raft.invariants`.
 
 An unschedulable pod is a result, not an error.

@@ -28,7 +28,7 @@ def causes_section(causes: Mapping[str, pd.DataFrame], kind: str, scope: str = "
 
 def _share_text(row: Mapping[Any, Any]) -> str:
     margin = f" ± {row['margin_percent']:.1f}" if row["margin_percent"] else ""
-    return f"{format_metric(row['wait_s'], 's')} ({row['percent']:.1f}{margin} %)".replace(" ", "\u00a0")
+    return f"{format_metric(row['wait_s'], 's')} ({row['wait_percent']:.1f}{margin} %)".replace(" ", "\u00a0")
 
 
 def longest_section(longest: pd.DataFrame, kind: str, title: str = "Longest wait times") -> dict[str, Any]:

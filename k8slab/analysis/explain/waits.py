@@ -124,7 +124,7 @@ def totals_frame(checked: pd.DataFrame) -> pd.DataFrame:
         {
             "cause": wait_ns.index.to_numpy(object),
             "wait_s": wait_ns.to_numpy() / SECOND_NS,
-            "percent": 100 * share,
+            "wait_percent": 100 * share,
             "margin_percent": 100 * margin,
             "meaning": np.array([MEANINGS[Cause(cause)] for cause in wait_ns.index], dtype=object),
         }

@@ -64,7 +64,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     "run_wait_causes": (
         Column("cause", "string", "", "the cause, such as full, fragmented, quota or queue order"),
         Column("wait_s", "float64", "s", "time that pods or jobs waited for this cause, summed over them"),
-        Column("percent", "float64", "percent", "share of the total wait"),
+        Column("wait_percent", "float64", "percent", "share of the total wait"),
         Column("margin_percent", "float64", "percent", "95 % margin of that share if it is an estimate; 0 if exact"),
         Column("meaning", "string", "", "the cause in words"),
     ),

@@ -149,7 +149,7 @@ class Allocator:
             changes = self._changes(answer, views)
             self._reject(capacity._rejected, changes)
             self._apply(changes, now_ns)
-        except InputError as error:
+        except (InputError, _DoesNotFit) as error:
             raise PluginError(f"{where}: infeasible allocation: {error}") from None
 
     def _reject(self, jobs: Sequence[ActiveJob], changes: Mapping[int, _Wanted]) -> None:
@@ -221,7 +221,7 @@ class Allocator:
         progress.sync(now_ns)
 
 
-class _DoesNotFit(InputError):
+class _DoesNotFit(Exception):
     """The pods of a job cannot be placed as an answer says."""
 
 

@@ -78,7 +78,7 @@ class PodStory:
         longest = int(lengths_ns.argmax())
         main = Cause(totals["cause"][0])
         when = self._span(longest) if len(lengths_ns) == 1 else f"in {len(lengths_ns):,} waits"
-        share = f"For {totals['percent'][0]:.0f} % of that time, it" if len(totals) > 1 else "It"
+        share = f"For {totals['wait_percent'][0]:.0f} % of that time, it" if len(totals) > 1 else "It"
         answer = f"{self._subject} waited {format_duration(lengths_ns.sum())}, {when}. {share} waited because "
         details = []
         for cause, wait_s in totals[["cause", "wait_s"]].head(_CAUSES_DESCRIBED).to_numpy():

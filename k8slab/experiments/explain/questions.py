@@ -73,7 +73,8 @@ class RunExplanations:
         --------
         >>> import k8slab
         >>> cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [4], "memory": ["8Gi"]})
-        >>> pods = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": [3, 2], "duration_s": [600, 60]})
+        >>> table = {"pod": ["a", "b"], "cpu": [3, 2], "memory": "1Gi", "duration_s": [600, 60]}
+        >>> pods = k8slab.Workload.from_frame(table)
         >>> k8slab.Simulation(cluster, pods).run("1h").explain("b").cause
         'full'
         """
@@ -100,7 +101,7 @@ class RunExplanations:
         Returns
         -------
         pandas.DataFrame
-            One row per cause, the largest first, with `cause`, `wait_s`, `percent`, `margin_percent` and `meaning`.
+            One row per cause, largest first: `cause`, `wait_s`, `wait_percent`, `margin_percent` and `meaning`.
 
         Raises
         ------

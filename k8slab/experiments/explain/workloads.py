@@ -155,7 +155,7 @@ def _waiting(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> list[str]:
     if not len(waits.pod):
         return []
     totals = totals_frame(with_causes(diagnosis, moments(diagnosis, waits, default_samples(diagnosis) // 2)))
-    causes = ", ".join(f"{cause} ({percent:.0f} %)" for cause, percent in totals[["cause", "percent"]].to_numpy())
+    causes = ", ".join(f"{cause} ({percent:.0f} %)" for cause, percent in totals[["cause", "wait_percent"]].to_numpy())
     lengths_ns = waits.end_ns - waits.start_ns
     longest = diagnosis.state.pod_name(waits.pod.item(lengths_ns.argmax()))
     subject = "Its pods" if at_ns is None else "The pods that were pending then"

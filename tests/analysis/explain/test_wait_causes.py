@@ -118,7 +118,7 @@ def test_estimate_lies_within_its_margin():
     run = k8slab.Simulation(nodes(3), stream).run("30m")
     exact, estimate = (run.wait_causes(samples=samples).set_index("cause") for samples in ("all", 100))
     assert set(exact.index) == {"full", "fragmented"}
-    assert ((exact["percent"] - estimate["percent"]).abs() < estimate["margin_percent"]).all()
+    assert ((exact["wait_percent"] - estimate["wait_percent"]).abs() < estimate["margin_percent"]).all()
     assert exact["wait_s"].sum() == pytest.approx(run.frames.pods["pending_s"].sum())
 
 

@@ -555,7 +555,7 @@ def text_of(html: str) -> str:
 
         def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
             assert tag not in ("script", "link", "iframe", "img"), tag
-            assert not {"src", "href"} & {name for name, _ in attrs}
+            assert all(value.startswith("#") for name, value in attrs if name in ("src", "href"))
 
         def handle_data(self, data: str) -> None:
             self.text += f" {data}"

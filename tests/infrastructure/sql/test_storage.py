@@ -119,6 +119,7 @@ def test_interrupt_inside_a_mutation_never_reaches_the_database(storage, monkeyp
         orchestrator.schedule_pod(pod("p"))
     assert names(orchestrator) == []
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+        patched.setattr(state, "_bind_one", lambda *arguments: False)
         patched.setattr(state._devices, "hold", interrupt)  # the node is charged, but the pod is not bound
         orchestrator.schedule_pod(pod("p"))
     for _ in range(2):
