@@ -32,6 +32,12 @@ _LENIENCE: Final = 0.8
 # later one gives up twice as many nodes as the last, which ends the search soon.
 _CAREFUL_SIMULATIONS: Final = 8
 _SMALL_CLUSTER: Final = 2000
+# The search for a set with one more node, in a small cluster. Blame is in mean nodes.
+_STARTS: Final = 6
+_SWAPS_PER_START: Final = 1200
+_FURTHER_EFFORT: Final = 4
+_FURTHER_SIMULATIONS: Final = 16
+_HOPELESS_BLAME: Final = 0.5
 _CHANCE: Final = "depends-on-order"
 
 
@@ -89,6 +95,66 @@ class DrainSearch:
 
     def run(self, closed: Mask) -> Drain:
         """Return the most expensive set that was found, starting from the nodes `closed`, bool[N]."""
+        drain = self._first_confirmed(closed)
+        ceiling = self._cost[closed].sum()
+        with self._effort.interruptible():
+            while self._careful_simulations and not self._effort.interrupted:
+                larger = self._enlarged(drain, ceiling)
+                if larger is None:
+                    break
+                drain = larger
+        return drain
+
+    def _enlarged(self, drain: Drain, ceiling: float) -> Drain | None:
+        """Return a drain of one more node, or None. It simulates the best sets even if pods fail in their estimates.
+
+        In a tight drain, the result depends on ties that only the simulation breaks as the scheduler does.
+        """
+        blames = self._sets_of_one_more(drain.nodes, ceiling)
+        for key in sorted(blames, key=blames.__getitem__)[: int(_FURTHER_SIMULATIONS * self._effort.factor)]:
+            closed = np.frombuffer(key, dtype=np.bool_)
+            if blames[key] > _HOPELESS_BLAME:
+                break
+            answer = self._simulate(closed)
+            if answer.ok and not self._blame(answer, closed).any():
+                return Drain(closed, answer, drain.unevaluated)
+        return None
+
+    def _sets_of_one_more(self, closed: Mask, ceiling: float) -> dict[bytes, float]:
+        """Search sets with one more node and a higher cost, from several starts. Return the total blame of each."""
+        optional = np.flatnonzero(self._is_optional)
+        size = np.count_nonzero(closed) + 1
+        floor = self._cost[closed].sum() + TOLERANCE
+        blames: dict[bytes, float] = {}
+        if size > len(optional) or floor > ceiling:
+            return blames
+
+        def blame_of(nodes: Mask) -> float:
+            if not floor < self._cost[nodes].sum() <= ceiling + TOLERANCE:
+                return np.inf
+            if (key := nodes.tobytes()) not in blames:
+                blames[key] = float(self._estimate(nodes, self._orders[:2]).sum())
+            return blames[key]
+
+        self._limit = self._packing.totals[EFFORT] + self._effort.limit(len(self._rows)) * _FURTHER_EFFORT
+        for start in range(_STARTS):
+            current = np.isin(np.arange(len(closed)), self._random.choice(optional, size, replace=False))
+            if start == 0:
+                current = closed.copy()
+                current[self._pick(self._is_optional & ~closed)] = True
+            for _ in range(int(_SWAPS_PER_START * self._effort.factor)):
+                if not self._may_search or size == len(optional):
+                    break
+                swapped = current.copy()
+                swapped[self._pick(current)] = False
+                swapped[self._pick(self._is_optional & ~current)] = True
+                if blame_of(swapped) <= blame_of(current) * (1 + _LENIENCE * self._random.random()):
+                    current = swapped
+            blame_of(current)
+        return blames
+
+    def _first_confirmed(self, closed: Mask) -> Drain:
+        """Give up nodes, or swap them, until the estimate and then the simulation find no failing pod."""
         ceiling = self._cost[closed].sum()
         unevaluated: tuple[Notice, ...] = ()
         simulations = 0
