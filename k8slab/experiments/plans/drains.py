@@ -32,7 +32,7 @@ _LENIENCE: Final = 0.8
 # later one gives up twice as many nodes as the last, which ends the search soon.
 _CAREFUL_SIMULATIONS: Final = 8
 _SMALL_CLUSTER: Final = 2000
-# The search for a set with one more node, in a small cluster. Blame is in mean nodes.
+# The search for a set with one more node, in a small cluster. Blame sums the `size` of the failing pods.
 _STARTS: Final = 6
 _SWAPS_PER_START: Final = 1200
 _FURTHER_EFFORT: Final = 4

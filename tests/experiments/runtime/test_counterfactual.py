@@ -116,7 +116,7 @@ def test_progress_counts_the_time_of_all_runs(run, monkeypatch):
     bars = []
 
     @contextmanager
-    def recorded(label, total, *, show):
+    def recorded(label, total, *, show, percent):
         class Bar:
             reached = 0
 
@@ -150,7 +150,7 @@ def test_ctrl_c_keeps_complete_pairs(run, monkeypatch):
                 raise KeyboardInterrupt
 
     @contextmanager
-    def pressing(label, total, *, show):
+    def pressing(label, total, *, show, percent):
         yield Bar()
 
     monkeypatch.setattr(module, "progress_bar", pressing)
