@@ -17,6 +17,7 @@ from k8slab.simulation.adoption.group_members import POOL_KEYS
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 
+ALLOCATABLE: Final = "allocatable_"
 NODE_GROUP_LABELS: Final = (POOL_LABEL, *POOL_KEYS, TYPE_LABEL)
 
 

@@ -106,7 +106,7 @@ def test_variants_zoom_together_and_bars_never_overlap(page, show):
 
     stack = page.evaluate("view.variants[1].stack(0, 0)")
     run = replay.runs["easy"]
-    assert stack["full"] == run.frames.nodes["cpu_milli"].item()
+    assert stack["full"] == run.frames.nodes["allocatable_cpu_milli"].item()
     area = sum((bar["end"] - bar["start"]) * (bar["high"] - bar["low"]) for bar in stack["bars"])
     share = run.frames.nodes["cpu_requested_percent"].item() / 100
     assert area == pytest.approx(share * stack["full"] * run.until_ns / 1e9)

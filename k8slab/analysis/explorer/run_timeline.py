@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.descriptions import ALLOCATABLE
 from k8slab.analysis.explorer.run_events import node_conditions, run_events
 from k8slab.analysis.explorer.timeline import Steps, Timeline, described_pods, node_rows, with_requests
 from k8slab.domain.instants import SECOND_NS
@@ -47,6 +48,7 @@ def run_timeline(run: RunRecord, name: str = "") -> Timeline:
 
 def _nodes(frames: RunFrames, end: float) -> pd.DataFrame:
     nodes = frames.nodes.rename(columns={"node": "name", "added_s": "start"})
+    nodes = nodes.rename(columns=lambda name: name.removeprefix(ALLOCATABLE))
     autoscaled = frames.node_intervals.dropna(subset="node")
     groups = dict(zip(autoscaled["node"], autoscaled["group"], strict=True))
     group = [groups.get(name, label) for name, label in zip(nodes["name"], nodes["node_group"], strict=True)]

@@ -147,7 +147,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
         Column("node_group", "string", "", "the pool or group that the node's labels name, or else its instance type"),
         Column("added_s", "float64", "s", "time when the node joined the cluster"),
         Column("removed_s", "float64", "s", "time when the node was removed; missing if it was not"),
-        Column("<amount>", "int64", UNITS, "the allocatable amount of every resource"),
+        Column("allocatable_<amount>", "int64", UNITS, "the allocatable amount of every resource"),
         Column(
             "<resource>_unattributed[_unit]",
             "int64",

@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 import pandas as pd
 
-from k8slab.analysis.descriptions import NODE_GROUP_LABELS, capacity_columns, first_label, job_columns
+from k8slab.analysis.descriptions import ALLOCATABLE, NODE_GROUP_LABELS, capacity_columns, first_label, job_columns
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.arrays import Floats, Ints
@@ -176,7 +176,9 @@ def nodes_frame(world: World, history: History) -> pd.DataFrame:
     frame["node_group"] = first_label(columns.labels, NODE_GROUP_LABELS, len(columns))
     frame["added_s"] = _seconds(added_ns)
     frame["removed_s"] = _seconds(node_removed_ns)
-    return pd.DataFrame(frame | capacity_columns(state.schema, state.allocatable, state.foreign))
+    amounts = capacity_columns(state.schema, state.allocatable, state.foreign)
+    # With the names of the pods' requests, these columns would become keys of `pods.merge(nodes)`.
+    return pd.DataFrame(frame | amounts).rename(columns={name: ALLOCATABLE + name for name in state.schema.columns})
 
 
 def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.DataFrame:

@@ -116,7 +116,9 @@ def test_resized_pods_have_their_request_of_the_time():
     run = k8slab.Simulation(k8slab.Cluster.synthetic(1), web, autoscalers=[scaler]).run("1d")
     variant, node = only_variant(run.explore()), run.frames.nodes.iloc[0]
     assert "resized" in variant["stays"]["ended_by"]
-    assert requested_area(variant) == pytest.approx(node["cpu_requested_percent"] / 100 * node["cpu_milli"] * 86_400)
+    assert requested_area(variant) == pytest.approx(
+        node["cpu_requested_percent"] / 100 * node["allocatable_cpu_milli"] * 86_400
+    )
 
 
 def test_node_that_reuses_a_name_has_its_own_row():

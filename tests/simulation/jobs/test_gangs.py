@@ -41,7 +41,7 @@ def test_gang_does_not_start_before_a_pod_that_arrives_after_the_run():
 def test_gang_stays_in_one_topology_domain(policy):
     gangs = [job(name, 0, 100, 4, pods=2, topology=ZONE, gpu_milli=500) for name in "xyz"]
     result = run(nodes(4, 4, 4, 4, 4, 4, zones="abcabd", gpus=1), trace(*gangs), policy=policy)
-    pods = result.frames.pods.merge(result.frames.nodes[["node", "zone"]])
+    pods = result.frames.pods.merge(result.frames.nodes)
     assert pods.groupby(pods["pod"].str[0])["zone"].nunique().tolist() == [1, 1, 1]
     assert starts(result) == {"x": 0, "y": 0, "z": 100}
 
