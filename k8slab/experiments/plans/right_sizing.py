@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import replace
@@ -19,6 +18,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.experiments.cluster_what_if.evaluation import Baseline, adopt_without_autoscalers
+from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
 from k8slab.files.text import read_text
 from k8slab.simulation.adoption.mutations import with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
@@ -31,6 +31,7 @@ Targets = dict[str, dict[str, Fraction]]
 VPA: Final = "vpa"
 _KIND: Final = "VerticalPodAutoscaler"
 _HEADINGS: Final = {"cpu(cores)": CPU, "memory(bytes)": MEMORY}
+_KNOWN: Final = frozenset({"namespace", "workload", "pod", "name", "container", CPU, MEMORY})
 _EXPECTED: Final = "expected the columns workload or pod, and cpu or memory, and optionally namespace and container"
 _MIN_MEMORY_BYTES: Final = 2**20
 _COLUMNS: Final = ["workload", "container", "pods", "old_cpu_milli", "cpu_milli", "old_memory_bytes", "memory_bytes"]
@@ -112,19 +113,23 @@ def _read_table(source: Requests) -> pd.DataFrame:
         frame = source
     elif isinstance(source, str | PathLike):
         text = read_text(source, "the usage table")
-        first_line = text.lstrip().partition("\n")[0]
-        separator = next((mark for mark in ",;" if mark in first_line), r"\s+")
-        try:
-            frame = pd.read_csv(io.StringIO(text), sep=separator, dtype=str, index_col=False, engine="python")
-        except ValueError as error:
-            raise InputError(f"cannot read the usage table {source}: {error}") from error
+        header = find_header(text, str(source), lambda heading: _standard(heading) in _KNOWN)
+        rows = read_rows(text, str(source), header, numeric=lambda _: False).frame
+        check_extra_cells(rows, str(source), header)
+        named = {position: heading for position, heading in enumerate(header.cells) if heading.strip()}
+        frame = rows[list(named)].rename(columns=named)
     else:
         raise InputError(f'requests={source!r}; expected "{VPA}", a file or a data frame')
-    frame = frame.rename(columns=lambda heading: str(heading).strip().lower()).rename(columns=_HEADINGS)
+    frame = frame.rename(columns=_standard)
     frame = frame.rename(columns={"name": "container" if "pod" in frame or "workload" in frame else "pod"})
     if frame.columns.has_duplicates or not ({"workload", "pod"} & {*frame} and {CPU, MEMORY} & {*frame}):
         raise InputError(f"the usage table has the columns {', '.join(frame.columns)}; {_EXPECTED}")
     return frame.astype(object).where(frame.notna(), "").astype(str)
+
+
+def _standard(heading: object) -> str:
+    name = str(heading).strip().lower()
+    return _HEADINGS.get(name, name)
 
 
 def _from_usage(table: pd.DataFrame, workloads: dict[str, AdoptedWorkload]) -> tuple[dict[str, ApiObject], list[str]]:

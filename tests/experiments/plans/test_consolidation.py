@@ -231,6 +231,21 @@ def test_output_of_kubectl_top_gives_the_highest_usage_of_a_workload(tmp_path):
     assert "Skipped 1 row" in plan.text
 
 
+def test_usage_table_may_have_a_title_and_semicolons(tmp_path):
+    path = tmp_path / "usage.csv"
+    path.write_bytes(b"Usage in May;;\r\r;;\rWorkload;CPU;Memory\rweb;900m;70Mi\r")
+    plan = what_if(HALF_EMPTY).consolidate(requests=path)
+    assert plan.resized[["cpu_milli", "memory_bytes"]].to_numpy().tolist() == [[900, 70 * 2**20]]
+
+
+@pytest.mark.parametrize(("row", "message"), [("web,1,5", "line 2: the row has 3 cells"), ("web,n/a", "'n/a' is not")])
+def test_decimal_comma_or_unknown_usage_is_an_error(tmp_path, row, message):
+    path = tmp_path / "usage.csv"
+    path.write_text(f"workload,cpu\n{row}\n")
+    with pytest.raises(InputError, match=message):
+        what_if(HALF_EMPTY).consolidate(requests=path)
+
+
 def test_requests_that_outgrow_their_nodes_are_not_ok():
     plan = what_if(HALF_EMPTY).consolidate(requests=pd.DataFrame({"workload": ["web"], "cpu": [5]}))
     assert not plan.ok
