@@ -55,8 +55,14 @@ def test_episode_that_reaches_the_limit_of_a_run_with_faults_is_truncated():
         assert ends == (not faults, bool(faults))
 
 
+@pytest.mark.parametrize("queue", [name for name, queue in QUEUES.items() if queue.allocate])
+def test_queue_that_allocates_cannot_be_the_baseline(queue):
+    with pytest.raises(InputError, match="expected one that starts jobs one by one"):
+        job_queue(queue=queue, slots=3)
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("queue", QUEUES)
+@pytest.mark.parametrize("queue", [name for name, queue in QUEUES.items() if not queue.allocate])
 def test_baseline_and_agent_queue_equal_the_simulation(queue):
     env = job_queue(queue=queue, slots=3)
     _, rewards, _ = play(env, seed=0)

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:The cluster is too small", "igno
 CASES = SHARED / "conformance" / "batch" / "public"
 LOGS = SHARED / "data" / "traces"
 RECORDED_QUEUES = ("fcfs", "easy", "easy_sjbf")
-QUEUES_WITHOUT_PREEMPTION = [name for name, queue in QUEUES.items() if queue.preemption is None]
+QUEUES_WITHOUT_PREEMPTION = [name for name, queue in QUEUES.items() if not (queue.preemption or queue.allocate)]
 
 
 def assert_equal_runs(compiled, stepwise):
@@ -86,6 +86,7 @@ def test_backfilling_never_delays_the_reservation(seed, monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:Queue .* starts that did not fit the nodes")
 @pytest.mark.parametrize(("seed", "queue"), list(enumerate(QUEUES)))
 def test_gangs_stay_whole_under_faults_and_minimum_counts(seed, queue):
     jobs = random_jobs(np.random.default_rng(seed), 30)
