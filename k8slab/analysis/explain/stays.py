@@ -16,9 +16,11 @@ from k8slab.state.columns import SUCCEEDED
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
-ADDED, BOUND, UNBOUND, FINISHED, REMOVED = (
-    EVENT_TYPES.index(name) for name in ("POD_ADDED", "BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")
-)
+ADDED: Final = EVENT_TYPES.index("POD_ADDED")
+BOUND: Final = EVENT_TYPES.index("BOUND")
+UNBOUND: Final = EVENT_TYPES.index("UNBOUND")
+FINISHED: Final = EVENT_TYPES.index("FINISHED")
+REMOVED: Final = EVENT_TYPES.index("POD_REMOVED")
 # The actions in the table `healing` that end a stay.
 _ENDING_ACTIONS: Final = ("evict", "preempt", "end")
 

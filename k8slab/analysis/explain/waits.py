@@ -78,7 +78,10 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
     keys = pd.DataFrame({"unit": diagnosis.units_of(waits.pod), **waits._asdict()})
     # The pods of a gang wait for the same cause.
     shared = keys.groupby(["unit", "start_ns", "end_ns"], as_index=False)["pod"].agg(["first", "size"])
-    pod, start_ns, end_ns, pods = (shared[name].to_numpy() for name in ("first", "start_ns", "end_ns", "size"))
+    pod = shared["first"].to_numpy()
+    pods = shared["size"].to_numpy()
+    start_ns = shared["start_ns"].to_numpy()
+    end_ns = shared["end_ns"].to_numpy()
     change_ns = diagnosis.change_ns
     first = change_ns.searchsorted(start_ns, side="right") - 1
     counts = change_ns.searchsorted(end_ns) - first

@@ -23,7 +23,7 @@ _HOURS_PER_MONTH: Final = 730
 _TOLERANCE: Final = 1e-6
 _MAX_NAMED: Final = 3
 _DRAIN_FLAGS: Final = "--ignore-daemonsets --delete-emptydir-data"
-STEERING_TAINT: Final = "k8slab.io/plan"
+PLAN_TAINT: Final = "k8slab.io/plan"
 
 
 def _money(per_hour: float) -> str:
@@ -456,19 +456,19 @@ class RoomPlan(Plan):
         lines = [
             "# kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move.",
             "# An eviction that a budget refuses fails. Repeat it when the workload's pods are ready.",
-            f"kubectl taint nodes --all {STEERING_TAINT}:NoSchedule",
+            f"kubectl taint nodes --all {PLAN_TAINT}:NoSchedule",
         ]
         for node, moves in groupby(
             zip(self.moves["to_node"], self.moves["pod"], strict=True), key=lambda item: item[0]
         ):
-            lines.append(f"kubectl taint node {shlex.quote(node)} {STEERING_TAINT}-")
+            lines.append(f"kubectl taint node {shlex.quote(node)} {PLAN_TAINT}-")
             for _, pod in moves:
                 lines += [
                     _eviction(pod),
                     f"read -p {shlex.quote(f'Press Enter when its replacement runs on {node}: ')}",
                 ]
-            lines.append(f"kubectl taint node {shlex.quote(node)} {STEERING_TAINT}:NoSchedule")
-        return [*lines, f"kubectl taint nodes --all {STEERING_TAINT}-"]
+            lines.append(f"kubectl taint node {shlex.quote(node)} {PLAN_TAINT}:NoSchedule")
+        return [*lines, f"kubectl taint nodes --all {PLAN_TAINT}-"]
 
     def _result(self) -> str:
         subject = f"{self.workload} ({counted(self.pods, 'pod')})" if self.pods > 1 else self.workload

@@ -18,7 +18,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if.change import Change
 from k8slab.experiments.cluster_what_if.evaluation import Baseline, Evaluation
 from k8slab.experiments.cluster_what_if.outcomes import ALREADY_PENDING, NOT_CREATED
-from k8slab.experiments.plans.answers import STEERING_TAINT, RoomPlan
+from k8slab.experiments.plans.answers import PLAN_TAINT, RoomPlan
 from k8slab.experiments.plans.effort import Effort
 from k8slab.experiments.plans.limits import Cause, limits_frame
 from k8slab.experiments.plans.model import Problem, read_problem
@@ -159,7 +159,7 @@ class _Planner:
                     [
                         *unevaluated,
                         *self._gates(),
-                        *self._unsteerable(moved),
+                        *self._tolerating_all_taints(moved),
                         *cluster.unevaluated(np.append(moved, targets)),
                     ]
                 )
@@ -239,12 +239,12 @@ class _Planner:
         gates = sorted({gate for index in range(len(pods)) for gate in pods.spec(index).gates})
         return [Notice("gated", f"The pods also wait for the scheduling gates {joined(gates)}.")] if gates else []
 
-    def _unsteerable(self, moved: Ints) -> list[Notice]:
+    def _tolerating_all_taints(self, moved: Ints) -> list[Notice]:
         tolerations = self._cluster.state.pod_columns(moved).tolerations
         rows = [
             row
             for index, row in enumerate(moved.tolist())
-            if any(item.tolerates(Taint(STEERING_TAINT)) for item in tolerations[index] or ())
+            if any(item.tolerates(Taint(PLAN_TAINT)) for item in tolerations[index] or ())
         ]
         if not rows:
             return []
