@@ -451,7 +451,7 @@ class RoomPlan(Plan):
 
     @property
     def commands(self) -> list[str]:
-        if not len(self.moves) or any(notice.code == "unsteerable" for notice in self.unevaluated):
+        if not len(self.moves) or any(notice.code == "tolerates-all-taints" for notice in self.unevaluated):
             return []
         lines = [
             "# kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move.",

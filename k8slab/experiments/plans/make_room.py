@@ -249,7 +249,7 @@ class _Planner:
         if not rows:
             return []
         message = f"No command can choose the node of {self._cluster.listed(rows)}, whose pods tolerate every taint."
-        return [Notice("unsteerable", message, len(rows))]
+        return [Notice("tolerates-all-taints", message, len(rows))]
 
     def _caveats(self) -> list[Notice]:
         cluster = self._cluster
