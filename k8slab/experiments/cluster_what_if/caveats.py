@@ -66,6 +66,14 @@ def outage_by_chance(workloads: list[str]) -> Notice:
     return Notice("outage-by-chance", message, len(workloads))
 
 
+def undrained_nodes(nodes: list[str]) -> list[Notice]:
+    """Return the notice for the nodes that a series of drains does not reach."""
+    if not nodes:
+        return []
+    message = f"The drains stop before {_named(nodes, 'node')}, so it is unknown where the pods there would go."
+    return [Notice("undrained-nodes", message, len(nodes))]
+
+
 def absent_volumes(workloads: list[str]) -> list[Notice]:
     """Return the notice for workloads that cannot be placed again, because the dump lacks their volumes."""
     if not workloads:

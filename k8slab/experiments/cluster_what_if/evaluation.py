@@ -34,6 +34,7 @@ from k8slab.experiments.cluster_what_if.losses import LossAnswer, loss_answer
 from k8slab.experiments.cluster_what_if.new_nodes import add_nodes
 from k8slab.experiments.cluster_what_if.outcomes import (
     ALREADY_PENDING,
+    BLOCKED,
     MOVED,
     NOT_CREATED,
     PENDING,
@@ -291,6 +292,9 @@ class Evaluation:
         self._report_gated(outcomes, checks.report)
         _report_claims(after, created, checks.report)
         lacks_room = (pods["outcome"] == PENDING).any() or rollouts["reason"].str.contains("Pending").any()
+        unevaluated = [*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(pods))]
+        if BLOCKED not in self._fail_on:  # Otherwise, a series that stops is unsafe.
+            unevaluated += caveats.undrained_nodes(self._undrained_nodes(after))
         return ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
@@ -302,14 +306,21 @@ class Evaluation:
             stopped_at=after.stopped_at,
             rollouts=rollouts,
             admissions=decisions_table(self._decisions),
-            unevaluated=(*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(pods))),
+            unevaluated=tuple(unevaluated),
             fail_on=self._fail_on,
             later_blockers=outcome_table(self._later_blockers(after, order)) if after.stopped_at else None,
         )
 
+    def _undrained_nodes(self, after: SteadyState) -> list[str]:
+        """Return the nodes after the one at which a series of drains stops."""
+        if not after.stopped_at:
+            return []
+        nodes = select_nodes(self._change.drain, self._baseline.dump, self._dump)
+        return nodes[nodes.index(after.stopped_at) + 1 :]
+
     def _later_blockers(self, after: SteadyState, order: int) -> list[Outcome]:
         """Return the pods that block the drains after the one at which a series stops."""
-        if after.stopped_at == select_nodes(self._change.drain, self._baseline.dump, self._dump)[-1]:
+        if not self._undrained_nodes(after):
             return []
         continued = self._baseline.settle(self._change, self._dump, self._adoption, order, skip_blocked=True)
         return [outcome for outcome in given_up_pods(continued) if outcome.from_node != after.stopped_at]

@@ -80,6 +80,15 @@ def test_drain_one_by_one_stops_at_the_first_blocked_node():
     assert not in_place.pods["reason"].str.contains("tolerates").any()
 
 
+def test_accepted_blocker_leaves_the_later_drains_unevaluated():
+    held = [*running("Deployment", "web", ["a"]), budget("web", maxUnavailable=0)]
+    cluster = what_if(*held, *running("Deployment", "api", ["b"]))
+    answer = cluster.change(drain=["a", "b"], one_by_one=True, fail_on="-blocked")
+    assert answer.verdict == "not evaluated"
+    assert [notice.code for notice in answer.unevaluated] == ["undrained-nodes"]
+    assert cluster.change(drain=["b", "a"], one_by_one=True, fail_on="-blocked").verdict == "safe"
+
+
 def test_drain_one_by_one_can_evict_a_pod_twice():
     nodes = [node("a"), node("b", cpu="8"), node("c", cpu="1")]
     cluster = k8slab.ClusterWhatIf([*nodes, *running("Job", "train", ["a"], backoffLimit=1)])
