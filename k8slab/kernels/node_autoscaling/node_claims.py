@@ -14,14 +14,21 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
+from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    CLAIM_LIMIT,
+    DELETE,
+    MOVING,
+    MULTIPLE_CLAIMS,
+    NEEDS_UPCOMING,
+    NO_CAPACITY,
+    PENDING,
+    REPLACE,
+    TOO_EXPENSIVE,
+    UNSCHEDULABLE,
+    UNTRIED,
+    UPCOMING,
+)
 
-# Why a pod needs a node. A PENDING pod may stay unplaced. A DRAINING pod (on a node that is being deleted) and a MOVING
-# pod (on a candidate) must be placed, and a MOVING pod must not rely on an upcoming node.
-PENDING, DRAINING, MOVING = range(3)
-# Failure codes of a simulation. A result of 0 or more is the number of NodeClaims.
-UNSCHEDULABLE, CLAIM_LIMIT, UPCOMING = -1, -2, -3
-# Outcomes of single-node consolidation for one candidate.
-UNTRIED, DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(7)
 # The target of a pod that the simulation did not reach.
 NEVER_TRIED = -2
 

@@ -1,4 +1,4 @@
-"""Array bundles for Karpenter's scheduling simulation. This module does not import numba."""
+"""Constants and array bundles for Karpenter's scheduling simulation. This module does not import numba."""
 
 from __future__ import annotations
 
@@ -8,6 +8,14 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.kernels.arrays import Ints, Mask
+
+# Why a pod needs a node. A PENDING pod may stay unplaced. A DRAINING pod (on a node that is being deleted) and a MOVING
+# pod (on a candidate) must be placed, and a MOVING pod must not rely on an upcoming node.
+PENDING, DRAINING, MOVING = range(3)
+# Failure codes of a simulation. A result of 0 or more is the number of NodeClaims.
+UNSCHEDULABLE, CLAIM_LIMIT, UPCOMING = -1, -2, -3
+# Outcomes of single-node consolidation for one candidate.
+UNTRIED, DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(7)
 
 
 class ClaimPods(NamedTuple):

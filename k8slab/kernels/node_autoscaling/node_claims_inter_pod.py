@@ -16,13 +16,6 @@ import numpy.typing as npt
 from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.node_autoscaling.node_claims import (
-    CLAIM_LIMIT,
-    DELETE,
-    MOVING,
-    PENDING,
-    REPLACE,
-    UNSCHEDULABLE,
-    UPCOMING,
     candidate_outcome,
     charge,
     copy_rows,
@@ -33,6 +26,13 @@ from k8slab.kernels.node_autoscaling.node_claims import (
     sort_pods,
 )
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    CLAIM_LIMIT,
+    DELETE,
+    MOVING,
+    PENDING,
+    REPLACE,
+    UNSCHEDULABLE,
+    UPCOMING,
     ClaimNodes,
     ClaimPods,
     LaunchOptions,

@@ -17,13 +17,6 @@ from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassif
 from k8slab.application.node_autoscaling.karpenter.pools import BALANCED, Offerings, PoolConfig
 from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.application.node_autoscaling.karpenter.simulation import (
-    DRAINING,
-    MOVING,
-    MULTIPLE_CLAIMS,
-    NEEDS_UPCOMING,
-    NO_CAPACITY,
-    PENDING,
-    TOO_EXPENSIVE,
     SchedulingSimulator,
     SimulationInput,
     SimulationResult,
@@ -41,6 +34,15 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     within_budgets,
 )
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
+from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    DRAINING,
+    MOVING,
+    MULTIPLE_CLAIMS,
+    NEEDS_UPCOMING,
+    NO_CAPACITY,
+    PENDING,
+    TOO_EXPENSIVE,
+)
 
 
 class Method(StrEnum):

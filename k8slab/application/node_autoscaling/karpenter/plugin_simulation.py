@@ -28,6 +28,13 @@ from k8slab.domain.devices import device_requests
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    CLAIM_LIMIT,
+    MOVING,
+    PENDING,
+    UNSCHEDULABLE,
+    UPCOMING,
+)
 from k8slab.policies.claims.filters import CLAIM_FILTERS
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.engine.compiled import is_static
@@ -40,10 +47,6 @@ from k8slab.policies.trial_placement import without_nodes
 
 if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
-
-# Copies of the constants in kernels.node_claims, whose import would load numba.
-PENDING, DRAINING, MOVING = range(3)
-UNSCHEDULABLE, CLAIM_LIMIT, UPCOMING = -1, -2, -3
 
 
 class RelationalSimulator:

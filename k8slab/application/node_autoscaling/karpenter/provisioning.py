@@ -10,10 +10,14 @@ from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFi
 from k8slab.application.node_autoscaling.karpenter.launching import Launcher
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.reporting import DecisionRecorder
-from k8slab.application.node_autoscaling.karpenter.simulation import DRAINING, PENDING, UNPLACED, SchedulingSimulator
+from k8slab.application.node_autoscaling.karpenter.simulation import UNPLACED, SchedulingSimulator
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    DRAINING,
+    PENDING,
+)
 
 _NO_MATCH = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "unavailable"

@@ -11,34 +11,25 @@ import numpy.typing as npt
 from k8slab import kernels
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
-from k8slab.application.node_autoscaling.karpenter.plugin_simulation import (
-    DRAINING,
-    MOVING,
-    PENDING,
-    RelationalSimulator,
-)
+from k8slab.application.node_autoscaling.karpenter.plugin_simulation import RelationalSimulator
 from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offerings, PoolConfig
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes, ClaimPods, LaunchOptions
+from k8slab.kernels.node_autoscaling.node_claims_columns import (
+    DELETE,
+    MOVING,
+    REPLACE,
+    UNTRIED,
+    ClaimNodes,
+    ClaimPods,
+    LaunchOptions,
+)
 from k8slab.policies.policy import Policy
 
 Roles = npt.NDArray[np.int8]
-__all__ = [
-    "DRAINING",
-    "MOVING",
-    "PENDING",
-    "NodeClaim",
-    "SchedulingSimulator",
-    "SimulationInput",
-    "SimulationResult",
-    "SingleNodeSearch",
-]
-# Copies of the constants in kernels.node_claims, which is not imported until it is needed.
-UNTRIED, DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(7)
 # Targets of a pod that is not placed on an existing node.
 UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
 
