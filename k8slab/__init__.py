@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.reporter import Section as Section
     from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
+    from k8slab.application.jobs.topology import Topology as Topology
     from k8slab.datasets.cluster import Cluster as Cluster
     from k8slab.datasets.inputs import read_inputs as read_inputs
     from k8slab.datasets.workload import Workload as Workload
@@ -88,6 +89,7 @@ _EXPORTS = {
     "k8slab.analysis.runtime.reporter": ["Reporter", "Section"],
     "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
+    "k8slab.application.jobs.topology": ["Topology"],
     "k8slab.datasets.cluster": ["Cluster"],
     "k8slab.simulation.kueue.settings": ["Kueue"],
     "k8slab.datasets.inputs": ["read_inputs"],

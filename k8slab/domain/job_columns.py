@@ -7,6 +7,7 @@ from typing import Final
 
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import Notice
+from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.units import counted
 
 # Label: the job's identifier in its trace. It does not make the job a gang.
@@ -15,6 +16,11 @@ JOB: Final = "job"
 GANG: Final = "k8slab.io/gang"
 # Label: the key of a node label. All pods of the gang run on nodes that have the same value of it.
 TOPOLOGY_KEY: Final = "k8slab.io/gang-topology-key"
+# Label: such a key, for a level of a topology in which the gang should be, but need not.
+PREFERRED_TOPOLOGY: Final = "preferred_topology"
+# A label and an array of float64: each so many pods of the gang must be in one domain of that level.
+SLICE_TOPOLOGY: Final = "slice_topology"
+SLICE_SIZE: Final = "slice_size"
 # Label: the owner of the job for fair sharing. Without it, the namespace is the tenant.
 TENANT: Final = "k8slab.io/tenant"
 # Label: the jobs, separated by semicolons, that must complete before the pod arrives.
@@ -32,6 +38,12 @@ SIZE_UNITS: Final = ("pods", "gpus", "cores")
 SIZE_RANGES: Final = tuple(f"{side}_{unit}" for unit in SIZE_UNITS for side in ("min", "max"))
 # Array of float64, set by the simulation: the pods with which an elastic job runs at speed 1; 0 for any other job.
 NOMINAL_PODS: Final = "nominal_pods_"
+_TOPOLOGY_KEYS: Final = {"zone": ZONE, "hostname": HOSTNAME, "node": HOSTNAME}
+
+
+def topology_key(text: str) -> str:
+    """Expand "zone", "hostname" and "node" to the standard node labels."""
+    return _TOPOLOGY_KEYS.get(text.lower(), text)
 
 
 def ignored_pod_groups(labels: Mapping[str, Codes[str]]) -> list[Notice]:

@@ -13,6 +13,7 @@ from k8slab.analysis.frames import stem_of
 from k8slab.analysis.jobs.contention import contention_notices, slowdown_notices, unused_speed_notices
 from k8slab.analysis.jobs.order_inputs import order_notices
 from k8slab.analysis.jobs.outcomes import COMPLETED, FAILED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
+from k8slab.analysis.jobs.topology_notices import topology_notices
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Floats, Ints
@@ -53,7 +54,7 @@ class JobReporter(Reporter):
             is_complete = run.to_completion and not notices
             notices += run.frames.job_outcomes.notices(to_completion=is_complete)
         of_speeds = [*contention_notices(run), *unused_speed_notices(run), *slowdown_notices(run)]
-        return [*notices, *of_speeds, *order_notices(run.world), *_unplaced_notices(run)]
+        return [*notices, *of_speeds, *order_notices(run.world), *topology_notices(run.world), *_unplaced_notices(run)]
 
 
 def _unplaced_notices(run: RunRecord) -> list[Notice]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -104,13 +105,18 @@ class JobOutcomes:
         }
         status = np.select(list(conditions.values()), list(conditions), WAITING)
         if (status == WAITING).any():
-            jobs = too_large_jobs(state, self.world.policy, table)
+            jobs = too_large_jobs(state, self.world.policy, table, self._levels)
             if self.world.has_node_autoscaler:  # it may still add the nodes for a recent job
                 jobs = jobs[table.submit_ns[jobs] + SCALE_UP_TIMEOUT_NS <= self.history.until_ns]
             status[jobs] = TOO_LARGE
         if self.world.parts.allocator is not None:
             status[self.world.parts.allocator.rejected] = REJECTED
         return status
+
+    @property
+    def _levels(self) -> Sequence[str]:
+        scheduler = self.world.scheduler
+        return scheduler.parts.model.levels if isinstance(scheduler, JobScheduler) else ()
 
     @property
     def _held_rows(self) -> Ints:

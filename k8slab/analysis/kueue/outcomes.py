@@ -18,7 +18,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.explanation import flavor_text, state_at, why_pending
 from k8slab.domain.kueue.pods_ready import DEACTIVATED, TIMEOUT_REASONS
 from k8slab.domain.kueue.preemption import REASONS
-from k8slab.domain.kueue.scheduler import CYCLE_REPEATS, Event, EventKind
+from k8slab.domain.kueue.scheduler import CYCLE_REPEATS, NODE_FAILURES, Event, EventKind
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import counted, format_duration, joined
@@ -263,16 +263,18 @@ class KueueOutcomes:
         timed_out = "because its pods were not ready within the timeout of waitForPodsReady"
         if cause.reason == DEACTIVATED:
             return f"is deactivated {span}, {timed_out}, and it had reached backoffLimitCount."
-        if cause.reason:
+        if cause.reason in TIMEOUT_REASONS:
             return f"waits to be requeued {span}. Kueue evicted it {timed_out}."
         past, workloads = state_at(self._kueue, at_ns)
         reason = why_pending(past, workloads[cause.workload.number], self.names)
         after = {EventKind.EVICT: " after a preemption", EventKind.REQUEUE: " after a timeout"}.get(cause.kind, "")
+        if cause.reason == NODE_FAILURES:
+            after = " after the loss of a node"
         return f"waits for quota {span}{after}. At {format_duration(at_ns)}: {reason}"
 
     def notices(self) -> list[Notice]:
         """Describe unused inputs, preemption cycles, and the jobs that are left without quota or without room."""
-        notices = [*self._input_notices, *self._cycle_notices()]
+        notices = [*self._input_notices, *self._cycle_notices(), *self._topology_notices()]
         if self._run.world.state.pending_rows().size:
             notices += self._left_in(_State.PENDING, "no-quota", "Kueue had not admitted {} when the run ended.")
             notices += self._left_in(
@@ -284,6 +286,20 @@ class KueueOutcomes:
         jobs = [job for job, intervals in self._intervals.items() if intervals[-1].state is state]
         if jobs:
             yield Notice(code, f"{text.format(counted(len(jobs), 'job'))} {self.describe(jobs[0], None)}", len(jobs))
+
+    def _topology_notices(self) -> Iterator[Notice]:
+        if count := sum(event.reason == NODE_FAILURES for event in self._log):
+            message = (
+                f"In {counted(count, 'case')}, a job lost a node of its topology assignment, and was evicted and "
+                "placed anew. Kueue would first try to replace only that node, and the job would keep its quota."
+            )
+            yield Notice("kueue-node-failures", message, count)
+        if self._kueue.misfits and self._run.world.has_node_autoscaler:
+            message = (
+                "Jobs waited for room in a topology. Kueue holds back their pods, so no autoscaler adds nodes for "
+                "them. That takes a ProvisioningRequest, which is not modeled."
+            )
+            yield Notice("kueue-no-scale-up", message)
 
     def _cycle_notices(self) -> list[Notice]:
         preemptions = [(event.preemptor, event) for event in self._log if event.preemptor]

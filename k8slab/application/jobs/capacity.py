@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -14,6 +15,8 @@ from k8slab.domain.columns import with_room
 from k8slab.domain.devices import device_requests
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import PODS
+from k8slab.domain.topology.placement import DomainTree
+from k8slab.errors import InputError
 from k8slab.policies import Policy
 from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, unsupported_field
 from k8slab.policies.engine.node_plugins import node_plugins_of
@@ -41,11 +44,16 @@ class CapacityModel:
     The caller reports changes with `add_pods`, `nodes_changed` and `other_pods_changed`. Nodes are numbered by their
     rows in the state.
 
+    levels         : those of the queue's topology, if it has one
     changed_jobs   : the jobs whose pods were added or changed since the caller last cleared this set
     allows_batches : whether the policy places a batch of pods as it would if each were bound before the next
     """
 
-    def __init__(self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker) -> None:
+    def __init__(
+        self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker, levels: Sequence[str] = ()
+    ) -> None:
+        self.levels = levels
+        self._tree: DomainTree | None = None
         self._state = state
         self._policy = policy
         self._table = table
@@ -65,7 +73,7 @@ class CapacityModel:
         self._is_exact: dict[bytes, bool] = {}
         self.changed_jobs: set[int] = set()
         is_custom = policy.sampling or len(policy.profiles) > 1 or node_plugins_of(policy) or unsupported_field(policy)
-        self.allows_batches = not (is_custom or policy.may_overfill)
+        self.allows_batches = not (is_custom or policy.may_overfill or levels)
         self._read_pods(table.members[: table.member_count])
 
     def add_pods(self, rows: Ints) -> None:
@@ -118,6 +126,7 @@ class CapacityModel:
         """Discard everything that depends on the nodes' attributes."""
         self._needs = None
         self._domains = {}
+        self._tree = None
         self.other_pods_changed()
 
     def other_pods_changed(self) -> None:
@@ -222,6 +231,19 @@ class CapacityModel:
         units = state.pod_devices.amounts.take(pods, axis=0)[:, : self.device_count]
         return state.pod_node[pods].astype(np.int64), np.ascontiguousarray(units, dtype=np.int64)
 
+    @property
+    def tree(self) -> DomainTree:
+        """The domains of `levels`. Raises InputError if a node lacks one of these labels."""
+        if self._tree is None:
+            nodes = self._state.node_columns()
+            for level in self.levels:
+                lacking = nodes.alive & (nodes.labels[level].codes < 0 if level in nodes.labels else True)
+                if lacking.any():
+                    name = nodes.names[int(lacking.argmax())]
+                    raise InputError(f"node {name} has no label {level!r}, which is a level of the queue's topology")
+            self._tree = DomainTree(self.levels, nodes.labels, len(nodes))
+        return self._tree
+
     def domains(self, job: int, waiting: WaitingJob) -> Domains:
         """Return the topology domains that a job may use: only that of its running pods, if it has any."""
         domains, domain_of = self.domains_by(self._table.topology.item(job))
@@ -235,8 +257,11 @@ class CapacityModel:
         if topology not in self._domains:
             nodes = self._state.node_columns()
             domain_of = np.full(len(nodes), 0 if topology < 0 else -1)
-            if topology >= 0 and (label := nodes.labels.get(list(self._table.topology_keys)[topology])) is not None:
-                domain_of = label.codes.astype(np.int64)
+            key = list(self._table.topology_keys)[topology] if topology >= 0 else ""
+            if key in self.levels:  # Racks of the same name in different blocks are different domains.
+                domain_of[self.tree.nodes] = self.tree.domains_of_nodes(self.levels.index(key))
+            elif key in nodes.labels:
+                domain_of = nodes.labels[key].codes.astype(np.int64)
             order = np.argsort(domain_of, kind="stable")
             bounds = np.searchsorted(domain_of[order], np.arange(domain_of.max(initial=0) + 2))
             self._domains[topology] = kernels.capacity.Domains(order, bounds), domain_of

@@ -17,6 +17,7 @@ from k8slab.application.jobs.baselines.gavel import GavelLas
 from k8slab.application.jobs.baselines.optimus import Optimus
 from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
+from k8slab.application.jobs.topology import Topology
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies.python_file import load_object, names_python_file
 from k8slab.policies.source_code import lambda_safe_hash
@@ -88,6 +89,8 @@ class QueuePolicy:
     on_arrival, on_completion : callable, optional
         With `allocate`, these take an `ActiveJob` and the time in seconds when it arrives or completes, also between
         rounds. Completions are reported first, then arrivals, and then `allocate` is called.
+    topology : Topology, optional
+        Place the pods of each job close together, in place of the placement policy's scores.
 
     Raises
     ------
@@ -110,6 +113,7 @@ class QueuePolicy:
     every: str | float | None = None
     on_arrival: Callable[[Any, float], object] | None = None
     on_completion: Callable[[Any, float], object] | None = None
+    topology: Topology | None = None
 
     def __post_init__(self) -> None:
         if not callable(self.order) or not (self.backfill_order is None or callable(self.backfill_order)):
@@ -118,6 +122,8 @@ class QueuePolicy:
             raise UnknownName("when_blocked", str(self.when_blocked), get_args(WhenBlocked))
         if self.backfill_order is not None and self.when_blocked != "backfill":
             raise InputError('QueuePolicy: backfill_order requires when_blocked="backfill"')
+        if not isinstance(self.topology, Topology | None):
+            raise InputError('QueuePolicy: topology must be a Topology, such as Topology(["block", "rack"])')
         self._check_preemption()
         if not self.name:
             name = getattr(self.allocate or self.order, "__name__", "")
@@ -177,7 +183,8 @@ class QueuePolicy:
         """
         functions = () if self in QUEUES.values() else FUNCTIONS
         hashes = {key: lambda_safe_hash(getattr(self, key)) for key in functions if getattr(self, key) is not None}
-        settings = {key: str(getattr(self, key)) for key in ("preemption", "every") if getattr(self, key) is not None}
+        used = [key for key in ("preemption", "every", "topology") if getattr(self, key) is not None]
+        settings = {key: str(getattr(self, key)) for key in used}
         return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes}
 
     def _repr_html_(self) -> str:
@@ -190,6 +197,8 @@ class QueuePolicy:
             rows.append(("backfill order", _order_text(self.backfill_order)))
         if self.preemption is not None:
             rows.append(("preemption", self.preemption))
+        if self.topology is not None:
+            rows.append(("placement", str(self.topology)))
         left = "style='text-align:left'"
         cells = "".join(f"<tr><th {left}>{name}</th><td {left}>{escape(text)}</td></tr>" for name, text in rows)
         return f"<b>Queue policy {escape(self.name)}</b><table>{cells}</table>"

@@ -13,6 +13,7 @@ from k8slab.application.jobs.queue_policy import QueuePolicy
 from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduling_pass import GangPlacerPort, QueueParts, SchedulingPass
 from k8slab.application.jobs.table import JobTable
+from k8slab.application.jobs.topology import TopologyPlacer
 from k8slab.application.jobs.tracker import JobTracker
 from k8slab.application.scheduling.controller import SchedulingController, is_waiting
 from k8slab.domain.arrays import Floats, Ints, Mask
@@ -97,7 +98,9 @@ class JobScheduler(SchedulingController):
         self._weights = weights
         self._register = register
         self._tracker = JobTracker(state, table)
-        self._model = CapacityModel(state, policy, table, self._tracker)
+        self._model = CapacityModel(
+            state, policy, table, self._tracker, queue.topology.levels if queue.topology else ()
+        )
         self.parts = QueueParts(
             state=state,
             queue=queue,
@@ -109,6 +112,9 @@ class JobScheduler(SchedulingController):
             may_grow=self._may_grow,
             force=self._force,
         )
+        if queue.topology is not None:
+            self.parts.topology = TopologyPlacer(self.parts, queue.topology)
+            self.parts.topology.read_new_jobs()
         self._read_version = state.version
         self._interval = _NO_INTERVAL
         self._needs_pass = bool(self._tracker.waiting)
@@ -273,6 +279,8 @@ class JobScheduler(SchedulingController):
         if change.event_type == "POD_ADDED" and -1 in self._table.jobs_of(rows).tolist():
             added = self._register(rows[self._table.jobs_of(rows) < 0], change.time_ns)
             self._model.add_pods(added)
+            if self.parts.topology is not None:
+                self.parts.topology.read_new_jobs()
             self._has_peer_constraints |= not self._state.plain(added).all()
         elif change.event_type == "POD_UPDATED":
             self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])

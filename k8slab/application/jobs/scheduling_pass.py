@@ -15,6 +15,7 @@ from k8slab.application.jobs.capacity import CapacityModel
 from k8slab.application.jobs.queue_policy import QueuePolicy, submit_time
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.table import JobTable
+from k8slab.application.jobs.topology import TopologyPlacer
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
@@ -37,6 +38,9 @@ class GangPlacerPort(Protocol):
     def place_within(self, pod_rows: Ints, nodes: Mask) -> Ints:
         """Like `place`, on the nodes of a mask, bool[N]."""
 
+    def accepts(self, pod_rows: Ints, node_rows: Ints) -> Mask:
+        """Return bool[n]: the pods that the filters allow on these nodes, int64[n]. All can then be bound there."""
+
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU units, int64[n, D], chosen for pods of the last batch; None for the default rule."""
 
@@ -52,6 +56,7 @@ class QueueParts:
     may_grow : returns whether an autoscaler may yet make room for a job that is too large at present
     force    : the policy does not check capacity
     attempts : the number of pods given to the placer so far
+    topology : chooses the nodes in place of the placer, if the queue has a topology
     """
 
     state: ClusterStatePort
@@ -64,6 +69,7 @@ class QueueParts:
     may_grow: Callable[[int], bool]
     force: bool
     attempts: int = 0
+    topology: TopologyPlacer | None = None
 
     def expected_ends(self, inputs: OrderInputs) -> Ints:
         """Return int64[n]: when each pod of `tracker.running` is expected to end."""
@@ -280,6 +286,10 @@ class SchedulingPass:
         """Return the pods that the policy places on these nodes, by default any, and where; None if too few."""
         waiting = self._waiting[job]
         placer = self._parts.placer
+        topology = self._parts.topology
+        if topology is not None and topology.accepts(job, waiting):
+            assigned = topology.choose(job, waiting, self._free, nodes)
+            return None if assigned is None else PlacedPods(waiting.pods[: len(assigned)], assigned)
         if self._parts.table.topology[job] >= 0:
             return self._place_in_domain(job, waiting, nodes)
         chosen = placer.place(waiting.pods) if nodes is None else placer.place_within(waiting.pods, nodes)

@@ -8,6 +8,7 @@ from typing import ClassVar
 
 from k8slab.application.jobs.active_job import ActiveJob
 from k8slab.domain.devices import MODEL_LABELS
+from k8slab.domain.job_columns import topology_key
 from k8slab.errors import InputError, UnknownName
 from k8slab.validation import check_positive
 
@@ -71,17 +72,28 @@ class LocalitySpeed:
         The speed on several racks. By default, racks do not matter.
     rack_label : str, default "rack"
         The node label that names the rack, or another domain such as the zone.
+    levels : mapping of str to float, optional
+        For each level of a topology, the speed on several of its domains. The lowest speed that applies counts.
+
+    Examples
+    --------
+    >>> speed = LocalitySpeed(across_nodes=0.95, levels={"block": 0.6, "rack": 0.8})
     """
 
     across_nodes: float
     across_racks: float | None = None
     rack_label: str = "rack"
+    levels: Mapping[str, float] | None = None
     is_factor: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         check_positive(self.across_nodes, "LocalitySpeed: across_nodes")
         if self.across_racks is not None:
             check_positive(self.across_racks, "LocalitySpeed: across_racks")
+        if not isinstance(self.levels, Mapping | None):
+            raise InputError('LocalitySpeed: levels must have a speed for each node label, such as {"rack": 0.8}')
+        for level, speed in (self.levels or {}).items():
+            check_positive(speed, f"LocalitySpeed: the speed across {level}")
 
     def __call__(self, job: ActiveJob) -> float:
         """Return the speed of a job.
@@ -97,13 +109,18 @@ class LocalitySpeed:
         """
         if len(set(job.node_rows.tolist())) == 1:
             return 1.0
-        if self.across_racks is None:
-            return self.across_nodes
-        racks = job.node_labels(self.rack_label)
-        if None in racks:
-            node = job.nodes[racks.index(None)]
-            raise InputError(f"LocalitySpeed: node {node} has no label {self.rack_label!r}. Set rack_label")
-        return self.across_racks if len(set(racks)) > 1 else self.across_nodes
+        speeds = [speed for level, speed in (self.levels or {}).items() if _spans(job, topology_key(level), "levels")]
+        if self.across_racks is not None and _spans(job, self.rack_label, "rack_label"):
+            return min([self.across_racks, *speeds])
+        return min([self.across_nodes, *speeds])
+
+
+def _spans(job: ActiveJob, label: str, argument: str) -> bool:
+    """Return whether the nodes of a job have different values of a label."""
+    values = job.node_labels(label)
+    if None in values:
+        raise InputError(f"LocalitySpeed: node {job.nodes[values.index(None)]} has no label {label!r}. Set {argument}")
+    return len(set(values)) > 1
 
 
 @dataclass(frozen=True)

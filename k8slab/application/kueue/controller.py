@@ -2,50 +2,32 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import cache
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.kueue.node_watcher import NodeWatcher
+from k8slab.application.kueue.pod_sets import JobShape, PodKind, Template, shape_of, why_split
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Tolerations
+from k8slab.domain.kueue.nodes import NodeSelector
 from k8slab.domain.kueue.pods_ready import PodsReadyTimers
-from k8slab.domain.kueue.quota import Flavors, PodSet, Workload
-from k8slab.domain.kueue.scheduler import Event, EventKind, KueueScheduler
+from k8slab.domain.kueue.quota import Flavors, Queue, Workload
+from k8slab.domain.kueue.scheduler import NODE_FAILURES, Event, EventKind, KueueScheduler
+from k8slab.domain.kueue.topology import why_invalid
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
+from k8slab.errors import InputError
 
 _POD_EVENTS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
 
 
 # Whether a pod has arrived or else ended, the pod, and its job.
 PodChange = tuple[bool, int, int]
-
-
-class QuotaResource(NamedTuple):
-    """A column of the pods' requests that needs quota, its name in the quotas, and its units per unit of quota."""
-
-    column: int
-    name: str
-    unit: int
-
-
-class Template(NamedTuple):
-    """What the pods of one class have in common before admission.
-
-    name       : that of their pod set, or ""
-    unsuitable : the flavors whose taints or node labels exclude the pods
-    """
-
-    name: str
-    tolerations: Tolerations
-    spec: PodSpec
-    unsuitable: frozenset[str]
-    resources: list[QuotaResource]
 
 
 class ManagedJobs(NamedTuple):
@@ -58,14 +40,6 @@ class ManagedJobs(NamedTuple):
     queues: Mapping[int, tuple[str, int]]
     template: Ints
     templates: list[Template]
-
-
-@dataclass(frozen=True, eq=False)
-class _JobShape:
-    """The pod sets of a job in the order of their first pods, and the name of the pod set of each pod, by row."""
-
-    pod_sets: tuple[PodSet, ...]
-    names_by_pod: list[str]
 
 
 def net_effect(events: Iterable[Event]) -> tuple[list[int], dict[int, Flavors]]:
@@ -101,13 +75,18 @@ class KueueController:
     rank: int = Rank.SCHEDULING - 1
     notices: tuple[Notice, ...] = ()
 
-    def __init__(self, kueue: KueueScheduler, scheduler: JobScheduler, jobs: ManagedJobs) -> None:
+    def __init__(
+        self, kueue: KueueScheduler, scheduler: JobScheduler, jobs: ManagedJobs, watcher: NodeWatcher | None = None
+    ) -> None:
         self.kueue = kueue
+        self._watcher = watcher
         self.jobs = jobs
         self.arrival_ns: dict[int, int] = {}
         self.stopped: list[int] = []
         self.applied = 0
-        self.edits_pods = any(flavor.labels or flavor.tolerations for flavor in kueue.config.flavors.values())
+        self.edits_pods = any(
+            flavor.labels or flavor.tolerations or flavor.levels for flavor in kueue.config.flavors.values()
+        )
         self.variant_of: dict[int, Hashable] = {}
         self._scheduler = scheduler
         self._state = scheduler.parts.state
@@ -116,8 +95,8 @@ class KueueController:
         self._timers = PodsReadyTimers(kueue, kueue.config.pods_ready) if kueue.config.pods_ready else None
         self._live_pods: dict[int, set[int]] = {}
         self._workloads: dict[int, Workload] = {}
-        self._shape_of: dict[int, _JobShape] = {}
-        self._shapes: dict[tuple[tuple[int, ...], ...], _JobShape] = {}
+        self._shape_of: dict[int, JobShape] = {}
+        self._shapes: dict[tuple[bool, tuple[PodKind, ...]], JobShape] = {}
         self._flavored = cache(self._with_flavors)
         scheduler.set_held(jobs.queues, True)
 
@@ -177,15 +156,24 @@ class KueueController:
         """Add the node labels and tolerations of flavors to the pods of a job, by default to all."""
         state: Any = self._state  # the released port updates only requests
         pods = sorted(self._table.pods_of(job).tolist())
+        leaves = self._leaves(job)
         for pod, pod_set in zip(pods, self._shape_of[job].names_by_pod, strict=True):
+            leaf = next(leaves[pod_set]) if pod_set in leaves else ()
             if live_pods is None or pod in live_pods:
-                tolerations, spec = self._flavored(self.jobs.template.item(pod), *flavors[pod_set].values())
+                tolerations, spec = self._flavored(self.jobs.template.item(pod), leaf, *flavors[pod_set].values())
                 state.update_pod(pod, tolerations=tolerations, spec=spec)
         variant = self.variant(job, flavors)
         if variant is not None and (live_pods is None or len(live_pods) == len(pods)):
             self.variant_of[job] = variant
         else:
             self.variant_of.pop(job, None)
+
+    def _leaves(self, job: int) -> dict[str, Iterator[NodeSelector]]:
+        """Return by pod set the node labels of its pods in the job's placement."""
+        if self._watcher is None:
+            return {}
+        placement = self._workloads[job].placement or {}
+        return {name: self._watcher.usage.selectors(assigned) for name, assigned in placement.items()}
 
     def is_whole(self, job: int) -> bool:
         """Return whether all pods of a job have arrived and none has ended."""
@@ -206,15 +194,26 @@ class KueueController:
         logged = len(kueue.log)
         for job in self._track_pods(changes, now_ns):
             self._submit(job, now_ns)
+        has_new_room = self._watcher is not None and self._watch_nodes(self._watcher, now_ns)
         if self._timers:
             if len(kueue.log) > logged:
                 self._timers.observe(kueue.log[logged:])  # A job that has finished must not time out.
             self._timers.run(now_ns)
-        if len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
+        if has_new_room or len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
             logged = len(kueue.log)
             kueue.run(now_ns)
             if self._timers:
                 self._timers.observe(kueue.log[logged:])
+
+    def _watch_nodes(self, watcher: NodeWatcher, now_ns: int) -> bool:
+        """Update the nodes, and evict the workloads that have lost one. Return whether others have gained room."""
+        placed = [workload for queue in self.kueue.queues.values() for workload in queue.admitted if workload.placement]
+        has_new_room = watcher.update(placed)
+        if has_new_room:
+            self.kueue.retry_all()
+        for workload in watcher.stranded(placed):
+            self.kueue.evict(workload, now_ns, NODE_FAILURES)
+        return has_new_room
 
     def _is_ready(self, job: int) -> bool:
         """Return whether a job has started, and none of its pods on nodes has failed. A gang starts as a whole."""
@@ -247,8 +246,9 @@ class KueueController:
         local_queue = self.kueue.config.local_queues[name]
         if job not in self._live_pods or job in self._workloads or local_queue.blocked:
             return
-        shape = self._shape(self._table.pods_of(job))
-        workload = Workload(job, self.kueue.queues[local_queue.cluster_queue], priority, now_ns, shape.pod_sets)
+        queue = self.kueue.queues[local_queue.cluster_queue]
+        shape = self._shape(job, queue)
+        workload = Workload(job, queue, priority, now_ns, shape.pod_sets)
         self._shape_of[job] = shape
         self._workloads[job] = workload
         self.kueue.submit(workload, now_ns)
@@ -265,21 +265,19 @@ class KueueController:
                 changes += [(has_arrived, pod, job) for pod, job in zip(change.pod_rows.tolist(), jobs, strict=True)]
         return changes, changed_jobs
 
-    def _shape(self, pods: Ints) -> _JobShape:
-        """Group the pods of a job into pod sets. The kind of a pod is its template, followed by its requests."""
+    def _shape(self, job: int, queue: Queue) -> JobShape:
+        """Return the pod sets of a job. Raises InputError if no topology could serve its request."""
         templates = self.jobs.template
         requests = self._state.pod_request
-        kinds = tuple([(templates.item(pod), *requests[pod].tolist()) for pod in sorted(pods.tolist())])
-        if kinds not in self._shapes:
-            pod_sets: dict[tuple[int, ...], PodSet] = {}
-            for kind, size in Counter(kinds).items():
-                template = self.jobs.templates[kind[0]]
-                name = template.name or "main"
-                if any(other.name == name for other in pod_sets.values()):
-                    name += f"-{len(pod_sets) + 1}"
-                pod_sets[kind] = PodSet(name, size, _total_requests(template, kind[1:], size), template.unsuitable)
-            self._shapes[kinds] = _JobShape(tuple(pod_sets.values()), [pod_sets[kind].name for kind in kinds])
-        return self._shapes[kinds]
+        pods = sorted(self._table.pods_of(job).tolist())
+        kinds = tuple([(templates.item(pod), *requests[pod].tolist()) for pod in pods])
+        has_topology = queue.nodes is not None
+        if (has_topology, kinds) not in self._shapes:
+            shape = shape_of(kinds, self.jobs.templates, self._state.schema.names if has_topology else None)
+            if reason := why_invalid(shape.pod_sets) or why_split(shape.pod_sets):
+                raise InputError(f"job {self._table.name_of(job)}: {reason}")
+            self._shapes[has_topology, kinds] = shape
+        return self._shapes[has_topology, kinds]
 
     def _edit_pods(self, admitted: Mapping[int, Flavors]) -> None:
         changed_jobs = self._scheduler.parts.model.changed_jobs
@@ -291,11 +289,13 @@ class KueueController:
         # The compiled loop leaves changed jobs to Python, but it follows the variants.
         changed_jobs -= {job for job in unchanged if job in self.variant_of}
 
-    def _with_flavors(self, template: int, *flavors: str) -> tuple[Tolerations, PodSpec]:
+    def _with_flavors(self, template: int, leaf: NodeSelector, *flavors: str) -> tuple[Tolerations, PodSpec]:
         tolerations = self.jobs.templates[template].tolerations
         spec = self.jobs.templates[template].spec
         for name in dict.fromkeys(flavors):
             tolerations, spec = self.kueue.config.flavors[name].applied_to(tolerations, spec)
+        if leaf:
+            spec = replace(spec, node_selector=tuple(sorted(dict((*spec.node_selector, *leaf)).items())))
         return tolerations, spec
 
     def _stop(self, job: int, now_ns: int) -> None:
@@ -316,13 +316,3 @@ class KueueController:
         nominated = pods[state.pod_nominated[pods] >= 0]
         if len(nominated):
             state.nominate(nominated, -1)
-
-
-def _total_requests(template: Template, request: tuple[int, ...], size: int) -> tuple[tuple[str, int], ...]:
-    """Return the quota that equal pods need. The request of each pod is rounded up to whole units."""
-    totals = []
-    for resource in template.resources:
-        if request[resource.column]:
-            units = (request[resource.column] + resource.unit - 1) // resource.unit
-            totals.append((resource.name, units * size))
-    return tuple(totals)

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import Codes, Names
-from k8slab.domain.pod_spec import Requirement
+from k8slab.domain.pod_spec import PodSpec, Requirement
 from k8slab.domain.selectors import node_terms_mask, selector_mask
 
 POD_NAME_LABEL: Final = "statefulset.kubernetes.io/pod-name"
@@ -23,12 +23,19 @@ class ImportedSpec(WorkloadSpec):
     first_ordinal : spec.ordinals.start of a StatefulSet
     rejection     : why the API server rejects the template; "" if it does not
     by_age        : the names of the pods in the input, in the order in which their age lets a scale-down delete them
+    node_selectors : if not empty, the new pods take these in turn
     """
 
     imported: ClassVar[bool] = True
     first_ordinal: int = 0
     rejection: str = ""
     by_age: tuple[str, ...] = ()
+    node_selectors: tuple[tuple[tuple[str, str], ...], ...] = ()
+
+    def assigned_specs(self, numbers: Sequence[int]) -> Codes[PodSpec]:
+        """Return the constraints of the pods with these numbers. Requires `node_selectors`."""
+        selectors = (self.node_selectors[number % len(self.node_selectors)] for number in numbers)
+        return Codes.of(replace(self.spec, node_selector=selector) for selector in selectors)
 
     def selects_nodes(self, labels: Mapping[str, Codes[str]], names: Names) -> Mask:
         selector = tuple(Requirement(key, "In", (value,)) for key, value in self.spec.node_selector)

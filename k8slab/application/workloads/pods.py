@@ -276,6 +276,8 @@ class WorkloadPods:
         first = self._made[owner]
         self._made[owner] += count
         numbers = numbers or range(first, first + count)
+        if isinstance(spec, ImportedSpec) and spec.node_selectors:
+            specs = spec.assigned_specs(numbers)
         if specs is None and spec.spec != PLAIN:
             specs = Codes.constant(spec.spec, count)
         rows = self._state.add_pods(

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from copy import deepcopy
 from dataclasses import replace
 from itertools import count
+from types import MappingProxyType
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject
@@ -104,6 +105,7 @@ _EARLIER_VERSIONS: Final = {
 # Kueue's objects are kept apart from the others, because its kind Workload also exists in scheduling.k8s.io.
 KUEUE_KINDS: Final = (
     "ResourceFlavor", "Cohort", "ClusterQueue", "LocalQueue", "WorkloadPriorityClass", "Configuration", "Workload",
+    "Topology",
 )  # fmt: skip
 _KUEUE_VERSION: Final = re.compile(r"(config\.)?kueue\.x-k8s\.io/(v1alpha1|v1beta1|v1beta2)")
 # The key under which a ConfigMap holds Kueue's Configuration.
@@ -125,10 +127,13 @@ class Dump:
         The version that a snapshot has recorded, or "".
     descheduler_policy : ApiObject or None
         The last DeschedulerPolicy of the inputs.
+    expanded : mapping of str to ApiObject
+        By title, the objects of custom kinds for which controllers stand.
     """
 
     # KEDA's objects, which are not simulated. The class default serves older pickles.
     scaled_objects: tuple[ApiObject, ...] = ()
+    expanded: Mapping[str, ApiObject] = MappingProxyType({})
 
     def __init__(self) -> None:
         self.others: Counter[str] = Counter()
@@ -164,6 +169,7 @@ class Dump:
         other.server_version = self.server_version
         other.descheduler_policy = self.descheduler_policy
         other.scaled_objects = self.scaled_objects
+        other.expanded = dict(self.expanded)
         return other
 
     @property
@@ -334,6 +340,7 @@ class Dump:
             self.report.add("unexpanded", f"{obj.title} (it already runs, and its operator's updates are not modeled)")
             return False
         controllers = expand(obj, entry, self.report)
+        self.expanded = {**self.expanded, obj.title: obj}
         for content in controllers:
             new = replace(obj, kind=content["kind"], content=content)
             old = self.get(new.kind, new.full_name)

@@ -21,7 +21,7 @@ _T = TypeVar("_T")
 _CLUSTER_SCOPED: Final = (
     "Node", "NodePool", "Namespace", "PriorityClass", "RuntimeClass", "PersistentVolume", "StorageClass", "CSIDriver",
     "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceFlavor", "Cohort",
-    "ClusterQueue", "WorkloadPriorityClass", "Configuration",
+    "ClusterQueue", "WorkloadPriorityClass", "Configuration", "Topology",
 )  # fmt: skip
 _LARGEST: Final = 2**63 - 1
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")

@@ -27,6 +27,9 @@ _MESSAGES: Final = {
     "kueue-incomplete": (
         "", "Kueue's admission cannot be evaluated, because the dump lacks {1}. `k8slab snapshot` saves these objects."
     ),
+    "kueue-no-topology": (
+        "flavor", "Did not simulate topology-aware scheduling, because the input lacks the Topology of {0}: {1}."
+    ),
     "kueue-cycle": ("", "Kueue would preempt and admit workloads of the ClusterQueues {1} in an endless cycle."),
     "kueue-gated": ("workload", "Kueue could hold back the pods of {0}, which is not simulated: {1}."),
     "kueue-change": ("change", "Did not simulate the effect of {0} to Kueue's objects: {1}."),

@@ -20,6 +20,8 @@ from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import node_terms_mask, selector_mask
 from k8slab.domain.taints import any_untolerated
 
+# A field of a controller's spec that the simulated Kueue sets at admission: a `nodeSelector` for each pod, or [].
+ASSIGNED_NODES: Final = "k8slab.io/assigned-nodes"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 # The DaemonSet controller makes its pods tolerate these node.kubernetes.io/ taints.
 _DAEMON_TAINTS: Final = {

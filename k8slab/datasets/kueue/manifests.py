@@ -33,7 +33,7 @@ from k8slab.domain.kueue.config import (
     Quota,
     ResourceGroup,
 )
-from k8slab.domain.pod_spec import Selector
+from k8slab.domain.pod_spec import HOSTNAME, Selector
 from k8slab.domain.selectors import selects
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
@@ -94,7 +94,7 @@ class _Reader:
         objects = self._objects
         for obj in self._dump.kueue_objects(*CONFIG_KINDS):
             check_fields(obj, self._report)
-        flavors = {name: _flavor(obj) for name, obj in objects["ResourceFlavor"].items()}
+        flavors = self._flavors()
         cohorts = {name: self._cohort(obj) for name, obj in objects["Cohort"].items()}
         cyclic = self._cyclic_cohorts(cohorts)
         for name in cyclic:
@@ -112,6 +112,20 @@ class _Reader:
             excluded_prefixes=settings.inside("resources").texts("excludeResourcePrefixes"),
             pods_ready=wait_for_pods_ready(settings, self._report),
         )
+
+    def _flavors(self) -> dict[str, Flavor]:
+        """Return the flavors. If a Topology is missing, as in the snapshots of 0.2.0, none of them has one."""
+        objects = self._objects["ResourceFlavor"]
+        topologies = {name: _levels(obj) for name, obj in self._objects["Topology"].items()}
+        named = {obj: name for obj in objects.values() if (name := obj.spec.text("topologyName"))}
+        for obj, name in named.items():
+            if not obj.spec.get("nodeLabels"):
+                self._refuse(obj, "a flavor with a topologyName needs nodeLabels")
+            if name not in topologies:
+                self._report.add("kueue-no-topology", f"{obj.name} (topologyName: {name})")
+        if not topologies.keys() >= set(named.values()):
+            named = {}
+        return {name: _flavor(obj, topologies[named[obj]] if obj in named else ()) for name, obj in objects.items()}
 
     def _fair_strategies(
         self, settings: Fields, fair_sharing: bool | None, weighted: list[Cohort]
@@ -273,12 +287,19 @@ def _why_stopped(queue: ApiObject) -> str:
     return ""
 
 
-def _flavor(obj: ApiObject) -> Flavor:
+def _levels(topology: ApiObject) -> tuple[str, ...]:
+    levels = tuple(level.required_text("nodeLabel") for level in topology.spec.items("levels"))
+    if not levels or len(set(levels)) < len(levels) or HOSTNAME in levels[:-1]:
+        topology.spec.fail("levels", ",".join(levels), f"distinct node labels, with {HOSTNAME} only as the last")
+    return levels
+
+
+def _flavor(obj: ApiObject, levels: tuple[str, ...]) -> Flavor:
     taints = [
         Taint(taint.required_text("key"), taint.text("value"), taint.choice("effect", EFFECTS))
         for taint in obj.spec.items("nodeTaints")
     ]
-    return Flavor(obj.spec.pairs("nodeLabels") or {}, tuple(taints), tolerations_of(obj))
+    return Flavor(obj.spec.pairs("nodeLabels") or {}, tuple(taints), tolerations_of(obj), levels)
 
 
 def _cohort_name(queue: ApiObject) -> str:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 import numpy as np
 import numpy.typing as npt
 
@@ -15,10 +13,7 @@ from k8slab.datasets.tables.times import check_seconds, read_durations, read_tim
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY
-from k8slab.domain.pod_spec import HOSTNAME, ZONE
-
-_TOPOLOGY_KEYS: Final = {"zone": ZONE, "hostname": HOSTNAME, "node": HOSTNAME}
+from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY, topology_key
 
 
 def nanoseconds(seconds: npt.NDArray[np.float64]) -> Ints:
@@ -28,11 +23,6 @@ def nanoseconds(seconds: npt.NDArray[np.float64]) -> Ints:
     """
     finite = np.isfinite(seconds)
     return np.where(finite, np.rint(np.where(finite, seconds, 0) * 1e6).astype(np.int64) * 1000, NEVER)
-
-
-def topology_key(text: str) -> str:
-    """Expand "zone" and "hostname" to the standard node labels."""
-    return _TOPOLOGY_KEYS.get(text.lower(), text)
 
 
 def read_seconds(reader: FrameReader, column: str) -> npt.NDArray[np.float64]:

@@ -9,13 +9,19 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
-from k8slab.datasets.tables.job_cells import topology_key
 from k8slab.datasets.tables.times import DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
 from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIELDS, Fields, TraceFormat
 from k8slab.datasets.traces.parents import read_parents
 from k8slab.datasets.traces.table import TraceTable, as_texts
 from k8slab.datasets.traces.trace import Trace
-from k8slab.domain.job_columns import DUE_IN_S, SIZE_RANGES
+from k8slab.domain.job_columns import (
+    DUE_IN_S,
+    PREFERRED_TOPOLOGY,
+    SIZE_RANGES,
+    SLICE_SIZE,
+    SLICE_TOPOLOGY,
+    topology_key,
+)
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
@@ -24,6 +30,7 @@ from k8slab.units import joined
 _MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
 _COMPARED_ROWS: Final = 1000
 _REQUESTS: Final = {CPU: "cpu_milli", MEMORY: "memory_bytes", GPU: "gpu_milli"}
+_READ_BY_SIMULATIONS: Final = (*SIZE_RANGES, PREFERRED_TOPOLOGY, SLICE_TOPOLOGY, SLICE_SIZE)
 _OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, for queues, speeds and Kueue, which can read them."
 
 
@@ -48,7 +55,7 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields, jobs)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
-    used = (*SIZE_RANGES, *(fields.headings.get(name) for name in ("deadline", "due_in") if deadlines))
+    used = (*_READ_BY_SIMULATIONS, *(fields.headings.get(name) for name in ("deadline", "due_in") if deadlines))
     unused = [name for name in others if name not in used]
     rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
     others |= deadlines

@@ -53,11 +53,12 @@ FAIR_STRATEGIES: Final = (FairStrategy.FINAL_SHARE, FairStrategy.INITIAL_SHARE)
 
 @dataclass(frozen=True)
 class Flavor:
-    """A ResourceFlavor."""
+    """A ResourceFlavor. `levels` are the node labels of its Topology, highest first, or () if it has none."""
 
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: Taints = ()
     tolerations: Tolerations = ()
+    levels: tuple[str, ...] = field(default=(), repr=False)
 
     def suits(self, tolerations: Tolerations, spec: PodSpec) -> bool:
         """Return whether a pod may use the flavor. Requirements on labels that the flavor lacks do not count."""
@@ -174,6 +175,11 @@ class KueueConfig:
     def quotas(self) -> list[Quota]:
         """The quotas of all cohorts and ClusterQueues."""
         return [quota for owner in (*self.cohorts.values(), *self.cluster_queues.values()) for quota in owner.quotas]
+
+    @property
+    def topologies(self) -> dict[str, tuple[str, ...]]:
+        """The levels of each flavor that has a topology."""
+        return {name: flavor.levels for name, flavor in self.flavors.items() if flavor.levels}
 
     def unsuitable_flavors(self, tolerations: Tolerations, spec: PodSpec) -> frozenset[str]:
         """Return the flavors whose taints or node labels exclude a pod."""

@@ -9,12 +9,15 @@ from functools import partial
 from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, grouped_requests
 from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Workload
 from k8slab.domain.kueue.scheduler import EventKind, KueueScheduler
+from k8slab.domain.kueue.topology import why_topology_excludes
 from k8slab.units import counted, format_amount, joined
 
 
 def state_at(scheduler: KueueScheduler, time_ns: int) -> tuple[KueueScheduler, dict[int, Workload]]:
     """Return a scheduler with the usage after all events up to a time, and its unfinished workloads by number."""
     past = KueueScheduler(scheduler.config)
+    for pod_sets, history in scheduler.misfits.items():
+        past.misfits[pod_sets] = [(since_ns, misfit) for since_ns, misfit in history if since_ns <= time_ns]
     settings = scheduler.config.pods_ready
     workloads: dict[int, Workload] = {}
     evicted_ns: dict[int, int] = {}
@@ -24,7 +27,9 @@ def state_at(scheduler: KueueScheduler, time_ns: int) -> tuple[KueueScheduler, d
         number = event.workload.number
         if event.kind is EventKind.SUBMIT:
             queue = past.queues[event.workload.queue.name]
-            workloads[number] = replace(event.workload, queue=queue, usage=None, is_evicting=False, resume=())
+            workloads[number] = replace(
+                event.workload, queue=queue, usage=None, placement=None, is_evicting=False, resume=()
+            )
         workload = workloads[number]
         match event.kind:
             case EventKind.SUBMIT:
@@ -59,15 +64,24 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
         sentences.append(f"It is behind job {names[head.number]} in ClusterQueue {queue.name}, which is StrictFIFO.")
     if entry.mode is not FIT:
         sentences += _shortfalls(entry)
-    if entry.mode is NO_CANDIDATES:
+    misfits = _latest_misfits(scheduler, workload)
+    sentences += misfits
+    if entry.mode is NO_CANDIDATES and (queue.preempts or not misfits):
         policies = f"withinClusterQueue is {queue.config.within_queue}, reclaimWithinCohort is {queue.config.reclaim}"
         sentences.append(f"Preemption cannot free enough ({policies}).")
     elif entry.mode is PREEMPT and all(victim.is_evicting for victim in entry.victims):
         sentences.append(f"It waits for the eviction of {counted(len(entry.victims), 'job')}.")
-    elif entry.mode >= PREEMPT and head is workload:
+    elif entry.mode >= PREEMPT and head is workload and not misfits:
         how = "fits" if entry.mode is FIT else "fits after preemption"
         sentences.append(f"It {how}, but other jobs of its queue or cohort take precedence or preempt in a cycle.")
     return " ".join(dict.fromkeys(sentences))
+
+
+def _latest_misfits(scheduler: KueueScheduler, workload: Workload) -> list[str]:
+    """Return why the latest attempts have found no placement, for each flavor that they have tried."""
+    history = scheduler.misfits.get(workload.pod_sets, [])
+    by_flavor = {misfit.flavor: misfit.text for since_ns, misfit in history if since_ns == history[-1][0]}
+    return list(filter(None, by_flavor.values()))
 
 
 def _shortfalls(entry: Assignment) -> Iterator[str]:
@@ -88,6 +102,9 @@ def _pod_set_shortfalls(queue: Queue, pod_set: PodSet, earlier: dict[int, int]) 
         for flavor in flavors:
             if flavor in pod_set.unsuitable:
                 yield f"The taints or node labels of flavor {flavor} exclude its pods."
+                continue
+            if reason := why_topology_excludes(queue, pod_set, flavor):
+                yield reason
                 continue
             for resource, request in requests.items():
                 slot = queue.slots[flavor, resource]

@@ -7,6 +7,9 @@ All resources that a pod set requests from one resource group get the same flavo
    scan takes the first flavor that flavorFungibility accepts, or else the best of all.
 3. `assign` does that for each group of each pod set, and then searches victims for the whole workload.
 
+Topologies do not affect the choice of flavors. `_with_placement` tries them afterwards, and if the pods do not fit, the
+next attempt resumes at the next flavor.
+
 A slot is one resource in one flavor, and an option is a flavor whose taints and node labels suit a pod set (`quota`).
 """
 
@@ -17,8 +20,10 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import NEVER, ClusterQueue, FairStrategy
+from k8slab.domain.kueue.nodes import Misfit, Placement
 from k8slab.domain.kueue.preemption import Victims, find_victims, remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Demand, Flavors, Option, PodSet, Queue, Usage, Workload
+from k8slab.domain.kueue.topology import as_one, groups_to_place, pod_set_groups, why_topology_excludes, with_leaders
 from k8slab.domain.resources import PODS
 
 
@@ -67,6 +72,8 @@ class Assignment(NamedTuple):
     mode   : any but RECLAIM
     usage  : for NO_FIT, that of the pod sets before the one that does not fit; likewise the other fields
     resume : for each resource group, the position of the flavor at which the next attempt starts; () for the first
+    placement : the nodes in the flavors' topologies, after any preemption. For NO_CANDIDATES, those in an empty cluster
+    misfit    : why the pods have no placement at present
     """
 
     workload: Workload
@@ -76,16 +83,19 @@ class Assignment(NamedTuple):
     flavors: Flavors
     victims: Victims
     resume: tuple[int, ...]
+    placement: Placement | None = None
+    misfit: Misfit | None = None
 
 
 _NO_FIT: Final = Fit(NO_FIT, 0)
 _FIT_WITHOUT_BORROWING: Final = Fit(FIT, 0)
 
 
-def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignment:
+def assign(workload: Workload, strategies: tuple[FairStrategy, ...], keep: Flavors | None = None) -> Assignment:
     """Choose flavors, starting at the workload's resume positions, and victims if it does not fit.
 
     strategies : those of fair sharing; () if it is off
+    keep       : the flavors of an earlier attempt, to use again
     """
     mode = FIT
     level = 0
@@ -99,7 +109,11 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
         for options in groups:
             group_number = len(positions)  # counted over all pod sets
             start = workload.resume[group_number] if group_number < len(workload.resume) else 0
-            choice, next_position = _choose_flavor(workload, options, start, usage, strategies)
+            allowed = options
+            if keep is not None:
+                start = 0
+                allowed = [option for option in options if option.flavors.items() <= keep[name].items()]
+            choice, next_position = _choose_flavor(workload, allowed, start, usage, strategies)
             if choice is None:
                 # Kueue keeps the results of the earlier pod sets, and they affect the order of its cycle.
                 return Assignment(workload, NO_FIT, level, usage, flavors, {}, resume if any(resume) else ())
@@ -117,13 +131,53 @@ def assign(workload: Workload, strategies: tuple[FairStrategy, ...]) -> Assignme
             assigned.update(choice.option.flavors)
             usage = _total(usage, choice.option.usage)
         flavors[name] = assigned
+    resume = resume if any(resume) else ()
+    if workload.queue.nodes is not None:
+        return _with_placement(Assignment(workload, mode, level, usage, flavors, {}, resume), lacking, strategies)
     victims: Victims = {}
     if mode is PREEMPT:
         if workload.queue.preempts:
             victims = find_victims(workload, _without_pods(workload.queue, usage), set(lacking), strategies)
         if not victims:
             mode = NO_CANDIDATES
-    return Assignment(workload, mode, level, usage, flavors, victims, resume if any(resume) else ())
+    return Assignment(workload, mode, level, usage, flavors, victims, resume)
+
+
+def _with_placement(entry: Assignment, lacking: list[int], strategies: tuple[FairStrategy, ...]) -> Assignment:
+    """Complete an assignment of flavors with nodes, and with the victims that it needs for quota or for room."""
+    workload = entry.workload
+    queue = workload.queue
+    nodes = queue.nodes
+    assert nodes is not None
+    entry = entry._replace(flavors=with_leaders(workload.pod_sets, entry.flavors))
+    groups = groups_to_place(queue, workload.pod_sets, entry.flavors)
+    if isinstance(groups, Misfit):
+        return entry._replace(mode=NO_FIT, misfit=groups)
+    if entry.mode is FIT:
+        placement = nodes.place(groups)
+        if not isinstance(placement, Misfit):
+            return entry._replace(placement=placement)
+        entry = entry._replace(misfit=placement)
+    on_empty = nodes.place_on_empty(groups)
+    if isinstance(on_empty, Misfit):
+        text = on_empty.text.removesuffix(".") + ", even if no other workload is admitted."
+        return entry._replace(mode=NO_FIT, misfit=on_empty._replace(text=text))
+    # The free quota may be scattered over the domains, so even if it suffices, all its users are candidates.
+    placed_flavors = [entry.flavors[group.workers.name] for group in groups]
+    slots = {queue.slots[flavor, resource] for chosen in placed_flavors for resource, flavor in chosen.items()}
+    victims: Victims = {}
+    if queue.preempts:
+        wanted = _without_pods(queue, entry.usage)
+        victims = find_victims(
+            workload, wanted, {*lacking, *slots}, strategies, lambda: not isinstance(nodes.place(groups), Misfit)
+        )
+    if not victims:
+        return entry._replace(mode=NO_CANDIDATES, placement=on_empty)
+    remove_usage(victims)
+    placement = nodes.place(groups)
+    restore_usage(victims)
+    assert not isinstance(placement, Misfit)
+    return entry._replace(mode=PREEMPT, victims=victims, placement=placement)
 
 
 def _total(usage: Usage, more: Usage) -> Usage:
@@ -254,11 +308,12 @@ def demand_of(queue: Queue, pod_sets: tuple[PodSet, ...]) -> Demand:
     """Return the options of pod sets in a queue."""
     by_pod_set = []
     flavor_counts = []
-    for pod_set in pod_sets:
+    for pod_set in map(as_one, pod_set_groups(pod_sets)):
+        excluded = {flavor for flavor in queue.levels if why_topology_excludes(queue, pod_set, flavor)}
         groups = []
         for flavors, requests in grouped_requests(queue, pod_set):
             flavor_counts.append(len(flavors))
-            groups.append(_options(queue, flavors, requests, pod_set.unsuitable))
+            groups.append(_options(queue, flavors, requests, pod_set.unsuitable | excluded))
         by_pod_set.append((pod_set.name, groups))
     if len(flavor_counts) > 1 and max(flavor_counts) > 1:  # One scan can stop early while another fails.
         return Demand(by_pod_set)

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from k8slab.domain.kueue.config import WaitForPodsReady
 from k8slab.domain.kueue.flavors import may_ever_fit
 from k8slab.domain.kueue.quota import Workload
-from k8slab.domain.kueue.scheduler import Event, EventKind, KueueScheduler
+from k8slab.domain.kueue.scheduler import NODE_FAILURES, Event, EventKind, KueueScheduler
 
 # The reasons of the evictions. A workload is deactivated at the timeout after its last permitted requeue.
 TIMEOUT, DEACTIVATED = TIMEOUT_REASONS = ("PodsReadyTimeout", "Deactivated")
@@ -70,7 +70,7 @@ class PodsReadyTimers:
         for event in events:
             if event.kind is _ADMIT:
                 self._start(_Action.EVICT, event.workload, event.time_ns, self._settings.timeout_ns)
-            elif event.kind in _CANCELLING:
+            elif event.kind in _CANCELLING or event.reason == NODE_FAILURES:
                 self._timers.pop(event.workload, None)
 
     def set_ready(self, workload: Workload, is_ready: bool, now_ns: int) -> None:

@@ -16,7 +16,7 @@ The queues keep their workloads in that order, so a search reads only those that
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import IntEnum, StrEnum
 from heapq import merge
 from typing import Final, NamedTuple
@@ -42,10 +42,16 @@ class Reason(StrEnum):
 
 REASONS: Final = tuple(reason.value for reason in Reason)
 Victims = dict[Workload, Reason]
+# Returns whether the preemptor's pods have a placement without the removed workloads. None if they need none.
+RoomTest = Callable[[], bool] | None
 
 
 def find_victims(
-    preemptor: Workload, wanted: Usage, lacking: Collection[int], strategies: tuple[FairStrategy, ...]
+    preemptor: Workload,
+    wanted: Usage,
+    lacking: Collection[int],
+    strategies: tuple[FairStrategy, ...],
+    has_room: RoomTest = None,
 ) -> Victims:
     """Return workloads without which `wanted` fits, or none.
 
@@ -57,20 +63,24 @@ def find_victims(
         if not bound.may_fit(slot, wanted.get(slot, 0)):
             return {}
     if strategies:
-        return _fair_victims(preemptor, wanted, lacking, strategies)
-    return _classical_victims(preemptor, wanted, lacking, bound)
+        return _fair_victims(preemptor, wanted, lacking, strategies, has_room)
+    return _classical_victims(preemptor, wanted, lacking, bound, has_room)
 
 
 def remove_usage(workloads: Iterable[Workload]) -> None:
-    """Take the usage of admitted workloads out of their tree, to see what would fit without them."""
+    """Take the usage of admitted workloads out of their tree and their nodes, to see what would fit without them."""
     for workload in workloads:
         workload.queue.add(workload.usage or {}, -1)
+        if workload.placement:
+            workload.queue.add_nodes(workload.placement, -1)
 
 
 def restore_usage(workloads: Iterable[Workload]) -> None:
     """Undo `remove_usage`."""
     for workload in workloads:
         workload.queue.add(workload.usage or {})
+        if workload.placement:
+            workload.queue.add_nodes(workload.placement)
 
 
 def _candidates(
@@ -96,12 +106,12 @@ def _candidates(
                 yield other
 
 
-def _fill_back(queue: Queue, wanted: Usage, removed: Victims, *, may_borrow: bool) -> Victims:
+def _fill_back(queue: Queue, wanted: Usage, removed: Victims, has_room: RoomTest, *, may_borrow: bool) -> Victims:
     """Spare the removed workloads that need not go, latest first, and restore the usage of all."""
     # The last one made the preemptor fit, so it is needed.
     for workload in reversed(list(removed)[:-1]):
         restore_usage([workload])
-        if queue.fits(wanted, may_borrow=may_borrow):
+        if queue.fits(wanted, may_borrow=may_borrow) and (has_room is None or has_room()):
             del removed[workload]
         else:
             remove_usage([workload])
@@ -153,7 +163,9 @@ class _Candidate(NamedTuple):
     source: _Source
 
 
-def _classical_victims(preemptor: Workload, wanted: Usage, lacking: Collection[int], bound: QuotaBound) -> Victims:
+def _classical_victims(
+    preemptor: Workload, wanted: Usage, lacking: Collection[int], bound: QuotaBound, has_room: RoomTest
+) -> Victims:
     queue = preemptor.queue
     in_cohort = _cohort_sources(preemptor, wanted, lacking)
     sources = [*in_cohort, _Source(queue, _OWN_QUEUE)]
@@ -166,8 +178,8 @@ def _classical_victims(preemptor: Workload, wanted: Usage, lacking: Collection[i
                 continue
             remove_usage([candidate.workload])
             removed[candidate.workload] = _classical_reason(preemptor, candidate)
-            if queue.fits(wanted, may_borrow=may_borrow):
-                return _fill_back(queue, wanted, removed, may_borrow=may_borrow)
+            if queue.fits(wanted, may_borrow=may_borrow) and (has_room is None or has_room()):
+                return _fill_back(queue, wanted, removed, has_room, may_borrow=may_borrow)
         restore_usage(removed)
     return {}
 
@@ -271,7 +283,11 @@ class _Remaining:
 
 
 def _fair_victims(
-    preemptor: Workload, wanted: Usage, lacking: Collection[int], strategies: tuple[FairStrategy, ...]
+    preemptor: Workload,
+    wanted: Usage,
+    lacking: Collection[int],
+    strategies: tuple[FairStrategy, ...],
+    has_room: RoomTest,
 ) -> Victims:
     own = preemptor.queue
     queues = [queue for queue in own.root.queues if queue is own or queue.borrows(lacking)]
@@ -283,8 +299,8 @@ def _fair_victims(
         remove_usage([workload])
         removed[workload] = reason
         own.add(wanted, -1)
-        if own.fits(wanted):
-            return _fill_back(own, wanted, removed, may_borrow=True)
+        if own.fits(wanted) and (has_room is None or has_room()):
+            return _fill_back(own, wanted, removed, has_room, may_borrow=True)
         own.add(wanted)
     own.add(wanted, -1)
     restore_usage(removed)

@@ -13,7 +13,9 @@ from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from k8slab.domain.kueue.config import NEVER, ClusterQueue, Cohort, KueueConfig
+from k8slab.domain.kueue.nodes import NodeUsage, Placement, PodNeeds
 from k8slab.domain.resources import PODS
+from k8slab.domain.topology.request import TopologyRequest
 
 # Amounts by slot.
 Usage = Mapping[int, int]
@@ -25,12 +27,20 @@ _VICTIM_ORDER: Final = attrgetter("victim_order")
 
 
 class PodSet(NamedTuple):
-    """Identical pods of a workload: their total request by resource, and the flavors that do not suit them."""
+    """Identical pods of a workload: their total request by resource, and the flavors that do not suit them.
+
+    needs    : what each pod needs of a node, for flavors with a topology
+    topology : None if the pods state no topology request
+    group    : two pod sets with the same group, of which one has a single pod, are placed together
+    """
 
     name: str
     size: int
     requests: tuple[tuple[str, int], ...]
     unsuitable: frozenset[str] = frozenset()
+    needs: PodNeeds = PodNeeds()
+    topology: TopologyRequest | None = None
+    group: str = ""
 
 
 class Option(NamedTuple):
@@ -49,7 +59,8 @@ class Option(NamedTuple):
 class Demand(NamedTuple):
     """The options of a workload in its queue.
 
-    pod_sets : the name of each pod set, and the options of each of its resource groups
+    pod_sets : the name of each pod set, and the options of each of its resource groups. The leader of a group counts
+               with its workers
     usages   : the usage of each option of each group, for `leading_failures`; empty if a failed attempt can leave a
                resume position
     """
@@ -71,6 +82,7 @@ class Workload:
     """A job as Kueue sees it. `number` is unique, and breaks ties as the UID does.
 
     usage        : the quota that it holds; None unless it is admitted
+    placement    : the nodes that it holds in the topologies of its flavors, if any
     victim_order : valid while it is admitted
     is_evicting  : whether it has been preempted, but still holds its quota
     resume       : for each resource group of each pod set, the position of the flavor at which the next attempt starts;
@@ -93,6 +105,7 @@ class Workload:
     resume_cycle: int = 0
     resume_generation: int = 0
     demand: Demand = Demand()  # noqa: RUF009  # immutable
+    placement: Placement | None = None
     queued_ns: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -239,11 +252,22 @@ class Queue(Node):
     generation : counts their admissions and releases
     preempts   : whether any of its preemption policies is on
     pod_slots  : the slots of the resource `pods`
+    levels     : those of the topology of each of its flavors, or ()
+    nodes      : None unless one of its flavors has a topology, and the nodes are known
     """
 
-    def __init__(self, config: ClusterQueue, parent: Node | None, slots: Mapping[tuple[str, str], int]) -> None:
+    def __init__(
+        self,
+        config: ClusterQueue,
+        parent: Node | None,
+        slots: Mapping[tuple[str, str], int],
+        topologies: Mapping[str, tuple[str, ...]],
+        nodes: NodeUsage | None,
+    ) -> None:
         super().__init__(config, parent, slots)
         self.config = config
+        self.levels = {quota.flavor: topologies.get(quota.flavor, ()) for quota in config.quotas}
+        self.nodes = nodes if any(self.levels.values()) else None
         self.queues = [self]
         self.admitted: list[Workload] = []
         self.evicting: list[Workload] = []
@@ -252,9 +276,11 @@ class Queue(Node):
         self.pod_slots = {slot for (_, resource), slot in slots.items() if resource == PODS}
         self._usage_by_priority: dict[int, dict[int, int]] = {}
 
-    def admit(self, workload: Workload, usage: Usage, now_ns: int) -> None:
-        """Give quota to a workload."""
+    def admit(self, workload: Workload, usage: Usage, now_ns: int, placement: Placement | None = None) -> None:
+        """Give quota to a workload, and the nodes of its placement."""
         workload.usage = usage
+        workload.placement = placement
+        self.add_nodes(placement)
         workload.victim_order = VictimOrder(workload.priority, -now_ns, workload.number)
         insort(self.admitted, workload, key=_VICTIM_ORDER)
         self._charge(workload.priority, usage, 1)
@@ -273,8 +299,15 @@ class Queue(Node):
         if workload.is_evicting:
             self.evicting.remove(workload)
         self._charge(workload.priority, workload.usage, -1)
+        self.add_nodes(workload.placement, -1)
         workload.usage = None
+        workload.placement = None
         workload.is_evicting = False
+
+    def add_nodes(self, placement: Placement | None, sign: int = 1) -> None:
+        """Charge the nodes of a placement, if there is one, or release them with a sign of -1."""
+        if placement and self.nodes:
+            self.nodes.add(placement, sign)
 
     def usage_up_to(self, highest_priority: float) -> Usage:
         """Return the usage of the admitted workloads with at most some priority."""
@@ -296,7 +329,7 @@ class Queue(Node):
         self.root.memo.clear()
 
 
-def build_queues(config: KueueConfig) -> dict[str, Queue]:
+def build_queues(config: KueueConfig, nodes: NodeUsage | None = None) -> dict[str, Queue]:
     """Return the ClusterQueues by name, without usage."""
     pairs = dict.fromkeys((quota.flavor, quota.resource) for quota in config.quotas)
     slots = {pair: slot for slot, pair in enumerate(pairs)}
@@ -310,7 +343,11 @@ def build_queues(config: KueueConfig) -> dict[str, Queue]:
 
     for name in config.cohorts:
         cohort(name)
-    queues = {name: Queue(queue, cohort(queue.parent), slots) for name, queue in config.cluster_queues.items()}
+    topologies = config.topologies
+    queues = {
+        name: Queue(queue, cohort(queue.parent), slots, topologies, nodes)
+        for name, queue in config.cluster_queues.items()
+    }
     by_resource: dict[str, list[int]] = {}
     for (_, resource), slot in slots.items():
         by_resource.setdefault(resource, []).append(slot)

@@ -15,12 +15,15 @@ from typing import Final, NamedTuple
 
 from k8slab.domain.kueue.config import ANY, KueueConfig
 from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of
+from k8slab.domain.kueue.nodes import Misfit, NodeUsage, Placement
 from k8slab.domain.kueue.pending import PendingWorkloads, leading_failures
 from k8slab.domain.kueue.preemption import remove_usage, restore_usage
-from k8slab.domain.kueue.quota import Flavors, Node, Usage, Workload, build_queues
+from k8slab.domain.kueue.quota import Flavors, Node, PodSet, Usage, Workload, build_queues
 
 # A workload that preempts the same victim this often is in a preemption cycle.
 CYCLE_REPEATS: Final = 10
+# The reason of an eviction after a node of the workload's placement has become unusable.
+NODE_FAILURES: Final = "NodeFailures"
 
 
 class EventKind(StrEnum):
@@ -56,11 +59,16 @@ class KueueScheduler:
     A victim holds its quota for `eviction_delay_ns`. It can then be admitted again before its preemptor, which Kueue
     may repeat forever. After `CYCLE_REPEATS` rounds in which no workload of the tree arrives or finishes, the preemptor
     therefore stops preempting until one finishes.
+
+    nodes   : required if a flavor has a topology. After a change that frees room, the caller calls `retry_all`
+    misfits : by pod sets, the times from which their attempts have failed in a topology for another reason, or not
     """
 
-    def __init__(self, config: KueueConfig, eviction_delay_ns: int = 0) -> None:
+    def __init__(self, config: KueueConfig, eviction_delay_ns: int = 0, nodes: NodeUsage | None = None) -> None:
         self.config = config
-        self.queues = build_queues(config)
+        self.nodes = nodes
+        self.misfits: dict[tuple[PodSet, ...], list[tuple[int, Misfit]]] = {}
+        self.queues = build_queues(config, nodes)
         self.pending = {queue: PendingWorkloads(queue) for queue in self.queues.values()}
         self.log: list[Event] = []
         self._delay_ns = eviction_delay_ns
@@ -83,13 +91,15 @@ class KueueScheduler:
         self._repeats.pop(workload.queue.root, None)
         self.log.append(Event(now_ns, EventKind.SUBMIT, workload))
 
-    def admit(self, workload: Workload, usage: Usage, flavors: Flavors, now_ns: int) -> None:
-        """Give quota to a pending workload."""
+    def admit(
+        self, workload: Workload, usage: Usage, flavors: Flavors, now_ns: int, placement: Placement | None = None
+    ) -> None:
+        """Give quota to a pending workload, and the nodes of its placement."""
         queue = workload.queue
         self.pending[queue].remove(workload)
         workload.resume = ()
         workload.queued_ns = workload.created_ns
-        queue.admit(workload, usage, now_ns)
+        queue.admit(workload, usage, now_ns, placement)
         self.log.append(Event(now_ns, EventKind.ADMIT, workload, usage, flavors))
 
     def finish(self, workload: Workload, now_ns: int) -> None:
@@ -104,9 +114,10 @@ class KueueScheduler:
     def evict(self, workload: Workload, now_ns: int, reason: str = "") -> None:
         """Release the quota of an admitted workload.
 
-        reason : none for a victim, which returns to its queue at once. Any other workload stays out until `requeue`
+        reason : none for a victim. That returns to its queue at once, as does a workload with `NODE_FAILURES`. Any
+                 other stays out until `requeue`
         """
-        if not reason:
+        if reason in ("", NODE_FAILURES):
             self.pending[workload.queue].add(workload)
         self.log.append(Event(now_ns, EventKind.EVICT, workload, workload.usage, reason=reason))
         self._release(workload)
@@ -116,6 +127,12 @@ class KueueScheduler:
         workload.queued_ns = queued_ns
         self.pending[workload.queue].add(workload)
         self.log.append(Event(now_ns, EventKind.REQUEUE, workload))
+
+    def retry_all(self) -> None:
+        """Retry the parked workloads of all queues that place pods in a topology."""
+        for queue, pending in self.pending.items():
+            if queue.nodes is not None and pending.parked:
+                pending.flush()
 
     def run(self, now_ns: int) -> None:
         """Run cycles until no workload is active, or the state repeats without an admission or a preemption."""
@@ -131,11 +148,12 @@ class KueueScheduler:
             if not queues:
                 return
             state: list[object] = []
-            heads_by_tree: dict[Node, list[Workload]] = {}
+            heads_by_tree: dict[Node | None, list[Workload]] = {}
             for pending in queues:
                 head = pending.head()
                 state += head, head.resume, len(pending.active)
-                heads_by_tree.setdefault(head.queue.root, []).append(head)
+                # Separate trees do not affect each other, unless they compete for nodes.
+                heads_by_tree.setdefault(None if self.nodes else head.queue.root, []).append(head)
             if seen and tuple(state) in seen:
                 return
             self._cycle += 1
@@ -164,7 +182,9 @@ class KueueScheduler:
         return [pending for pending in queues if pending.active]
 
     def _release(self, workload: Workload) -> None:
-        """Release a workload's quota, if it has any, and retry the parked workloads of its tree."""
+        """Release a workload's quota, if it has any, and retry the parked workloads that may use it or its nodes."""
+        if workload.placement:
+            self.retry_all()
         workload.queue.release(workload)
         for queue in workload.queue.root.queues:
             pending = self.pending[queue]
@@ -172,12 +192,14 @@ class KueueScheduler:
                 pending.flush()
 
     def _run_cycle(self, heads: list[Workload], now_ns: int) -> None:
-        """Decide on the heads of one tree, and park those that have failed in all flavors."""
+        """Decide on heads that compete, and park those that have failed in all flavors."""
         entries = []
         viable = 0
         for head in heads:
             entry = self._nominate(head)
             entries.append(entry)
+            if self.nodes is not None:
+                self._record_misfit(entry, now_ns)
             if entry.mode >= PREEMPT:
                 viable += 1
             elif not entry.resume and not head.queue.config.is_strict:  # The head of a StrictFIFO queue blocks it.
@@ -186,9 +208,15 @@ class KueueScheduler:
             return
         for entry in self._accepted(entries, viable):
             if entry.mode is FIT:
-                self.admit(entry.workload, entry.usage, entry.flavors, now_ns)
+                self.admit(entry.workload, entry.usage, entry.flavors, now_ns, entry.placement)
             else:
                 self._preempt(entry, now_ns)
+
+    def _record_misfit(self, entry: Assignment, now_ns: int) -> None:
+        misfit = entry.misfit or Misfit("", "")
+        history = self.misfits.get(entry.workload.pod_sets, [])
+        if misfit != (history[-1][1] if history else Misfit("", "")):
+            self.misfits.setdefault(entry.workload.pod_sets, []).append((now_ns, misfit))
 
     def _nominate(self, workload: Workload) -> Assignment:
         """Assign flavors and victims to the head of a queue."""
@@ -201,11 +229,15 @@ class KueueScheduler:
         entry: Assignment | None = queue.root.memo.get(key)
         if entry is None:
             entry = assign(workload, self.config.fair_strategies)
-            queue.root.memo[key] = entry
+            if queue.nodes is None:  # The room on the nodes also changes with other trees and other pods.
+                queue.root.memo[key] = entry
         workload.resume = entry.resume
         workload.resume_cycle = self._cycle
         workload.resume_generation = queue.generation
-        if entry.victims and workload in self._stopped[queue.root]:
+        return self._unless_stopped(entry)
+
+    def _unless_stopped(self, entry: Assignment) -> Assignment:
+        if entry.victims and entry.workload in self._stopped[entry.workload.queue.root]:
             return entry._replace(mode=NO_CANDIDATES, victims={})
         return entry
 
@@ -218,24 +250,36 @@ class KueueScheduler:
         set_aside = []
         victims: set[Workload] = set()
         ordered = _by_share(entries) if self.config.fair_strategies else sorted(entries, key=_classical_order)
-        for entry in ordered:
+        for nominated in ordered:
+            entry = self._placed_again(nominated, victims) if nominated.placement else nominated
             usage: Usage = {}
             if entry.mode is NO_CANDIDATES:
                 usage = _reservation(entry)
-            elif entry.mode >= PREEMPT:
-                if _still_fits(entry, victims):
-                    usage = entry.usage
-                    accepted.append(entry)
-                    victims.update(entry.victims)
+            elif entry.mode >= PREEMPT and _still_fits(entry, victims):
+                usage = entry.usage
+                accepted.append(entry)
+                victims.update(entry.victims)
+            if nominated.mode >= PREEMPT:
                 viable -= 1
                 if not viable:
                     break
             if usage:
                 entry.workload.queue.add(usage)
-                set_aside.append((entry.workload.queue, usage))
-        for queue, usage in set_aside:
-            queue.add(usage, -1)
+                entry.workload.queue.add_nodes(entry.placement)
+                set_aside.append((entry, usage))
+        for entry, usage in set_aside:
+            entry.workload.queue.add(usage, -1)
+            entry.workload.queue.add_nodes(entry.placement, -1)
         return accepted
+
+    def _placed_again(self, entry: Assignment, earlier_victims: set[Workload]) -> Assignment:
+        """Repeat an attempt in the same flavors if the earlier entries of its cycle have taken only its nodes."""
+        if entry.mode < PREEMPT or _still_fits(entry, earlier_victims):
+            return entry
+        if not _still_fits(entry._replace(placement=None), earlier_victims):
+            return entry
+        entry.workload.resume = ()
+        return self._unless_stopped(assign(entry.workload, self.config.fair_strategies, keep=entry.flavors))
 
     def _preempt(self, entry: Assignment, now_ns: int) -> None:
         preemptor = entry.workload
@@ -273,13 +317,14 @@ def _failing_cycles(queues: list[PendingWorkloads], *, is_fair: bool) -> int:
 
 def _still_fits(entry: Assignment, earlier_victims: set[Workload]) -> bool:
     """Return whether an entry fits after the earlier entries of its cycle. A victim counts for one preemptor only."""
-    if not earlier_victims and not entry.victims:
+    if not earlier_victims and not entry.victims and not entry.placement:
         return entry.workload.queue.fits(entry.usage)
     if not earlier_victims.isdisjoint(entry.victims):
         return False
     victims = [*earlier_victims, *entry.victims]
     remove_usage(victims)
-    fits = entry.workload.queue.fits(entry.usage)
+    queue = entry.workload.queue
+    fits = queue.fits(entry.usage) and (not (entry.placement and queue.nodes) or queue.nodes.fits(entry.placement))
     restore_usage(victims)
     return fits
 
@@ -327,6 +372,7 @@ def _by_share(entries: list[Assignment]) -> Iterator[Assignment]:
         _, best = min(finalists, key=lambda finalist: rank(*finalist))
         return best
 
-    while entry := winner(entries[0].workload.queue.root):
-        del remaining[entry.workload.queue]
-        yield entry
+    for root in dict.fromkeys(queue.root for queue in remaining):
+        while entry := winner(root):
+            del remaining[entry.workload.queue]
+            yield entry

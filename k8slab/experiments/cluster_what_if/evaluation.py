@@ -48,7 +48,7 @@ from k8slab.experiments.cluster_what_if.outcomes import (
 from k8slab.experiments.cluster_what_if.rollouts import Rerun, rollout_table
 from k8slab.experiments.cluster_what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state
 from k8slab.experiments.cluster_what_if.tables import node_table, workload_table
-from k8slab.experiments.kueue.gating import report_gated_pods
+from k8slab.experiments.kueue.gating import admitted_controllers, report_gated_pods
 from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
@@ -400,7 +400,8 @@ class Evaluation:
             is_new = outcome.replacement or not self._baseline.dump.get("Pod", outcome.pod)
             if outcome.outcome != ALREADY_PENDING and (is_new or outcome.from_node):
                 changed.append((outcome.pod, outcome.workload))
-        report_gated_pods(changed, self._dump, report)
+        admitted = admitted_controllers(self._baseline.dump, self._dump, loses_nodes=self._change.takes_nodes_away)
+        report_gated_pods(changed, self._dump, report, admitted)
 
     def _is_news(self, notice: Notice) -> bool:
         """Return whether a notice about the changed objects says more than the answer and the first notices."""

@@ -1,4 +1,4 @@
-"""Let Kueue decide on applied Jobs and quotas, given the Workloads of a dump, and apply its decisions to the dump.
+"""Let Kueue decide on applied jobs and quotas, given the Workloads of a dump, and apply its decisions to the dump.
 
 What this does not decide is reported: by `kueue.gating` for pods, and by `kueue.changes` for Kueue's own objects.
 """
@@ -6,30 +6,32 @@ What this does not decide is reported: by `kueue.gating` for pods, and by `kueue
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
+from itertools import islice
 from typing import Final, NamedTuple
 
 import pandas as pd
 
 from k8slab.datasets.kubernetes.dump import KUEUE_KINDS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
-from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.pods import is_finished
-from k8slab.datasets.kubernetes.replicas import desired_job_pods, inactive_reason
+from k8slab.datasets.kubernetes.replicas import inactive_reason
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.datasets.kueue.manifests import read_config, stop_policy
+from k8slab.datasets.kueue.topology import annotated_request
 from k8slab.domain.kueue.config import PRIORITY_LABEL, QUEUE_LABEL
 from k8slab.domain.kueue.explanation import flavor_text, why_pending
 from k8slab.domain.kueue.flavors import may_ever_fit
 from k8slab.domain.kueue.quota import Flavors, Workload
 from k8slab.domain.kueue.scheduler import Event, EventKind
+from k8slab.domain.kueue.topology import why_invalid
 from k8slab.errors import UnknownName
+from k8slab.experiments.kueue.applied_jobs import AppliedJob, Part, queued_controllers, workloads_of
 from k8slab.experiments.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
-from k8slab.experiments.kueue.gating import DEFAULT_QUEUE, MANAGED_LABEL, Scope
-from k8slab.experiments.kueue.job_pods import resume_job, stop_pods
-from k8slab.experiments.kueue.queues import DumpQueues, condition_of, holds_quota, job_title, owners_of
+from k8slab.experiments.kueue.gating import MANAGED_LABEL
+from k8slab.experiments.kueue.job_pods import Admitted, resume, stop_pods, suspend
+from k8slab.experiments.kueue.queues import DumpQueues
+from k8slab.experiments.kueue.workloads import condition_of, holds_quota, is_active, job_title, owners_of
 from k8slab.units import counted, format_amount, joined
 
 ADMITTED, NOT_ADMITTED, PREEMPTED, EVICTED = "admitted", "not admitted", "preempted", "evicted"
@@ -69,33 +71,15 @@ def describe_decisions(table: pd.DataFrame) -> list[str]:
 
 def admit_applied(before: Dump, dump: Dump) -> list[Decision]:
     """Run Kueue with instant evictions if a change concerns it, and edit `dump` to match."""
-    jobs = _queued_jobs(before, dump)
+    jobs = queued_controllers(before, dump)
     applied = applied_objects(before, dump)
     if not dump.kueue_objects("ClusterQueue"):
         for title in (*jobs, *(change.new.title for change in applied if change.is_change)):
             dump.report.add("kueue-incomplete", f"the ClusterQueues for {title}")
         return []
-    if not (jobs or applied or _relabels_namespace(before, dump)):
+    if not (jobs or applied or _relabels_namespace(before, dump) or _changes_topology(before, dump)):
         return []
     return _Admission(before, dump, applied, jobs).decide()
-
-
-def _queued_jobs(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
-    """Return the applied Jobs that are in a queue, by `_title`. Add the label of a default queue, as Kueue does."""
-    scope = Scope(dump)
-    jobs: dict[str, list[ApiObject]] = {}
-    for job in dump.of("Job"):
-        old = before.get("Job", job.full_name)
-        if job is old:
-            continue
-        is_plain_new_job = old is None and _title(job) == job.title
-        if not job.labels.get(QUEUE_LABEL) and is_plain_new_job and scope.has_default_queue(job.namespace):
-            labeled = replace(job, content=merged(job.content, {"metadata": {"labels": {QUEUE_LABEL: DEFAULT_QUEUE}}}))
-            dump.put(labeled)
-            jobs[job.title] = [labeled]
-        elif job.labels.get(QUEUE_LABEL) or (old is not None and old.labels.get(QUEUE_LABEL)):
-            jobs.setdefault(_title(job), []).append(job)
-    return jobs
 
 
 def _relabels_namespace(before: Dump, dump: Dump) -> bool:
@@ -108,10 +92,11 @@ def _relabels_namespace(before: Dump, dump: Dump) -> bool:
     return False
 
 
-def _title(job: ApiObject) -> str:
-    """Return the title of a Job, or that of the JobSet for which it stands."""
-    kind, _, name = job.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")
-    return f"{kind} {job.namespace}/{name}" if name else job.title
+def _changes_topology(before: Dump, dump: Dump) -> bool:
+    """Return whether nodes have changed while a Workload may wait for room in a topology."""
+    if not dump.kueue_objects("Topology") or before.of("Node") == dump.of("Node"):
+        return False
+    return any(is_active(obj) and not holds_quota(obj) for obj in dump.kueue_objects("Workload"))
 
 
 def _sentence(text: str) -> str:
@@ -122,7 +107,7 @@ class _Admission:
     """One run of Kueue after a change.
 
     _changes   : the applied objects of Kueue that differ from the earlier ones
-    _jobs      : the applied Jobs; one for a Job, and one for each replicated Job of a JobSet
+    _jobs      : the applied controllers by job; a Job, or one for each pod template of another kind
     _concerned : the workloads that get a decision even if they stay pending
     """
 
@@ -135,6 +120,8 @@ class _Admission:
         self._queues = DumpQueues(dump, read_config(dump, dump.report, existing=existing))
         self._kueue = self._queues.scheduler
         self._concerned: list[Workload] = []
+        self._submitted: dict[Workload, AppliedJob] = {}
+        self._admitted: dict[ApiObject, list[Admitted]] = {}
         self._decisions: list[Decision] = []
 
     def decide(self) -> list[Decision]:
@@ -151,10 +138,15 @@ class _Admission:
         for title, jobs in self._jobs.items():
             if title in self._queues.titles or not jobs[0].labels.get(QUEUE_LABEL):
                 self._dump.report.add("unmodeled-field", f"the change to {title}, which Kueue already manages")
-            else:
-                self._submit_jobs(title, jobs, now_ns)
+                continue
+            for controller in jobs:
+                suspend(controller, self._dump)
+            for job in workloads_of(title, jobs, self._dump):
+                self._submit(job, now_ns)
         self._kueue.run(now_ns)
         self._apply_events(self._kueue.log[logged:])
+        for controller, admitted in self._admitted.items():
+            resume(controller, admitted, self._dump)
         return self._decisions
 
     def _add_workloads(self) -> None:
@@ -189,8 +181,8 @@ class _Admission:
         if workload is not None:
             if is_applied or (could_be_admitted and not may_ever_fit(workload.queue, workload.pod_sets)):
                 self._concerned.append(workload)
-        elif is_applied or could_be_admitted:
-            reason = _sentence(self._queues.why_blocked(obj))
+        elif (is_applied or could_be_admitted) and (blocked := self._queues.why_blocked(obj)):
+            reason = _sentence(blocked)
             queue = self._queues.cluster_queue_of(obj)
             self._decisions.append(Decision(job_title(obj), queue, NOT_ADMITTED, reason=reason))
 
@@ -231,19 +223,23 @@ class _Admission:
         if f"{obj.namespace}/{name}" not in known:
             raise UnknownName("LocalQueue", f"{obj.namespace}/{name}", known, f"Found in {obj}.")
 
-    def _submit_jobs(self, title: str, jobs: list[ApiObject], now_ns: int) -> None:
-        """Submit one workload, with a pod set for each Job."""
-        first = jobs[0]
-        level = self._priority(jobs)
+    def _submit(self, job: AppliedJob, now_ns: int) -> None:
+        first = job.controllers[0]
+        level = self._priority(job.controllers)
         self._check_local_queue(first, first.labels[QUEUE_LABEL])
-        for job in jobs:
-            self._dump.patch(job, {"suspend": True})
         queue, blocked = self._kueue.config.local_queues[f"{first.namespace}/{first.labels[QUEUE_LABEL]}"]
+        pod_sets = []
+        for name, parts in job.pod_sets.items():
+            pod = template_pod(parts[0].controller)
+            pod_sets.append(self._queues.pod_set(name, sum(part.size for part in parts), pod, annotated_request(pod)))
+        if problem := job.refusal or why_invalid(pod_sets):
+            blocked = f"its manifest is invalid: {problem}"
         if blocked:
-            self._decisions.append(Decision(title, queue, NOT_ADMITTED, reason=_sentence(blocked)))
+            self._decisions.append(Decision(job.title, queue, NOT_ADMITTED, reason=_sentence(blocked)))
             return
-        pod_sets = [self._queues.pod_set(job.name, desired_job_pods(job, []), template_pod(job)) for job in jobs]
-        self._concerned.append(self._queues.submit(first, title, queue, level, now_ns, pod_sets))
+        workload = self._queues.submit(first, job.title, queue, level, now_ns, pod_sets)
+        self._submitted[workload] = job
+        self._concerned.append(workload)
 
     def _priority(self, jobs: list[ApiObject]) -> int:
         """Return the value of the WorkloadPriorityClass, or else the priority of the first pod that names a class."""
@@ -272,17 +268,25 @@ class _Admission:
                 reason = f"{titles[preemption.preemptor.number]} takes its quota ({preemption.reason})."
                 self._decisions.append(Decision(title, queue, PREEMPTED, reason=reason))
             if workload.usage is not None:
-                self._start(title, obj, flavors[workload])
+                self._start(workload, flavors[workload])
                 self._decisions.append(Decision(title, queue, ADMITTED, flavor_text(flavors[workload])))
             elif workload in self._concerned:
                 reason = why_pending(self._kueue, workload, titles)
                 self._decisions.append(Decision(title, queue, NOT_ADMITTED, reason=reason))
 
-    def _start(self, title: str, obj: ApiObject, flavors: Flavors) -> None:
-        """Resume the Jobs of an admitted workload. `obj` is its Workload or an applied Job."""
-        names = [job.full_name for job in self._jobs[title]] if obj.kind == "Job" else [title.removeprefix("Job ")]
-        jobs = [job for name in names if (job := self._dump.get("Job", name))]
-        if not jobs:
+    def _start(self, workload: Workload, flavors: Flavors) -> None:
+        """Record the pods that the controllers of an admitted workload may create."""
+        title = self._queues.titles[workload.number]
+        if workload in self._submitted:
+            pod_sets = self._submitted[workload].pod_sets
+        elif job := self._dump.get("Job", title.removeprefix("Job ")):
+            pod_sets = {pod_set.name: [Part(job, pod_set.size)] for pod_set in workload.pod_sets[:1]}
+        else:
             self._dump.report.add("unexpanded", f"{title} (Kueue admits it, but only the pods of Jobs are placed)")
-        for job, chosen in zip(jobs, flavors.values(), strict=False):
-            resume_job(job, set(chosen.values()), self._dump)
+            return
+        for name, parts in pod_sets.items():
+            assigned = (workload.placement or {}).get(name)
+            leaves = self._kueue.nodes.selectors(assigned) if assigned and self._kueue.nodes else iter(())
+            for controller, size in parts:
+                pods = Admitted(size, set(flavors[name].values()), list(islice(leaves, size)))
+                self._admitted.setdefault(controller, []).append(pods)

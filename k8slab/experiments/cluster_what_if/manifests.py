@@ -8,13 +8,12 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS, kueue_integration, resumed
 from k8slab.datasets.kubernetes.kinds.merging import RESTARTED_AT, as_manifest, merged
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import is_finished, owner_of
 from k8slab.datasets.kubernetes.sources import Item, Source, name_of, read_source, split_sources
 from k8slab.datasets.kubernetes.templates import template_pod
-from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
 from k8slab.experiments.cluster_what_if.checks.applied_objects import check_manifest, check_update
@@ -198,8 +197,8 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     content["metadata"] = {**(content.get("metadata") or {}), "namespace": namespace}
     check_manifest(item, replace(obj, content=content), dump.report)
     is_batch = item.api_version.partition("/")[0] in ("", "batch")
-    if QUEUE_LABEL in obj.labels and item.kind == "JobSet" and item.api_version.startswith("jobset.x-k8s.io/"):
-        content["spec"] = {**obj.spec.content, "suspend": False}  # Kueue decides.
+    if kueue_integration(obj):  # Kueue decides when it starts.
+        content = resumed(content, WORKLOAD_KINDS[f"{item.kind}.{item.api_version.partition('/')[0]}"])
     is_cron_job = is_batch and item.kind == "CronJob"
     is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, _HOOKS))
     if (is_cron_job or is_hook) and dump.get("Job", f"{namespace}/{obj.metadata.get('name')}"):

@@ -16,7 +16,7 @@ from k8slab.datasets.kubernetes.kinds.field_checks import check_fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kueue.manifests import stop_policy
 from k8slab.experiments.kueue.gating import DEFAULT_QUEUE
-from k8slab.experiments.kueue.queues import holds_quota, is_active, local_queue_of
+from k8slab.experiments.kueue.workloads import holds_quota, is_active, local_queue_of
 
 # The fields of the Configuration that decide which existing jobs Kueue manages, or that may evict them later.
 _UNSIMULATED_SETTINGS: Final = (
@@ -79,6 +79,13 @@ def _unsimulated_effects(change: Applied, before: Dump) -> Iterator[str]:
         for key in {**old.spec.content, **new.spec.content}:
             if key not in _SIMULATED_WORKLOAD_FIELDS and new.spec.get(key) != old.spec.get(key):
                 yield f"changes {key}"
+    elif new.kind == "Topology":
+        if new.spec.get("levels") != old.spec.get("levels"):
+            yield "levels is immutable"
+    elif new.kind == "ResourceFlavor":
+        for key in ("topologyName", "nodeLabels", "tolerations"):
+            if old.spec.get("topologyName") and new.spec.get(key) != old.spec.get(key):
+                yield f"{key} is immutable in a flavor with a topology"
     elif new.kind == "WorkloadPriorityClass":
         has_workloads = any(_priority_class(obj) == new.name for obj in before.kueue_objects("Workload"))
         if has_workloads and new.root.get("value") != old.root.get("value"):

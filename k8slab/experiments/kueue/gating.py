@@ -1,4 +1,4 @@
-"""Find the pods that Kueue could hold back, other than those of the Jobs and JobSets whose admission is simulated.
+"""Find the pods that Kueue could hold back, other than those of the jobs whose admission is simulated.
 
 Kueue suspends a job of any supported kind, or gates each single pod, if it has the label kueue.x-k8s.io/queue-name. It
 adds that label in a namespace with a LocalQueue named "default". Source: pkg/controller/jobframework/defaults.go.
@@ -6,35 +6,34 @@ adds that label in a namespace with a LocalQueue named "default". Source: pkg/co
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.custom import KUEUE_INTEGRATIONS
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.datasets.kubernetes.kinds.nested import list_items, metadata_keys
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.sources import Item
-from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.datasets.kubernetes.templates import ASSIGNED_NODES, template_pod
 from k8slab.datasets.kueue.configuration import configuration_of
 from k8slab.datasets.kueue.manifests import selects_namespace
+from k8slab.datasets.kueue.topology import TOPOLOGY_ANNOTATIONS
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL
-from k8slab.experiments.kueue.queues import owners_of
+from k8slab.experiments.kueue.workloads import owners_of
 
 DEFAULT_QUEUE: Final = "default"
 _DOMAIN: Final = "kueue.x-k8s.io/"
 # Kueue puts this label on each pod that it admits by itself, and not as a part of a job.
 MANAGED_LABEL: Final = "kueue.x-k8s.io/managed"
-# By kind and API group, the integration through which Kueue manages the jobs whose admission is simulated.
-_SIMULATED: Final = {
-    ("Job", "batch"): "batch/job",
-    ("CronJob", "batch"): "batch/job",
-    ("JobSet", "jobset.x-k8s.io"): "jobset.x-k8s.io/jobset",
-}
+# By KIND.GROUP, the integration through which Kueue manages the jobs whose admission is simulated.
+_JOB_INTEGRATION: Final = "batch/job"
+_SIMULATED: Final = {"Job.batch": _JOB_INTEGRATION, "CronJob.batch": _JOB_INTEGRATION, **KUEUE_INTEGRATIONS}
 # Each of these integrations turns on the webhook for pods.
 _POD_INTEGRATIONS: Final = ("pod", "deployment", "statefulset", "leaderworkerset.x-k8s.io/leaderworkerset")
 
@@ -96,7 +95,7 @@ def report_gated_manifests(items: Iterable[Item], namespace: str, dump: Dump) ->
         obj = ApiObject(item.kind, item.content)
         name = obj.metadata.get("name") or obj.metadata.get("generateName")
         home = str(obj.metadata.get("namespace") or namespace)
-        if integration := _SIMULATED.get((item.kind, group or "batch")):
+        if integration := _SIMULATED.get(f"{item.kind}.{group or 'batch'}"):
             reason = _why_job_is_gated(obj, home, integration, scope)
         else:
             reason = ", ".join(_kueue_keys(item.content)) or scope.why_unlabeled_wait(home)
@@ -105,14 +104,16 @@ def report_gated_manifests(items: Iterable[Item], namespace: str, dump: Dump) ->
 
 
 def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: Scope) -> str:
-    """Return why the simulated admission does not tell whether the pods of a Job, CronJob or JobSet start, or ""."""
+    """Return why the simulated admission does not tell whether the pods of a job start, or ""."""
     job = obj.spec.inside("jobTemplate") if obj.kind == "CronJob" else obj.root
     labels = job.inside("metadata", "labels")
     is_labeled = bool(labels.get(QUEUE_LABEL))
-    if not is_labeled and (obj.kind == "JobSet" or not scope.has_default_queue(namespace)):
+    if not is_labeled and (integration != _JOB_INTEGRATION or not scope.has_default_queue(namespace)):
         return ", ".join(_kueue_keys(obj.content)) or scope.why_unlabeled_wait(namespace)
     # A copy of such a label elsewhere, as in the pod template, has no effect once the job itself has it.
     simulated = [key for key in (QUEUE_LABEL, PRIORITY_LABEL) if labels.get(key)]
+    # Topology annotations count only in pod templates, so the job's own are probably a mistake.
+    simulated += [key for key in TOPOLOGY_ANNOTATIONS if job.inside("metadata", "annotations").get(key) is None]
     if others := [key for key in _kueue_keys(obj.content) if key not in simulated]:
         return ", ".join(others)
     if not scope.manages(integration):
@@ -123,13 +124,38 @@ def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: S
         return "the quota for its resourceClaims"
     if owner_of(obj):
         return "Kueue may manage its owner instead"
-    return ""
+    return _unsimulated_ray_field(obj) if integration.startswith("ray.io/") else ""
 
 
-def report_gated_pods(pods: Iterable[tuple[str, str]], dump: Dump, report: Report) -> None:
+def _unsimulated_ray_field(obj: ApiObject) -> str:
+    """Return a field with which Kueue counts other pods than those of the expansion, or ""."""
+    cluster = obj.spec.child("rayClusterSpec") or obj.spec.child("rayClusterConfig") or obj.spec
+    for key in ("enableInTreeAutoscaling", "gcsFaultToleranceOptions"):
+        if cluster.get(key):
+            return key
+    return "" if obj.spec.text("submissionMode") in ("", "K8sJobMode") else "submissionMode"
+
+
+def admitted_controllers(before: Dump, dump: Dump, *, loses_nodes: bool) -> set[str]:
+    """Return the titles of the controllers whose pods the simulated admission of a change accounts for.
+
+    loses_nodes : whether the change also takes nodes away, which Kueue would replace in a topology assignment
+    """
+    titles = set()
+    for obj in (*dump.of("Job"), *dump.of("Deployment")):
+        assigned = obj.spec.get(ASSIGNED_NODES)
+        if assigned is not None and obj is not before.get(obj.kind, obj.full_name) and not (assigned and loses_nodes):
+            titles.add(obj.title)
+    return titles
+
+
+def report_gated_pods(
+    pods: Iterable[tuple[str, str]], dump: Dump, report: Report, admitted: Collection[str] = ()
+) -> None:
     """Report the workloads whose new pods, or whose replacements of evicted pods, Kueue could hold back.
 
-    pods : the name and the workload of each pod that a change creates or evicts. Either may be ""
+    pods     : the name and the workload of each pod that a change creates or evicts. Either may be ""
+    admitted : the result of `admitted_controllers`
     """
     scope = Scope(dump)
     with_workload = {owner for workload in dump.kueue_objects("Workload") for owner in owners_of(workload)}
@@ -147,7 +173,7 @@ def report_gated_pods(pods: Iterable[tuple[str, str]], dump: Dump, report: Repor
         elif pod is not None and owner_of(pod):
             sources.append((pod, pod))
         for owner, example in sources:
-            if not reasons.get(owner.title):
+            if not reasons.get(owner.title) and owner.title not in admitted:
                 is_job = owner.kind == "Job" and (QUEUE_LABEL in owner.labels or owner.title in with_workload)
                 reasons[owner.title] = _why_pod_is_gated(owner, example, scope, is_in_queued_job=is_job)
     for title, reason in reasons.items():
@@ -156,6 +182,8 @@ def report_gated_pods(pods: Iterable[tuple[str, str]], dump: Dump, report: Repor
 
 
 def _why_pod_is_gated(owner: ApiObject, pod: ApiObject, scope: Scope, *, is_in_queued_job: bool) -> str:
+    if owner.spec.get(ASSIGNED_NODES):
+        return "its topology assignment"
     keys = _kueue_keys([owner.metadata.content, pod.content])
     if MANAGED_LABEL not in keys and (is_in_queued_job or POD_SET_LABEL in keys):
         # The job keeps its quota, so its replacement pods need no admission. Only a topology assignment gates them.

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.experiments.kueue.queues import job_title, owners_of, pod_counts
+from k8slab.datasets.kubernetes.templates import ASSIGNED_NODES
+from k8slab.domain.kueue.nodes import NodeSelector
+from k8slab.experiments.kueue.workloads import job_title, owned_objects, pod_counts
 
-# Each kind can own the later ones.
-_OWNED_KINDS: Final = ("Deployment", "ReplicaSet", "Job", "StatefulSet", "Pod")
+
+class Admitted(NamedTuple):
+    """Some pods of a controller that have quota. `leaves` has the node labels of each in a topology, or is empty."""
+
+    size: int
+    flavors: Collection[str]
+    leaves: Sequence[NodeSelector]
 
 
 def stop_pods(workload: ApiObject, dump: Dump, *, keep_job: bool) -> None:
@@ -18,32 +25,37 @@ def stop_pods(workload: ApiObject, dump: Dump, *, keep_job: bool) -> None:
 
     keep_job : whether to keep its Jobs, because it is admitted again
     """
-    owners = set(owners_of(workload))
-    has_job = False
-    pods = 0
-    for kind in _OWNED_KINDS:
-        for obj in dump.of(kind):
-            if obj.title not in owners and owners.isdisjoint(owners_of(obj)):
-                continue
-            owners.add(obj.title)
-            has_job = has_job or obj.title == job_title(workload)
-            if kind == "Pod":
-                pods += 1
-            if not (keep_job and kind == "Job"):
-                dump.restore(obj, Dump())
+    owned = owned_objects([workload], dump)
+    for obj in owned:
+        if not (keep_job and obj.kind == "Job"):
+            dump.restore(obj, Dump())
+    has_job = any(obj.title == job_title(workload) for obj in owned)
     # The pods of a RayJob, for example, belong to a RayCluster, which is not in the dump.
-    if not has_job and pods < sum(pod_counts(workload).values()):
+    if not has_job and sum(obj.kind == "Pod" for obj in owned) < sum(pod_counts(workload).values()):
         dump.report.add("kueue-victim", job_title(workload))
 
 
-def resume_job(job: ApiObject, flavors: Collection[str], dump: Dump) -> None:
-    """Unsuspend a Job, and give its pods the node labels and tolerations of its flavors."""
-    spec = job.spec.inside("template", "spec")
-    selector = spec.pairs("nodeSelector") or {}
+def suspend(controller: ApiObject, dump: Dump) -> None:
+    """Keep a Job or a Deployment from creating pods."""
+    dump.patch(controller, {"suspend": True} if controller.kind == "Job" else {"replicas": 0})
+
+
+def resume(controller: ApiObject, admitted: Sequence[Admitted], dump: Dump) -> None:
+    """Let a controller create the admitted pods, with the tolerations and node labels that Kueue gives them."""
+    spec = controller.spec.inside("template", "spec")
     tolerations = spec.items("tolerations")
+    labels = [spec.pairs("nodeSelector") or {} for _ in admitted]
     for flavor in dump.kueue_objects("ResourceFlavor"):
-        if flavor.name in flavors:
-            selector |= flavor.spec.pairs("nodeLabels") or {}
+        users = [selector for selector, pods in zip(labels, admitted, strict=True) if flavor.name in pods.flavors]
+        for selector in users:
+            selector.update(flavor.spec.pairs("nodeLabels") or {})
+        if users:
             tolerations += flavor.spec.items("tolerations")
-    edited = {"nodeSelector": selector, "tolerations": [toleration.content for toleration in tolerations]}
-    dump.patch(job, {"suspend": False, "template": {"spec": edited}})
+    common = {key: value for key, value in labels[0].items() if all(one.get(key) == value for one in labels)}
+    assigned = []
+    if any(pods.leaves for pods in admitted) or any(selector != common for selector in labels):
+        for selector, pods in zip(labels, admitted, strict=True):
+            assigned += [{"nodeSelector": selector | dict(leaf)} for leaf in pods.leaves or [()] * pods.size]
+    template = {"spec": {"nodeSelector": common, "tolerations": [item.content for item in tolerations]}}
+    start = {"suspend": False} if controller.kind == "Job" else {"replicas": sum(pods.size for pods in admitted)}
+    dump.patch(controller, {**start, "template": template, ASSIGNED_NODES: assigned})

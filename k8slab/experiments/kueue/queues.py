@@ -11,69 +11,45 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import PodReader, priority
 from k8slab.datasets.kubernetes.requests import integer_amount
+from k8slab.datasets.kueue.topology import Requested, workload_request
 from k8slab.domain.kueue.config import KueueConfig
 from k8slab.domain.kueue.flavors import may_ever_fit
+from k8slab.domain.kueue.nodes import PodNeeds
 from k8slab.domain.kueue.quota import PodSet, Workload
 from k8slab.domain.kueue.scheduler import KueueScheduler
+from k8slab.domain.kueue.topology import why_invalid
 from k8slab.domain.resources import PODS
+from k8slab.experiments.kueue.dump_nodes import held_nodes, read_nodes
+from k8slab.experiments.kueue.workloads import (
+    condition_of,
+    holds_quota,
+    is_active,
+    job_title,
+    local_queue_of,
+    pod_counts,
+)
 
 _INT32: Final = 2**31 - 1
-
-
-def owners_of(obj: ApiObject) -> list[str]:
-    """Return the titles of an object's owners."""
-    references = obj.metadata.items("ownerReferences")
-    return [f"{owner.text('kind')} {obj.namespace}/{owner.text('name')}" for owner in references]
-
-
-def job_title(workload: ApiObject) -> str:
-    """Return the title of the job for which a Workload stands, or its own if it has no owner."""
-    return next(iter(owners_of(workload)), workload.title)
-
-
-def condition_of(workload: ApiObject, name: str) -> Fields | None:
-    """Return a condition of a Workload if it is true."""
-    for condition in workload.status.items("conditions"):
-        if condition.text("type") == name and condition.get("status") in ("True", True):
-            return condition
-    return None
-
-
-def is_active(workload: ApiObject) -> bool:
-    """Return whether a Workload is neither deactivated nor finished."""
-    is_deactivated = workload.spec.get("active") is not None and not workload.spec.flag("active")
-    return not is_deactivated and not condition_of(workload, "Finished")
-
-
-def holds_quota(workload: ApiObject) -> bool:
-    """Return whether a Workload has an admission that Kueue has not revoked."""
-    return is_active(workload) and bool(workload.status.get("admission")) and not condition_of(workload, "Evicted")
-
-
-def pod_counts(workload: ApiObject) -> dict[str, int]:
-    """Return the number of pods in each pod set of a Workload, without those that are no longer needed."""
-    done = {one.text("name"): one.integer("count", 0, _INT32) for one in workload.status.items("reclaimablePods")}
-    counts = {}
-    for pod_set in workload.spec.items("podSets"):
-        name = pod_set.text("name") or "main"
-        counts[name] = pod_set.integer("count", 0, _INT32, 1) - done.get(name, 0)
-    return counts
 
 
 class DumpQueues:
     """A scheduler whose workloads come from the objects of a dump.
 
     titles  : by workload number, the title of its job
-    objects : by workload number, its Workload, or the first of its applied Jobs
+    objects : by workload number, its Workload, or the first of its applied controllers
     now_ns  : the latest time in the dump and in the Workloads added so far
     """
 
     def __init__(self, dump: Dump, config: KueueConfig) -> None:
-        self.scheduler = KueueScheduler(config)
+        self.scheduler = KueueScheduler(config, nodes=read_nodes(dump, config) if config.topologies else None)
         self.titles: list[str] = []
         self.objects: list[ApiObject] = []
         self.now_ns = dump.taken_ns or 0
         self._admission = Admission(dump.copy())
+        self._report = dump.report
+        # The reader of the configuration has reported that.
+        is_named = any(flavor.spec.get("topologyName") for flavor in dump.kueue_objects("ResourceFlavor"))
+        self._lacks_topology = is_named and not config.topologies
 
     def add_workload(self, obj: ApiObject) -> Workload | None:
         """Add a Workload with the quota that it holds. Return None if it holds none and `why_blocked` has a reason."""
@@ -90,7 +66,13 @@ class DumpQueues:
         for fields in obj.spec.items("podSets"):
             name = fields.text("name") or "main"
             content = {"metadata": obj.metadata.content, "spec": fields.inside("template", "spec").content}
-            pod_sets.append(self.pod_set(name, counts[name], replace(obj, kind="Pod", content=content)))
+            pod = replace(obj, kind="Pod", content=content)
+            pod_sets.append(self.pod_set(name, counts[name], pod, workload_request(fields)))
+        if reason := why_invalid(pod_sets):
+            if not is_admitted:
+                self._report.add("kueue-gated", f"{job_title(obj)} ({reason})")
+                return None
+            pod_sets = [pod_set._replace(topology=None, group="") for pod_set in pod_sets]
         created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self.now_ns
         level = obj.spec.integer("priority", -_INT32 - 1, _INT32, 0)
         workload = self.submit(obj, job_title(obj), queue, level, created_ns, pod_sets)
@@ -98,7 +80,9 @@ class DumpQueues:
         admitted_ns = (reserved and reserved.timestamp_ns("lastTransitionTime")) or created_ns
         self.now_ns = max(self.now_ns, created_ns, admitted_ns)
         if is_admitted:
-            self.scheduler.admit(workload, _held_usage(workload, admission), {}, admitted_ns)
+            nodes = workload.queue.nodes
+            placement = held_nodes(obj, workload, self.scheduler.config, nodes) if nodes else None
+            self.scheduler.admit(workload, _held_usage(workload, admission), {}, admitted_ns, placement)
         return workload
 
     def submit(
@@ -128,7 +112,7 @@ class DumpQueues:
         workload = self.add_workload(obj)
         return workload is not None and may_ever_fit(workload.queue, workload.pod_sets)
 
-    def pod_set(self, name: str, count: int, pod: ApiObject) -> PodSet:
+    def pod_set(self, name: str, count: int, pod: ApiObject, requested: Requested) -> PodSet:
         """Return the pod set of equal pods, with the defaults of their namespace."""
         config = self.scheduler.config
         parsed = PodReader().read(self._admitted(pod))
@@ -136,7 +120,14 @@ class DumpQueues:
         for resource, amount in sorted(parsed.request.items()):
             if amount and resource != PODS and not resource.startswith(config.excluded_prefixes):
                 totals.append((resource, amount * count))
-        return PodSet(name, count, tuple(totals), config.unsuitable_flavors(parsed.tolerations, parsed.spec))
+        pod_set = PodSet(name, count, tuple(totals), config.unsuitable_flavors(parsed.tolerations, parsed.spec))
+        if self._lacks_topology:
+            return pod_set
+        if config.topologies:
+            amounts = tuple(sorted(parsed.request.items()))
+            needs = PodNeeds(amounts, parsed.tolerations, parsed.spec.node_selector, parsed.spec.node_required)
+            pod_set = pod_set._replace(needs=needs)
+        return pod_set._replace(topology=requested.topology, group=requested.group)
 
     def pod_priority(self, pod: ApiObject) -> int:
         """Return the priority that the API server gives to a pod."""
@@ -144,11 +135,6 @@ class DumpQueues:
 
     def _admitted(self, pod: ApiObject) -> ApiObject:
         return next(self._admission.admit([pod]), pod)
-
-
-def local_queue_of(workload: ApiObject) -> str:
-    """Return NAMESPACE/NAME of the LocalQueue that a Workload names."""
-    return f"{workload.namespace}/{workload.spec.text('queueName')}"
 
 
 def _held_usage(workload: Workload, admission: Fields) -> dict[int, int]:

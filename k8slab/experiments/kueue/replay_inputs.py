@@ -29,6 +29,7 @@ _LARGEST_TOTAL: Final = 2**53
 _UNCONSTRAINED: Final = Notice(
     "no-cluster", "Without a cluster, the GPU models, node selectors and other constraints of jobs are ignored."
 )
+_NO_TOPOLOGY: Final = Notice("no-cluster", "Without a cluster, the topologies of Kueue's flavors are ignored.")
 
 
 def configurations(given: KueueLike | Sequence[KueueLike], *, has_cluster: bool) -> list[Kueue]:
@@ -38,7 +39,10 @@ def configurations(given: KueueLike | Sequence[KueueLike], *, has_cluster: bool)
     found = [copy(as_kueue(item)) for item in items]
     if not has_cluster:
         for kueue in found:
-            unlabeled = {name: replace(flavor, labels={}) for name, flavor in kueue.config.flavors.items()}
+            if kueue.config.topologies:
+                kueue.notices += (_NO_TOPOLOGY,)
+                emit_warnings([_NO_TOPOLOGY])
+            unlabeled = {name: replace(flavor, labels={}, levels=()) for name, flavor in kueue.config.flavors.items()}
             kueue.config = replace(kueue.config, flavors=unlabeled)
     return found
 

@@ -71,6 +71,7 @@ RESOURCES: Final = {
     "PodGroup.scheduling.x-k8s.io": Resource("scheduling.x-k8s.io/v1alpha1", "podgroups"),
     "PodGroup.scheduling.volcano.sh": Resource("scheduling.volcano.sh/v1beta1", "podgroups"),
     "ResourceFlavor": Resource("kueue.x-k8s.io/v1beta2", "resourceflavors"),
+    "Topology": Resource("kueue.x-k8s.io/v1beta2", "topologies"),
     "Cohort": Resource("kueue.x-k8s.io/v1beta2", "cohorts"),
     "ClusterQueue": Resource("kueue.x-k8s.io/v1beta2", "clusterqueues"),
     "LocalQueue": Resource("kueue.x-k8s.io/v1beta2", "localqueues"),

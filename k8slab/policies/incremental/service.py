@@ -12,6 +12,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+import numpy as np
+
 from k8slab.policies.engine.node_plugins import prepares
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer, IndexView
@@ -167,6 +169,28 @@ class PlacementService:
         chosen = placer.place_within(pod_rows, nodes)
         self._attempts[placer.path, _RESTRICTED] += len(chosen)
         return chosen
+
+    def accepts(self, pod_rows: Ints, node_rows: Ints) -> Mask:
+        """Test nodes that the caller has chosen. Each node is tested alone, so this is for `plain` pods only.
+
+        Parameters
+        ----------
+        pod_rows, node_rows : int64[n]
+            The pods' rows in the state, and the node of each.
+
+        Returns
+        -------
+        bool[n]
+            The pods that pass the filters. The caller may bind them, with the default rule for GPU devices.
+        """
+        is_accepted = np.zeros(len(pod_rows), dtype=np.bool_)
+        all_nodes = np.arange(self._required_state.node_count)
+        for node in dict.fromkeys(node_rows.tolist()):
+            is_here = node_rows == node
+            is_accepted[is_here] = self.place_within(pod_rows[is_here], all_nodes == node) >= 0
+            self.forget(pod_rows[is_here & is_accepted])
+        self._last = None
+        return is_accepted
 
     def devices(self, pod_rows: Ints) -> Ints | None:
         """Return the GPU devices that were chosen for pods of the last batch.

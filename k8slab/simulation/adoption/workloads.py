@@ -24,7 +24,13 @@ from k8slab.datasets.kubernetes.replicas import (
     youngest_first,
 )
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.datasets.kubernetes.templates import owner_references, same_template, template_pod, with_metadata
+from k8slab.datasets.kubernetes.templates import (
+    ASSIGNED_NODES,
+    owner_references,
+    same_template,
+    template_pod,
+    with_metadata,
+)
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text
@@ -156,6 +162,10 @@ class _Converter:
         model = current if current.pods or not old else max(old, key=lambda item: (bool(item.pods), item.created_at))
         pod = self._next_pod(controller, current, model, created, is_rollout)
         fields = {**self._pod_fields(pod), "strategy": strategy}
+        if assigned := controller.spec.items(ASSIGNED_NODES):
+            common = dict(fields["constraints"].node_selector)
+            selectors = (common | (item.pairs("nodeSelector") or {}) for item in assigned)
+            fields["node_selectors"] = tuple(tuple(sorted(selector.items())) for selector in selectors)
         if self._is_refused(controller):
             fields["rejection"] = fields["rejection"] or REPLICA_FAILURE
         if controller.kind not in ("StatefulSet", "DaemonSet") and len(unfinished) > 1:

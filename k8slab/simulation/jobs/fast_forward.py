@@ -253,6 +253,8 @@ def queue_fast_forwarder(world: World, kind: type[QueueFastForwarder] = QueueFas
         return None
     if parts.force or world.arrivals.gate is not None or not parts.table.count:
         return None
+    if world.parts.kueue is not None and world.parts.kueue.kueue.nodes is not None:
+        return None  # Topology-aware admission reads the nodes, which the loop does not update in the state.
     progress = scheduler.progress
     if progress is not None and (progress.speeds or parts.table.nominal.any() or world.parts.kueue is not None):
         return None

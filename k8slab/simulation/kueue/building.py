@@ -9,15 +9,19 @@ from typing import Final
 import numpy as np
 
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.application.kueue.controller import KueueController, ManagedJobs, QuotaResource, Template
+from k8slab.application.kueue.controller import KueueController, ManagedJobs
+from k8slab.application.kueue.node_watcher import NodeWatcher
+from k8slab.application.kueue.pod_sets import QuotaResource, Template
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, PodColumns, Tolerations
 from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, SPEC_LABEL
+from k8slab.domain.job_columns import SLICE_SIZE
 from k8slab.domain.kueue.config import POD_SET_LABEL, PRIORITY_LABEL, QUEUE_LABEL, KueueConfig
 from k8slab.domain.kueue.scheduler import KueueScheduler
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.resources import GPU, PODS, is_gpu
+from k8slab.domain.topology.columns import REQUEST_LABELS, request_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.jobs.elastic import has_size_ranges
 from k8slab.simulation.jobs.sources import BarePods
@@ -37,8 +41,13 @@ def build_kueue(world: World, settings: Kueue) -> None:
     pods = world.state.pod_columns(np.arange(world.state.pod_count))
     queues, used_keys = _queues_of_jobs(world, world.scheduler, pods, settings)
     template, templates = _templates(pods, world.jobs.bare, settings.config)
-    kueue = KueueScheduler(settings.config, settings.eviction_delay_ns)
-    controller = KueueController(kueue, world.scheduler, ManagedJobs(queues, template, templates))
+    watcher = None
+    if settings.config.topologies:
+        if world.scheduler.parts.topology is not None:
+            raise InputError("both Kueue and the queue policy have a topology; expected only one of them")
+        watcher = NodeWatcher(world.state, world.scheduler.parts.table, settings.config)
+    kueue = KueueScheduler(settings.config, settings.eviction_delay_ns, watcher.usage if watcher else None)
+    controller = KueueController(kueue, world.scheduler, ManagedJobs(queues, template, templates), watcher)
     controller.notices = tuple(_unused_notices(world, settings, used_keys))
     world.parts.kueue = controller
     world.calendar.add(controller)
@@ -131,6 +140,9 @@ def _templates(pods: PodColumns, sources: Sequence[BarePods], config: KueueConfi
     for number, bare in enumerate(sources):
         source[bare.rows] = number
     keys = np.column_stack([source, names.codes, models.codes, pods.tolerations.codes, pods.specs.codes])
+    if config.topologies:
+        sizes = np.unique(pods.arrays.get(SLICE_SIZE, np.zeros(len(pods))), return_inverse=True)[1]
+        keys = np.column_stack([keys, sizes, *(pods.labels[key].codes for key in REQUEST_LABELS if key in pods.labels)])
     _, first, inverse = np.unique(keys, axis=0, return_index=True, return_inverse=True)
     templates = []
     for row in first.tolist():
@@ -143,6 +155,8 @@ def _templates(pods: PodColumns, sources: Sequence[BarePods], config: KueueConfi
             spec=spec,
             unsuitable=_unsuitable_flavors(config, tolerations, spec, models[row]),
             resources=[resource for resource in resources if resource.name not in imputed],
+            gpu_models=tuple(filter(None, (models[row] or "").split("|"))),
+            topology=request_of(pods, row) if config.topologies else None,
         )
         templates.append(template)
     return inverse.reshape(-1), templates

@@ -30,8 +30,8 @@ class Kueue:
     Parameters
     ----------
     source : path, open file, parsed objects, or a list of these
-        ResourceFlavor, Cohort, ClusterQueue, LocalQueue and WorkloadPriorityClass manifests, and optionally Kueue's
-        Configuration. A snapshot also works.
+        ResourceFlavor, Topology, Cohort, ClusterQueue, LocalQueue and WorkloadPriorityClass manifests, and optionally
+        Kueue's Configuration. A snapshot also works.
     eviction_delay : str or float, default 0
         How long a preempted job keeps its quota and its nodes, as a duration or in seconds.
     fair_sharing : bool, optional
@@ -154,6 +154,8 @@ class Kueue:
         text = repr(self.config)
         if self.config.pods_ready != WaitForPodsReady():  # The default is left out, so that hashes of 0.2.0 stay valid.
             text += repr(self.config.pods_ready)
+        if self.config.topologies:
+            text += repr(self.config.topologies)
         return {
             "name": self.name,
             "sha256": hashlib.sha256(text.encode()).hexdigest(),

@@ -34,6 +34,7 @@ class Imported:
     revision      : during a rollout, the name of the template, which its existing pods have as their REVISION label
     earlier       : during a rollout, the workload with each of its earlier templates, oldest first
     rollout       : the state of that rollout, without the templates
+    node_selectors : if Kueue has assigned different nodes to its new pods, the node selector of each
     """
 
     constraints: PodSpec = field(repr=False)
@@ -45,6 +46,7 @@ class Imported:
     revision: str = field(default="", repr=False)
     earlier: tuple[ImportedWorkload, ...] = field(default=(), repr=False)
     rollout: Rollout | None = field(default=None, repr=False)
+    node_selectors: tuple[tuple[tuple[str, str], ...], ...] = field(default=(), repr=False)
 
     @property
     def is_applied_later(self) -> bool:
@@ -58,7 +60,7 @@ class Imported:
     def extend(self, spec: WorkloadSpec) -> ImportedSpec:
         """Return the controller's spec with the fields of this class added."""
         common = {item.name: getattr(spec, item.name) for item in fields(spec)}
-        own = ("first_ordinal", "rejection", "strategy", "job_rules", "by_age", "revision")
+        own = ("first_ordinal", "rejection", "strategy", "job_rules", "by_age", "revision", "node_selectors")
         return ImportedSpec(**{**common, **{name: getattr(self, name) for name in own}})
 
 

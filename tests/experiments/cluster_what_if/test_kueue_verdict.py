@@ -263,7 +263,7 @@ def test_setting_or_removing_a_field_that_is_not_modeled_is_unevaluated(kind):
 @pytest.mark.parametrize(
     "change",
     [
-        *(kueue_object(kind, "x") for kind in ("AdmissionCheck", "Topology", "ProvisioningRequestConfig")),
+        *(kueue_object(kind, "x") for kind in ("AdmissionCheck", "ProvisioningRequestConfig")),
         *(kueue_object(kind, "x") for kind in ("MultiKueueCluster", "MultiKueueConfig")),
         configuration(waitForPodsReady={"timeout": "1m"}),
         configuration(integrations={"frameworks": ["pod"]}),

@@ -36,6 +36,15 @@ def two_teams(resource="cpu", **spec):
     return [kueue_object("ResourceFlavor", "std"), *reclaiming, *team("b", quota)]
 
 
+def topology_queue(*levels, quota=1000, **spec):
+    """Return the queue "a" with a quota on CPU in a flavor that has a topology, for the nodes with pool=main."""
+    return [
+        kueue_object("Topology", "hall", levels=[{"nodeLabel": level} for level in levels]),
+        kueue_object("ResourceFlavor", "tas", nodeLabels={"pool": "main"}, topologyName="hall"),
+        *team("a", group(tas=quota), **spec),
+    ]
+
+
 def random_kueue(random, tenants, flavors=({}, {}), **settings):
     """Return random quotas on CPU in one cohort, given the specs of two flavors. The last tenant may bypass them."""
     pick = random.choice

@@ -162,6 +162,28 @@ WORKLOAD_KINDS: Final[Mapping[str, Entry]] = {
         ],
     },
 }
+# KIND.GROUP -> the integration through which Kueue manages the kind.
+KUEUE_INTEGRATIONS: Final = {
+    name: "{1}/{0}".format(*name.lower().split(".", 1))
+    for name in WORKLOAD_KINDS
+    if name not in ("Rollout.argoproj.io", "Job.batch.volcano.sh")
+}
+
+
+def kueue_integration(obj: ApiObject) -> str:
+    """Return the integration through which Kueue manages an object with a queue label, or "" if it has none."""
+    name = f"{obj.kind}.{obj.root.text('apiVersion').partition('/')[0]}"
+    return KUEUE_INTEGRATIONS.get(name, "") if obj.labels.get(QUEUE_LABEL) else ""
+
+
+def resumed(content: Mapping[str, Any], entry: Entry) -> dict[str, Any]:
+    """Return a manifest that is not suspended."""
+    if "suspend" not in entry:
+        return dict(content)
+    patch: Any = False
+    for key in reversed(entry["suspend"].split(".")):
+        patch = {key: patch}
+    return dict(merged(content, patch))
 
 
 def read_entry(definition: ApiObject) -> Entry:
@@ -294,7 +316,7 @@ def _controller(obj: ApiObject, rules: Fields, name: str, template: Entry, count
         "namespace": obj.namespace,
         "annotations": {EXPANDED_FROM: f"{obj.kind}/{obj.name}"},
     }
-    if obj.kind == "JobSet" and QUEUE_LABEL in obj.labels:  # Kueue admits its Jobs together.
+    if kueue_integration(obj):  # Kueue admits its controllers together.
         for part in ("labels", "annotations"):
             pairs = obj.metadata.inside(part).content.items()
             metadata = merged(metadata, {part: {key: text for key, text in pairs if "kueue.x-k8s.io/" in str(key)}})

@@ -292,9 +292,8 @@ _KUEUE_CONFIGURATION: Final = classify(
 )
 
 SCHEMAS: Final = {
-    "ResourceFlavor": _object(
-        classify("nodeLabels", not_modeled="topologyName", nodeTaints=_TAINT, tolerations=_TOLERATION)
-    ),
+    "ResourceFlavor": _object(classify("nodeLabels topologyName", nodeTaints=_TAINT, tolerations=_TOLERATION)),
+    "Topology": _object(classify(levels=classify("nodeLabel"))),
     "Cohort": _object(_QUOTAS | classify("parent parentName")),
     "ClusterQueue": _object(_CLUSTER_QUEUE),
     "LocalQueue": _object(classify("clusterQueue stopPolicy", not_modeled="fairSharing")),

@@ -1,0 +1,33 @@
+"""Say where topology-aware placement did not apply."""
+
+from __future__ import annotations
+
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.datasets.workload import Workload
+from k8slab.domain.job_columns import PREFERRED_TOPOLOGY, SLICE_TOPOLOGY
+from k8slab.domain.notices import Notice
+from k8slab.simulation.runtime.world import World
+from k8slab.units import counted, joined
+
+
+def topology_notices(world: World) -> list[Notice]:
+    """Return notices on the requests that no topology has served, and on the jobs that a topology could not place."""
+    scheduler = world.scheduler
+    if isinstance(scheduler, JobScheduler) and scheduler.parts.topology is not None:
+        declined = scheduler.parts.topology.declined
+        if not declined:
+            return []
+        example = scheduler.parts.table.name_of(min(declined))
+        message = (
+            f"The placement policy, not the topology, placed {counted(len(declined), 'job')} with unequal pods or "
+            f"inter-pod constraints, such as {example}. It has kept only a required level."
+        )
+        return [Notice("topology-declined", message, len(declined))]
+    if world.parts.kueue is not None and world.parts.kueue.kueue.nodes is not None:
+        return []
+    traces = [part for part in world.workload_parts if isinstance(part, Workload)]
+    columns = [key for key in (PREFERRED_TOPOLOGY, SLICE_TOPOLOGY) if any(key in trace.labels for trace in traces)]
+    if not columns:
+        return []
+    message = f"Ignored {joined(columns)}, which needs a Topology in the queue policy or in Kueue's configuration."
+    return [Notice("topology-unused", message)]

@@ -1,0 +1,158 @@
+"""`Topology`, and the placement of jobs in it by the rules of Kueue's topology-aware scheduling."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.job_columns import topology_key
+from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.domain.topology.columns import request_of
+from k8slab.domain.topology.placement import fitting_pods, place
+from k8slab.domain.topology.request import TopologyRequest
+from k8slab.errors import InputError, UnknownName
+
+if TYPE_CHECKING:
+    from k8slab.application.jobs.scheduling_pass import QueueParts
+    from k8slab.application.jobs.tracker import WaitingJob
+    from k8slab.kernels.jobs.capacity import FreeCapacity
+
+
+@dataclass(frozen=True)
+class Topology:
+    """The levels of a data center, with which a `QueuePolicy` places the pods of each job close together.
+
+    The rules are those of Kueue's topology-aware scheduling. A job states its own level in the column `topology_key`
+    (required) or `preferred_topology`. A job without any level fills the fullest nodes first.
+
+    Parameters
+    ----------
+    levels : sequence of str
+        Node labels, from the largest domain to the smallest. The node is always the last level, called "node".
+    required : str, optional
+        For the jobs that state no level: they wait until all their pods fit in one domain of this level.
+    preferred : str, optional
+        Likewise, but a job that does not fit in one domain takes one of a level above, or several, instead of waiting.
+
+    Raises
+    ------
+    InputError
+        If a level is repeated or unknown, or both `required` and `preferred` are given.
+
+    Examples
+    --------
+    >>> Topology(["block", "rack"], preferred="rack").levels
+    ('block', 'rack', 'kubernetes.io/hostname')
+    """
+
+    levels: Sequence[str]
+    required: str | None = None
+    preferred: str | None = None
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.levels, list | tuple) or not all(isinstance(name, str) and name for name in self.levels):
+            raise InputError(f'Topology: levels is {self.levels!r}; expected node labels, such as ["block", "rack"]')
+        levels = [*map(topology_key, self.levels)]
+        if HOSTNAME not in levels[-1:]:
+            levels.append(HOSTNAME)
+        if len(set(levels)) < len(levels):
+            raise InputError(f"Topology: levels is {self.levels!r}; expected each label once, and the node only last")
+        if self.required and self.preferred:
+            raise InputError("Topology: expected either required or preferred")
+        object.__setattr__(self, "levels", tuple(levels))
+        if (level := self.default_request.level) and level not in levels:
+            raise UnknownName("topology level", level, levels)
+
+    @property
+    def default_request(self) -> TopologyRequest:
+        """The request of the jobs that state none."""
+        return TopologyRequest(topology_key(str(self.required or "")), topology_key(str(self.preferred or "")))
+
+
+class TopologyPlacer:
+    """Chooses the nodes of jobs. The placement policy can only refuse them, so its scores play no part.
+
+    declined : the jobs that are left to the placement policy, because counting pods cannot decide where they fit
+    """
+
+    def __init__(self, parts: QueueParts, topology: Topology) -> None:
+        self._parts = parts
+        self._topology = topology
+        self._requests: list[TopologyRequest] = []
+        self.declined: set[int] = set()
+
+    def read_new_jobs(self) -> None:
+        """Read the requests of the jobs that the table has gained. Raises InputError if one is invalid."""
+        table = self._parts.table
+        jobs = np.arange(len(self._requests), table.count)
+        leaders = self._parts.state.pod_columns(table.leaders(jobs))
+        default = self._topology.default_request
+        for index, job in enumerate(jobs.tolist()):
+            request = request_of(leaders, index) or default
+            if reason := request.why_invalid(table.size.item(job)):
+                raise InputError(f"job {table.name_of(job)}: {reason}")
+            if reason := request.why_unsuited(self._topology.levels):
+                raise InputError(f"job {table.name_of(job)}: the topology of queue {self._parts.queue.name} {reason}")
+            self._requests.append(request)
+            if request.required:  # Backfilling and preemption then make room within one domain.
+                table.topology[job] = table.topology_keys.setdefault(request.required, len(table.topology_keys))
+
+    def accepts(self, job: int, waiting: WaitingJob) -> bool:
+        """Return whether the pods have no inter-pod constraints, and are equal but for a smaller last one."""
+        parts = self._parts
+        is_countable = parts.state.plain(waiting.pods).all() and parts.model.is_exact(waiting) and not parts.force
+        if is_countable and not (self._requests[job].slices and self._has_leader(waiting.pods)):
+            return True
+        self.declined.add(job)
+        return False
+
+    def choose(self, job: int, waiting: WaitingJob, free: FreeCapacity, nodes: Mask | None) -> Ints | None:
+        """Return the nodes of as many of the first pods as fit, or None if those are too few. `nodes` limits them."""
+        parts = self._parts
+        needs = parts.model.needs
+        usable = np.zeros(len(free.resources), dtype=np.bool_)
+        domains = parts.model.domains(job, waiting)
+        if len(domains.bounds) > 1:
+            usable[domains.nodes[domains.bounds[0] : domains.bounds[-1]]] = True
+        usable &= needs.allowed[needs.node_class[waiting.pods[0]]] & (True if nodes is None else nodes)
+        # Only the policy's filters know that a GPU is partly used, for example. They lower these limits.
+        limits = usable * len(waiting.pods)
+        while (chosen := self._assign(job, waiting, free.resources, limits)) is not None:
+            parts.attempts += len(chosen)
+            is_refused = ~parts.placer.accepts(waiting.pods[: len(chosen)], chosen)
+            if not is_refused.any():
+                return chosen
+            for node in chosen[is_refused].tolist():
+                limits[node] = np.count_nonzero((chosen == node) & ~is_refused)
+        return None
+
+    def _has_leader(self, pods: Ints) -> bool:
+        requests = self._parts.state.pod_request
+        return bool((requests[pods[0]] != requests[pods[-1]]).any())
+
+    def _assign(self, job: int, waiting: WaitingJob, free: Ints, limits: Ints) -> Ints | None:
+        """Return the nodes by the free resources, int64[N, R]. `limits`, int64[N], has the most pods of each node."""
+        tree = self._parts.model.tree
+        request = self._requests[job]
+        first, last = self._parts.state.pod_request[waiting.pods[[0, -1]]]
+        # With the node as the last level, each leaf is one node.
+        fitting = fitting_pods(free, first)
+        room = np.where(limits < len(waiting.pods), np.minimum(fitting, limits), fitting)[tree.nodes]
+        count = len(waiting.pods)
+        if self._has_leader(waiting.pods):
+            beside = np.where(fitting_pods(free, last) > 0, fitting_pods(free - last, first), -1)
+            beside = np.where(limits < count, np.minimum(beside, limits - 1), beside)[tree.nodes]
+            leaves = place(tree, request, count - 1, room, beside)
+            if not isinstance(leaves, str):
+                return tree.nodes[[*leaves.pods, leaves.leader]]
+            count -= 1
+        step = request.slices[0].size if request.slices else 1
+        for size in range(min(count, room.sum()) // step * step, waiting.needed - 1, -step):
+            leaves = place(tree, request, size, room)
+            if not isinstance(leaves, str):
+                return tree.nodes[leaves.pods]
+        return None

@@ -1,0 +1,1 @@
+"""Topology-aware placement, for Kueue and for gangs without it."""

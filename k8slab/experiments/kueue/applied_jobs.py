@@ -1,0 +1,103 @@
+"""Find the applied jobs that are in a queue, and the pod sets that Kueue makes of them. Source: pkg/controller/jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
+from k8slab.datasets.kubernetes.kinds.merging import merged
+from k8slab.datasets.kubernetes.replicas import desired_job_pods
+from k8slab.domain.kueue.config import QUEUE_LABEL
+from k8slab.experiments.kueue.gating import DEFAULT_QUEUE, Scope
+
+_INT32: Final = 2**31 - 1
+# The order of the pod sets of Kubeflow's kinds, whose manifests have them in a mapping.
+_KUBEFLOW_ROLES: Final = ("launcher", "chief", "master", "ps", "worker", "evaluator")
+
+
+class Part(NamedTuple):
+    """Some pods of a Job, or of a Deployment that stands for the pods of another kind."""
+
+    controller: ApiObject
+    size: int
+
+
+class AppliedJob(NamedTuple):
+    """One workload.
+
+    pod_sets : by name, the parts that make up each. They have equal pod templates
+    refusal  : why Kueue's webhook refuses the manifest, or ""
+    """
+
+    title: str
+    pod_sets: dict[str, list[Part]]
+    refusal: str = ""
+
+    @property
+    def controllers(self) -> list[ApiObject]:
+        """The controllers of its pods, each of which has the labels of the job."""
+        return [part.controller for parts in self.pod_sets.values() for part in parts]
+
+
+def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
+    """Return by job the applied controllers that are in a queue. Add the label of a default queue, as Kueue does."""
+    scope = Scope(dump)
+    jobs: dict[str, list[ApiObject]] = {}
+    for obj in (*dump.of("Deployment"), *dump.of("Job")):
+        old = before.get(obj.kind, obj.full_name)
+        title = _title(obj)
+        if obj is old or (obj.kind == "Deployment" and title == obj.title):
+            continue
+        is_plain_new_job = old is None and title == obj.title
+        if not obj.labels.get(QUEUE_LABEL) and is_plain_new_job and scope.has_default_queue(obj.namespace):
+            labeled = replace(obj, content=merged(obj.content, {"metadata": {"labels": {QUEUE_LABEL: DEFAULT_QUEUE}}}))
+            dump.put(labeled)
+            jobs[title] = [labeled]
+        elif obj.labels.get(QUEUE_LABEL) or (old is not None and old.labels.get(QUEUE_LABEL)):
+            jobs.setdefault(title, []).append(obj)
+    return dict(sorted(jobs.items(), key=lambda item: item[1][0].number))
+
+
+def _title(controller: ApiObject) -> str:
+    """Return the title of a controller, or that of the object for which it stands."""
+    kind, _, name = controller.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")
+    return f"{kind} {controller.namespace}/{name}" if name else controller.title
+
+
+def workloads_of(title: str, controllers: list[ApiObject], dump: Dump) -> Iterator[AppliedJob]:
+    """Yield the workload of a job, or one for each group of a LeaderWorkerSet."""
+    source = dump.expanded.get(title)
+    if source is not None and source.kind == "LeaderWorkerSet":
+        yield from _groups(title, source, controllers)
+        return
+    if source is not None and source.root.text("apiVersion").startswith("kubeflow.org/"):
+        controllers = sorted(controllers, key=_kubeflow_rank)
+    refusal = ""
+    if source is not None and source.kind == "RayJob" and not source.spec.flag("shutdownAfterJobFinishes"):
+        refusal = "spec.shutdownAfterJobFinishes must be true"
+    yield AppliedJob(title, {obj.name: [Part(obj, _size(obj))] for obj in controllers}, refusal)
+
+
+def _size(controller: ApiObject) -> int:
+    if controller.kind == "Job":
+        return desired_job_pods(controller, [])
+    return controller.spec.integer("replicas", 0, _INT32)
+
+
+def _kubeflow_rank(controller: ApiObject) -> int:
+    role = controller.name.partition(".")[0].rpartition("-")[2]
+    return _KUBEFLOW_ROLES.index(role) if role in _KUBEFLOW_ROLES else len(_KUBEFLOW_ROLES)
+
+
+def _groups(title: str, source: ApiObject, controllers: list[ApiObject]) -> Iterator[AppliedJob]:
+    groups = source.spec.integer("replicas", 1, _INT32, 1)
+    parts = [Part(obj, _size(obj) // groups) for obj in controllers]
+    pod_sets = {"main": parts}
+    if source.spec.inside("leaderWorkerTemplate").get("leaderTemplate"):
+        pod_sets = {part.controller.name: [part] for part in parts}
+    for number in range(groups):
+        yield AppliedJob(f"{title} (group {number})" if groups > 1 else title, pod_sets)

@@ -1,0 +1,70 @@
+"""Read the state of Kueue's Workloads in a dump, and find the objects that run them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+
+_INT32: Final = 2**31 - 1
+# Each kind can own the later ones.
+_OWNED_KINDS: Final = ("Deployment", "ReplicaSet", "Job", "StatefulSet", "Pod")
+
+
+def owners_of(obj: ApiObject) -> list[str]:
+    """Return the titles of an object's owners."""
+    references = obj.metadata.items("ownerReferences")
+    return [f"{owner.text('kind')} {obj.namespace}/{owner.text('name')}" for owner in references]
+
+
+def job_title(workload: ApiObject) -> str:
+    """Return the title of the job for which a Workload stands, or its own if it has no owner."""
+    return next(iter(owners_of(workload)), workload.title)
+
+
+def condition_of(workload: ApiObject, name: str) -> Fields | None:
+    """Return a condition of a Workload if it is true."""
+    for condition in workload.status.items("conditions"):
+        if condition.text("type") == name and condition.get("status") in ("True", True):
+            return condition
+    return None
+
+
+def is_active(workload: ApiObject) -> bool:
+    """Return whether a Workload is neither deactivated nor finished."""
+    is_deactivated = workload.spec.get("active") is not None and not workload.spec.flag("active")
+    return not is_deactivated and not condition_of(workload, "Finished")
+
+
+def holds_quota(workload: ApiObject) -> bool:
+    """Return whether a Workload has an admission that Kueue has not revoked."""
+    return is_active(workload) and bool(workload.status.get("admission")) and not condition_of(workload, "Evicted")
+
+
+def pod_counts(workload: ApiObject) -> dict[str, int]:
+    """Return the number of pods in each pod set of a Workload, without those that are no longer needed."""
+    done = {one.text("name"): one.integer("count", 0, _INT32) for one in workload.status.items("reclaimablePods")}
+    counts = {}
+    for pod_set in workload.spec.items("podSets"):
+        name = pod_set.text("name") or "main"
+        counts[name] = pod_set.integer("count", 0, _INT32, 1) - done.get(name, 0)
+    return counts
+
+
+def local_queue_of(workload: ApiObject) -> str:
+    """Return NAMESPACE/NAME of the LocalQueue that a Workload names."""
+    return f"{workload.namespace}/{workload.spec.text('queueName')}"
+
+
+def owned_objects(workloads: Iterable[ApiObject], dump: Dump) -> list[ApiObject]:
+    """Return the jobs of some Workloads, and the controllers and pods that those own."""
+    owners = {owner for workload in workloads for owner in owners_of(workload)}
+    owned = []
+    for kind in _OWNED_KINDS:
+        for obj in dump.of(kind):
+            if obj.title in owners or not owners.isdisjoint(owners_of(obj)):
+                owners.add(obj.title)
+                owned.append(obj)
+    return owned
