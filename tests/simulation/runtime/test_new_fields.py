@@ -62,9 +62,9 @@ def paths_of(run):
 UNSUPPORTED = {
     ("FAST_FORWARD", "Parts"): "store dependencies kueue progress allocator",
     ("QUEUE_LOOP", "Parts"): "store dependencies allocator",
-    ("QUEUE_LOOP", "QueuePolicy"): "preemption timer allocate every on_arrival on_completion",
+    ("QUEUE_LOOP", "QueuePolicy"): "preemption timer allocate every on_arrival on_completion topology",
     ("PREEMPTIVE_LOOP", "Parts"): "cloud store updater dependencies kueue allocator",
-    ("PREEMPTIVE_LOOP", "QueuePolicy"): "backfill_order allocate every on_arrival on_completion",
+    ("PREEMPTIVE_LOOP", "QueuePolicy"): "backfill_order allocate every on_arrival on_completion topology",
 }
 
 
