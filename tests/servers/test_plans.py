@@ -35,6 +35,13 @@ def deployments(pool):
         )
 
 
+def single_pod(pool, name, cores):
+    labels = {"app": name}
+    container = {"name": "main", "image": "app", "resources": {"requests": {"cpu": str(cores)}}}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [container], "nodeSelector": {"pool": pool}}}
+    return namespaced("apps/v1", "Deployment", name, pool, {"selector": {"matchLabels": labels}, "template": template})
+
+
 def running_nodes(kubelets):
     pods = [pod for pod in list(kubelets.pods.values()) if "deletionTimestamp" not in pod["metadata"]]
     return [pod["spec"]["nodeName"] for pod in pods if pod["status"]["phase"] == "Running"]
@@ -69,3 +76,29 @@ def test_every_pod_runs_again_after_the_planned_drains(tmp_path):
             list(pool.map(carry_out, plans))
         wait_until(lambda: len(running_nodes(kubelets)) == 60, "the evicted pods to run again", timeout=60)
         assert {name for plan in plans for name in plan.drainable}.isdisjoint(running_nodes(kubelets))
+
+
+def test_order_of_the_nodes_decides_whether_a_drain_succeeds(tmp_path):
+    """The small pod prefers the only node that the large one fits. Each pool drains its first two nodes."""
+    orders = {"pool0": ["pool0-n0", "pool0-n1"], "pool1": ["pool1-n1", "pool1-n0"]}
+    with ControlPlane(tmp_path) as server:
+        kubelets = Kubelets(server)
+
+        def create(*objects):
+            (tmp_path / "objects.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
+            server.kubectl("create", "--validate=false", "-f", tmp_path / "objects.json")
+
+        create(*({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": pool}} for pool in orders))
+        for number, (name, cores) in enumerate({"small": 1, "large": 2}.items()):
+            for pool in orders:
+                create(node(pool, number, cores), single_pod(pool, name, cores))
+            wait_until(lambda count=2 * number + 2: len(running_nodes(kubelets)) == count, "the pods", timeout=60)
+        create(*(node(pool, 1 + cores, cores) for pool in orders for cores in (1, 2)))
+        wait_until(lambda: not any(item["spec"].get("taints") for item in server.list("Node", "v1")), "the nodes")
+        items = [item for kind, version in KINDS.items() for item in server.list(kind, version)]
+        cluster = k8slab.ClusterWhatIf(items, progress=False)
+        assert [cluster.drain(nodes).ok for nodes in orders.values()] == [False, True]
+        for nodes in orders.values():
+            server.kubectl("drain", *nodes)
+        kubelets.settle(1)
+        assert sorted(running_nodes(kubelets)) == ["pool0-n3", "pool1-n2", "pool1-n3"]

@@ -108,7 +108,8 @@ class ClusterWhatIf(PlanQuestions):
         one_by_one : bool, default False
             Whether to cordon and drain each node only after the previous one is empty, as in a pool upgrade, and stop
             at the first drain that does not finish. The pods that would block later drains are reported too. By
-            default, all nodes are cordoned before the first eviction.
+            default, all nodes are cordoned before the first eviction, and the scheduler gets their pods in the order
+            of `nodes`.
         uncordon : bool, default False
             With `one_by_one`, whether each node returns to service after its drain, as in an in-place upgrade.
 

@@ -288,8 +288,7 @@ def _drain_in_turn(
         # An autoscaler may have removed a node before its turn.
         rows = [row for node in nodes if (row := world.state.node_row(node)) >= 0]
         drained += rows
-        for row in rows:
-            evictor.drain(row, "maintenance", world.clock.now(), owner="maintenance")
+        _start_drains(world, evictor, rows)
         if len(drains) == 1 and not uncordon:  # Nothing waits for this drain.
             break
         if not _run_until_drained(world, evictor, rows):
@@ -303,6 +302,22 @@ def _drain_in_turn(
                     evictor.uncordon(row, world.clock.now(), owner="maintenance")
                 _run_until_quiet(world, bar, _POLL_NS)
     return _Series(drained, blockers)
+
+
+def _start_drains(world: World, evictor: Evictor, nodes: list[int]) -> None:
+    """Cordon the nodes, and evict their pods.
+
+    kubectl drains the nodes of one command in the order given, so the replacements reach the scheduler in that order.
+    It does not wait for them to be ready, so all evictions count as simultaneous.
+    """
+    now_ns = world.clock.now()
+    for node in nodes:
+        evictor.cordon(node, now_ns, owner="maintenance")
+    for node in nodes:
+        evictor.drain(node, "maintenance", now_ns, owner="maintenance")
+        if node != nodes[-1]:
+            evictor.run_once(now_ns)
+            world.workloads.run_once(now_ns)
 
 
 def _give_up(world: World, evictor: Evictor, node: int) -> list[Blocker]:
