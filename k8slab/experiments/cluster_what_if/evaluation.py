@@ -128,6 +128,11 @@ class Baseline:
             self.steady_states[order] = self.settle(Change(), self.dump, self.adoption, order)
         return self.steady_states[order]
 
+    def order_count(self, changed_pods: int) -> int:
+        """Return in how many orders of placement a change to so many pods is simulated."""
+        size = changed_pods + len(self.dump.of("Pod"))
+        return max(min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // max(size, 1)), 1)
+
     def settle(
         self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
     ) -> SteadyState:
@@ -199,9 +204,8 @@ class Evaluation:
         competitors = placed + len(answer.rollouts)  # A surge pod competes with the pod that it replaces.
         if not answer.ok or competitors < 2:
             return answer
-        size = len(answer.pods) + len(self._baseline.dump.of("Pod"))
-        orders = min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // size)
-        if orders <= 1:
+        orders = self._baseline.order_count(len(answer.pods))
+        if orders == 1:
             return replace(answer, notices=(*answer.notices, caveats.ONE_ORDER))
         interrupted: set[str] = set()
         for order in range(1, orders):

@@ -56,8 +56,7 @@ class Consolidation:
             other = self._verified(self._search()[0])
             best, moved = min((best, moved), other, key=lambda item: self._cost[item[0].is_open].sum())
         closed = cluster.nodes.alive & ~best.is_open
-        drains = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort)
-        drain = drains.run(closed)
+        drain = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort).run(closed)
         names = cluster.nodes.names
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
@@ -73,12 +72,12 @@ class Consolidation:
             limits=limits_frame(self._causes(best), names),
             interrupted=self._effort.interrupted,
             removed=[names[node] for node in np.flatnonzero(closed).tolist()],
-            drainable=[names[node] for node in np.flatnonzero(drain.nodes).tolist()],
+            drainable=[names[node] for node in drain.nodes.tolist()],
             bound=bound if self._has_prices else round(bound),
             saving_per_hour=saving if self._has_prices else None,
             drain_saving_per_hour=drain_saving if self._has_prices else None,
             drain=drain.answer,
-            order_dependent=[names[node] for node in np.flatnonzero(drains.order_dependent(drain.nodes)).tolist()],
+            order_dependent=[names[node] for node in drain.order_dependent.tolist()],
         )
 
     def _prices(self, catalogue: InstanceCatalogue) -> Floats:

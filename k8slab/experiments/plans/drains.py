@@ -1,55 +1,58 @@
-"""Find nodes that a plain drain empties. The scheduler spreads pods, so it needs more room than a chosen packing."""
+"""Find nodes that a plain drain empties, and their order.
+
+The scheduler spreads pods, so it needs more room than a chosen packing. How much more depends on the order in which it
+gets the pods, which follows the order of the nodes.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.experiments.cluster_what_if.answers import ChangeAnswer
 from k8slab.experiments.cluster_what_if.change import Change
 from k8slab.experiments.cluster_what_if.evaluation import Evaluation
+from k8slab.experiments.plans.drain_estimate import DrainEstimate
 from k8slab.experiments.plans.effort import TOLERANCE, Effort
 from k8slab.experiments.plans.model import Problem
 from k8slab.experiments.plans.settled import Settled
 from k8slab.experiments.progress import progress_bar
-from k8slab.kernels.plans.drains import Scoring, try_drains
-from k8slab.kernels.plans.packing import EFFORT
+from k8slab.kernels.plans.drains import Orders
 
-# The most orders by workload and the most random orders of an estimate. Large clusters get fewer.
-_WORKLOAD_ORDERS: Final = 4
-_RANDOM_ORDERS: Final = 64
-_EFFORT_PER_ESTIMATE: Final = 3_000_000
-_SWAPS: Final = 600
-
-# A swap is kept if it makes the failing pods larger by at most about this share.
-_LENIENCE: Final = 0.8
-# The failed simulations after which another set of the same cost is tried, in a cluster of up to so many pods. Each
+# The walks of the first search and of each one after a failed simulation, and how many of them take `Effort.limit`.
+_WALKS: Final = 12
+_LATER_WALKS: Final = 2
+_WALKS_PER_LIMIT: Final = 4
+# The numbers of shuffled orders that a drain should also pass, as far as that costs no node. The last one that a
+# cluster can afford decides which nodes depend on the order.
+_SHUFFLES: Final = (1, 4, 16, 64)
+_PODS_IN_ALL_SHUFFLES: Final = 100_000
+# The failed simulations after which another drain of the same cost is tried, in a cluster of up to so many pods. Each
 # later one gives up twice as many nodes as the last, which ends the search soon.
-_CAREFUL_SIMULATIONS: Final = 8
+_CAREFUL_SIMULATIONS: Final = 6
 _SMALL_CLUSTER: Final = 2000
-# The search for a set with one more node, in a small cluster. Blame sums the `size` of the failing pods.
-_STARTS: Final = 6
-_SWAPS_PER_START: Final = 1200
-_FURTHER_EFFORT: Final = 4
-_FURTHER_SIMULATIONS: Final = 16
-_HOPELESS_BLAME: Final = 0.5
+# The share of a drain's nodes that is given up at once, because a failed simulation of a large drain takes long.
+_MARGIN: Final = 0.01
+# A node that stays makes room for the failing pods of about so many nodes.
+_RELIEF: Final = 3
 _CHANCE: Final = "depends-on-order"
 
 
-class Drain(NamedTuple):
-    """The nodes, bool[N], whose drain is ok, and that drain.
+class ConfirmedDrain(NamedTuple):
+    """The nodes whose drain is ok, in order, and that drain.
 
-    unevaluated : why the drain of more nodes could not be confirmed
+    order_dependent : the end of `nodes`, from the first one of which a pod fails in some shuffled order
+    unevaluated     : why the drain of more nodes could not be confirmed
     """
 
-    nodes: Mask
-    answer: ChangeAnswer | None = None
-    unevaluated: tuple[Notice, ...] = ()
+    nodes: Ints
+    order_dependent: Ints
+    answer: ChangeAnswer | None
+    unevaluated: tuple[Notice, ...]
 
     @property
     def notices(self) -> tuple[Notice, ...]:
@@ -58,7 +61,7 @@ class Drain(NamedTuple):
 
 
 class DrainSearch:
-    """Chooses sets with a fast estimate of the scheduler, and confirms one with the simulation of `drain`.
+    """Chooses drains with a fast estimate of the scheduler, and confirms one with the simulation of `drain`.
 
     rows : int64[P]  the state row of each pod of the model
     """
@@ -67,212 +70,124 @@ class DrainSearch:
         self, cluster: Settled, problem: Problem, rows: Ints, cost: Floats, is_optional: Mask, effort: Effort
     ) -> None:
         self._cluster = cluster
-        self._model = problem.model
+        self._home = problem.model.home
         self._rows = rows
         self._cost = cost
         self._is_optional = is_optional.copy()
         self._effort = effort
-        self._packing = problem.packing(problem.model.home, cluster.nodes.alive, effort.seed)
-        self._limit = 2 * effort.limit(len(rows))
-        self._random = np.random.default_rng(effort.seed)
-        self._refuted: dict[bytes, Floats] = {}
+        self._estimate = DrainEstimate(cluster, problem, rows, effort.seed)
+        self._orders = self._estimate.simulated
+        self._effort_per_walk = effort.limit(len(rows)) // _WALKS_PER_LIMIT + 1
+        self._shuffles = [count for count in _SHUFFLES if count == 1 or count * len(rows) <= _PODS_IN_ALL_SHUFFLES]
         self._careful_simulations = _CAREFUL_SIMULATIONS if len(cluster.pods) <= _SMALL_CLUSTER else 0
-        self._scoring = _scoring(cluster, problem, rows)
-        self._affordable_orders = max(_EFFORT_PER_ESTIMATE // max(len(rows) * len(cost), 1), 1)
-        # The simulation creates the new pods by workload, forward or backward.
-        forward = self._scoring.replicas
-        count = min(self._affordable_orders, _WORKLOAD_ORDERS)
-        self._orders = np.array([forward[::-1] if number % 2 else forward for number in range(count)])
 
-    def order_dependent(self, closed: Mask) -> Mask:
-        """Return the nodes of a drain without which no pod fails in an estimate with random orders of the pods."""
-        count = min(self._affordable_orders, _RANDOM_ORDERS)
-        orders = np.array([self._random.permutation(len(self._rows)) for _ in range(count)])
-        remaining = closed
-        while (blame := self._estimate(remaining, orders)).any():
-            remaining = self._reduced(remaining, blame, max(1, int(np.count_nonzero(blame)) // 4))
-        return closed & ~remaining
-
-    def run(self, closed: Mask) -> Drain:
-        """Return the most expensive set that was found, starting from the nodes `closed`, bool[N]."""
-        drain = self._first_confirmed(closed)
-        ceiling = self._cost[closed].sum()
-        with self._effort.interruptible():
-            while self._careful_simulations and not self._effort.interrupted:
-                larger = self._enlarged(drain, ceiling)
-                if larger is None:
-                    break
-                drain = larger
-        return drain
-
-    def _enlarged(self, drain: Drain, ceiling: float) -> Drain | None:
-        """Return a drain of one more node, or None. It simulates the best sets even if pods fail in their estimates.
-
-        In a tight drain, the result depends on ties that only the simulation breaks as the scheduler does.
-        """
-        blames = self._sets_of_one_more(drain.nodes, ceiling)
-        for key in sorted(blames, key=blames.__getitem__)[: int(_FURTHER_SIMULATIONS * self._effort.factor)]:
-            closed = np.frombuffer(key, dtype=np.bool_)
-            if blames[key] > _HOPELESS_BLAME:
-                break
-            answer = self._simulate(closed)
-            if answer.ok and not self._blame(answer, closed).any():
-                return Drain(closed, answer, drain.unevaluated)
-        return None
-
-    def _sets_of_one_more(self, closed: Mask, ceiling: float) -> dict[bytes, float]:
-        """Search sets with one more node and a higher cost, from several starts. Return the total blame of each."""
-        optional = np.flatnonzero(self._is_optional)
-        size = np.count_nonzero(closed) + 1
-        floor = self._cost[closed].sum() + TOLERANCE
-        blames: dict[bytes, float] = {}
-        if size > len(optional) or floor > ceiling:
-            return blames
-
-        def blame_of(nodes: Mask) -> float:
-            if not floor < self._cost[nodes].sum() <= ceiling + TOLERANCE:
-                return np.inf
-            if (key := nodes.tobytes()) not in blames:
-                blames[key] = float(self._estimate(nodes, self._orders[:2]).sum())
-            return blames[key]
-
-        self._limit = self._packing.totals[EFFORT] + self._effort.limit(len(self._rows)) * _FURTHER_EFFORT
-        for start in range(_STARTS):
-            current = np.isin(np.arange(len(closed)), self._random.choice(optional, size, replace=False))
-            if start == 0:
-                current = closed.copy()
-                current[self._pick(self._is_optional & ~closed)] = True
-            for _ in range(int(_SWAPS_PER_START * self._effort.factor)):
-                if not self._may_search or size == len(optional):
-                    break
-                swapped = current.copy()
-                swapped[self._pick(current)] = False
-                swapped[self._pick(self._is_optional & ~current)] = True
-                if blame_of(swapped) <= blame_of(current) * (1 + _LENIENCE * self._random.random()):
-                    current = swapped
-            blame_of(current)
-        return blames
-
-    def _first_confirmed(self, closed: Mask) -> Drain:
-        """Give up nodes, or swap them, until the estimate and then the simulation find no failing pod."""
-        ceiling = self._cost[closed].sum()
+    def run(self, closed: Mask) -> ConfirmedDrain:
+        """Return the most expensive drain that was found, which costs at most as much as the nodes `closed`."""
+        ceiling = float(self._cost[closed].sum())
+        nodes = self._largest_pods_first(np.flatnonzero(closed))
         unevaluated: tuple[Notice, ...] = ()
-        simulations = 0
+        failures = 0
+        walks = _WALKS
         has_failed = np.zeros_like(closed)
-        with progress_bar("simulating drains", _CAREFUL_SIMULATIONS, show=self._effort.progress) as bar:
-            while True:
-                with self._effort.interruptible():
-                    closed = self._promising(closed, ceiling)
-                    if not closed.any():
-                        return Drain(closed, None, unevaluated)
-                    answer = self._simulate(closed)
-                    blame = self._blame(answer, closed)
-                    if answer.ok and not blame.any():
-                        return Drain(closed, answer, unevaluated)
-                    doubts = tuple(notice for notice in answer.unevaluated if notice.code != _CHANCE)
-                    if doubts and not unevaluated:
-                        unevaluated = doubts
-                        self._exclude_unevaluated()
-                        closed = closed & self._is_optional
-                        continue
-                    simulations += 1
-                    bar.set_completed(min(simulations, _CAREFUL_SIMULATIONS))
-                    self._refuted[closed.tobytes()] = np.where(closed, blame + TOLERANCE, 0)
-                    # The estimate misses a rule about the pods of a node that fails twice.
-                    self._is_optional &= ~(has_failed & (blame > 0))
-                    has_failed |= blame > 0
-                    closed = closed & self._is_optional
-                    excess = simulations - self._careful_simulations
-                    if excess > 0 or not self._may_search:
-                        closed = self._reduced(
-                            closed, blame, max(2 ** max(excess - 1, 0), int(np.count_nonzero(blame)))
-                        )
-                        ceiling = self._cost[closed].sum()
-
-    @property
-    def _may_search(self) -> bool:
-        return bool(self._packing.totals[EFFORT] < self._limit) and not self._effort.interrupted
-
-    def _promising(self, closed: Mask, ceiling: float) -> Mask:
-        """Return a set that costs at most `ceiling`, and in whose estimate no pod fails."""
         while True:
-            closed, blame = self._improved(closed, ceiling)
-            if not blame.any():
-                break
-            closed = self._reduced(closed, blame, max(1, int(np.count_nonzero(blame)) // 4))
-        for node in np.argsort(-self._cost, kind="stable").tolist():
-            is_affordable = self._cost[closed].sum() + self._cost[node] <= ceiling + TOLERANCE
-            if self._is_optional[node] and not closed[node] and is_affordable and self._may_search:
-                larger = closed.copy()
-                larger[node] = True
-                if not self._judge(larger).any():
-                    closed = larger
-        return closed
-
-    def _improved(self, closed: Mask, ceiling: float) -> tuple[Mask, Floats]:
-        """Swap nodes for others that cost at least as much, so that fewer pods fail. Return the set and its blame."""
-        best = closed
-        blame = least_blame = self._judge(closed)
-        for _ in range(int(_SWAPS * self._effort.factor)):
-            if not blame.any() or not self._may_search:
-                break
-            kept = self._pick(blame > 0 if self._random.random() < 0.5 else closed)
-            extra = self._cost - self._cost[kept]
-            is_affordable = self._cost[closed].sum() + extra <= ceiling + TOLERANCE
-            others = self._is_optional & ~closed & (extra >= 0) & is_affordable
-            if not others.any():
+            nodes = self._promising(nodes[self._is_optional[nodes]], ceiling, walks)
+            if not len(nodes):
+                return ConfirmedDrain(nodes, nodes, None, unevaluated)
+            answer = self._simulate(nodes)
+            blame = self._blame(answer, nodes)
+            if answer.ok and not blame.any():
+                return ConfirmedDrain(nodes, self._order_dependent(nodes), answer, unevaluated)
+            doubts = tuple(notice for notice in answer.unevaluated if notice.code != _CHANCE)
+            if doubts and not unevaluated:
+                unevaluated = doubts
+                self._exclude_unevaluated()
                 continue
-            swapped = closed.copy()
-            swapped[kept] = False
-            swapped[self._pick(others)] = True
-            new_blame = self._judge(swapped)
-            if new_blame.sum() <= blame.sum() * (1 + _LENIENCE * self._random.random()):
-                closed = swapped
-                blame = new_blame
-            if blame.sum() < least_blame.sum():
-                best = closed
-                least_blame = blame
-        return best, least_blame
+            failures += 1
+            # The estimate misses a rule about the pods of a node that fails twice.
+            failed = nodes[blame > 0]
+            self._is_optional[failed[has_failed[failed]]] = False
+            has_failed[failed] = True
+            excess = failures - self._careful_simulations
+            nodes = self._reduced(nodes, blame, max(2 ** max(excess - 1, 0), len(failed) // _RELIEF))
+            walks = _LATER_WALKS if excess <= 0 else 0
+            if walks:
+                self._orders = self._estimate.with_shuffled(self._orders, failures, by_node=False)
 
-    def _pick(self, nodes: Mask) -> int:
-        rows = np.flatnonzero(nodes)
-        return int(rows[self._random.integers(len(rows))])
+    def _largest_pods_first(self, nodes: Ints) -> Ints:
+        first_pod = np.full(len(self._cost), len(self._home))
+        np.minimum.at(first_pod, self._home, np.arange(len(self._home)))
+        return nodes[np.argsort(first_pod[nodes], kind="stable")]
 
-    def _judge(self, closed: Mask) -> Floats:
-        """Return the blame from the simulation if that has refuted the drain, and otherwise from an estimate."""
-        refuted = self._refuted.get(closed.tobytes())
-        return self._estimate(closed, self._orders) if refuted is None else refuted
+    def _promising(self, nodes: Ints, ceiling: float, walks: int) -> Ints:
+        """Return a drain that costs at most `ceiling`, and in whose estimate no pod fails."""
+        with self._effort.interruptible():
+            while (blame := self._estimate.blame(nodes, self._orders)).any():
+                nodes = self._reduced(nodes, blame, max(1, int(np.count_nonzero(blame)) // _RELIEF))
+        if walks and not self._effort.interrupted:
+            nodes = self._enlarged(nodes, ceiling, walks)
+            nodes = self._less_fragile(nodes, ceiling)
+        return nodes[: len(nodes) - int(_MARGIN * len(nodes))]
 
-    def _estimate(self, closed: Mask, orders: Ints) -> Floats:
-        """Return for each node the size of its pods that fail, float64[N], as the mean over some orders."""
-        model = self._model
-        misses = np.zeros(len(model.home), dtype=np.int64)
-        self._packing.is_open[:] = self._cluster.nodes.alive & ~closed
-        try_drains(model, self._packing, self._scoring, orders, misses)
-        return np.bincount(model.home, misses * model.size[model.class_of], minlength=len(closed)) / len(orders)
+    def _enlarged(self, nodes: Ints, ceiling: float, walks: int) -> Ints:
+        """Return a drain that costs more, if walks find one. The step grows with each success."""
+        end = self._estimate.effort + walks * self._effort_per_walk
+        step = 0.0
+        with (
+            self._effort.interruptible(),
+            progress_bar("searching for a drain", walks, show=self._effort.progress) as bar,
+        ):
+            while self._estimate.effort < end and (cost := self._cost[nodes].sum()) < ceiling - TOLERANCE:
+                floor = min(cost + step, (cost + ceiling) / 2) + TOLERANCE / 2
+                larger = self._walk(nodes, floor, ceiling, self._orders)
+                if larger is None:
+                    step /= 4
+                else:
+                    nodes = larger
+                    step = self._cost[nodes].sum() - cost
+                bar.set_completed(min(walks, walks - (end - self._estimate.effort) // self._effort_per_walk))
+        return nodes
 
-    def _reduced(self, closed: Mask, blame: Floats, count: int) -> Mask:
-        """Return the set without the `count` nodes that have the most blame for their cost."""
-        nodes = np.flatnonzero(closed)
-        order = np.argsort(-(blame[nodes] + TOLERANCE) / (self._cost[nodes] + TOLERANCE), kind="stable")
-        reduced = closed.copy()
-        reduced[nodes[order[:count]]] = False
-        return reduced
+    def _less_fragile(self, nodes: Ints, ceiling: float) -> Ints:
+        """Return a drain that costs as much, and that passes as many shuffled orders as possible."""
+        with self._effort.interruptible():
+            for count in self._shuffles:
+                orders = self._estimate.with_shuffled(self._orders, count, by_node=True)
+                if self._effort.interrupted or not len(nodes):
+                    break
+                other = self._walk(nodes, self._cost[nodes].sum() - TOLERANCE, ceiling, orders)
+                if other is None:
+                    break
+                nodes = other
+        return nodes
 
-    def _simulate(self, closed: Mask) -> ChangeAnswer:
-        names = [self._cluster.nodes.names[node] for node in np.flatnonzero(closed).tolist()]
-        return Evaluation(self._cluster.baseline, Change(drain=names)).change_answer()
+    def _walk(self, nodes: Ints, floor: float, ceiling: float, orders: Orders) -> Ints | None:
+        limits = float(floor), ceiling + TOLERANCE
+        optional = np.flatnonzero(self._is_optional)
+        return self._estimate.walk(nodes, optional, self._cost, limits, orders, self._effort_per_walk)
 
-    def _blame(self, answer: ChangeAnswer, closed: Mask) -> Floats:
+    def _order_dependent(self, nodes: Ints) -> Ints:
+        none = self._orders._replace(counts=np.zeros_like(self._orders.counts))
+        blame = self._estimate.blame(nodes, self._estimate.with_shuffled(none, self._shuffles[-1], by_node=True))
+        return nodes[np.cumsum(blame) > 0]
+
+    def _reduced(self, nodes: Ints, blame: Floats, count: int) -> Ints:
+        """Return a drain without the `count` nodes that have the most blame for their cost."""
+        order = np.argsort(-(blame + TOLERANCE) / (self._cost[nodes] + TOLERANCE), kind="stable")
+        return np.delete(nodes, order[:count])
+
+    def _simulate(self, nodes: Ints) -> ChangeAnswer:
+        """Simulate a drain. The first Ctrl-C starts that again, because no plan is shown without it."""
+        change = Change(drain=[self._cluster.nodes.names[node] for node in nodes.tolist()])
+        while True:
+            with self._effort.interruptible():
+                return Evaluation(self._cluster.baseline, change).change_answer()
+
+    def _blame(self, answer: ChangeAnswer, nodes: Ints) -> Floats:
         """Count the pods of each drained node that fail, or that return because they tolerate the cordon."""
-        row_of = self._cluster.nodes.names.row
-        moved = answer.moved
-        returning = moved[[bool(closed[row_of(name)]) for name in moved["to_node"]]] if len(moved) else moved
-        blame = np.zeros(len(closed))
-        for name in (*answer.failed["from_node"], *returning["from_node"]):
-            if name and closed[row_of(name)]:
-                blame[row_of(name)] += 1
-        return blame
+        names = [self._cluster.nodes.names[node] for node in nodes.tolist()]
+        returning = answer.moved[answer.moved["to_node"].isin(names)]
+        counts = Counter([*answer.failed["from_node"], *returning["from_node"]])
+        return np.array([counts[name] for name in names], dtype=np.float64)
 
     def _exclude_unevaluated(self) -> None:
         """Keep the nodes of the workloads whose new pods cannot be evaluated. Halving finds those workloads."""
@@ -281,27 +196,9 @@ class DrainSearch:
         while groups:
             group = groups.pop()
             pods = np.isin(subjects, group)
-            if not self._is_optional[self._model.home[pods]].any() or not self._cluster.unevaluated(self._rows[pods]):
+            if not self._is_optional[self._home[pods]].any() or not self._cluster.unevaluated(self._rows[pods]):
                 continue
             if len(group) == 1:
-                self._is_optional[self._model.home[pods]] = False
+                self._is_optional[self._home[pods]] = False
             else:
                 groups += np.array_split(group, 2)
-
-
-def _scoring(cluster: Settled, problem: Problem, rows: Ints) -> Scoring:
-    nodes = cluster.nodes
-    zones, zone_of = np.unique(cluster.label(ZONE), return_inverse=True)
-    workload_of = np.unique(cluster.state.pod_owner[rows], return_inverse=True)[1]
-    capacity = nodes.allocatable[[nodes.schema.index(CPU), nodes.schema.index(MEMORY)]].T
-    return Scoring(
-        resources=np.array([problem.resources.index(CPU), problem.resources.index(MEMORY)]),
-        capacity=np.ascontiguousarray(np.maximum(capacity, 1), dtype=np.float64),
-        zone_of=zone_of,
-        workload_of=workload_of,
-        workload_start=np.append(0, np.cumsum(np.bincount(workload_of))),
-        replicas=np.argsort(workload_of, kind="stable"),
-        on_node=np.zeros(len(nodes), dtype=np.int64),
-        in_zone=np.zeros(len(zones), dtype=np.int64),
-        feasible=np.zeros(len(nodes), dtype=np.int64),
-    )

@@ -53,7 +53,6 @@ def removable_by_enumeration(case):
 
 @pytest.mark.long
 def test_recorded_clusters_reach_the_optimum_with_valid_plans():
-    drainable = 0
     for case in RECORDED:
         cluster = what_if(case)
         plan = cluster.consolidate()
@@ -61,8 +60,7 @@ def test_recorded_clusters_reach_the_optimum_with_valid_plans():
         assert set(plan.moves["from_node"]) <= set(plan.removed)
         assert plan.bound >= len(plan.removed) == case["removable"]
         assert cluster.drain(plan.drainable).ok
-        drainable += len(plan.drainable)
-    assert drainable >= 23  # of 25; a spreading scheduler cannot reach every optimum
+        assert len(plan.drainable) == case["removable"]
 
 
 @pytest.mark.long

@@ -1,0 +1,159 @@
+"""What all plans have in common: their text, tables, JSON form and report."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import pandas as pd
+
+from k8slab.experiments.cluster_what_if.answers import Answer
+from k8slab.files.output import write_text
+from k8slab.units import counted, joined
+
+if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
+_HOURS_PER_MONTH: Final = 730
+_MAX_NAMED: Final = 3
+DRAIN: Final = "kubectl drain --ignore-daemonsets --delete-emptydir-data"
+
+
+def money(per_hour: float) -> str:
+    """Return a price per hour and per month."""
+    return f"{per_hour:,.3f} per hour ({per_hour * _HOURS_PER_MONTH:,.0f} per month)"
+
+
+def some(names: list[str]) -> str:
+    """Return the first few names, and the number of the others."""
+    rest = [f"{len(names) - _MAX_NAMED:,} more"] if len(names) > _MAX_NAMED else []
+    return joined([*names[:_MAX_NAMED], *rest])
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Plan(Answer):
+    """What all plans have in common. See `Answer` for the first three parameters.
+
+    Parameters
+    ----------
+    moves : pandas.DataFrame
+        One row per pod that moves, in an order in which each passes the filters: pod, from_node, to_node and workload.
+        DaemonSet pods are left out.
+    usage : pandas.DataFrame
+        One row per node before and after the plan: when, node, instance_type, zone, and the CPU and memory that is
+        allocatable and requested.
+    limits : pandas.DataFrame
+        One row per cause that limits the plan, with the most nodes first: nodes, workload, reason and example_node.
+    interrupted : bool
+        Whether Ctrl-C ended the search. The plan is verified all the same.
+    resized : pandas.DataFrame, optional
+        With other requests, one row per container that gets them: workload, container, pods, and the old and new
+        CPU and memory.
+    with_current_requests : Plan, optional
+        With other requests, the plan without them.
+    """
+
+    moves: pd.DataFrame
+    usage: pd.DataFrame
+    limits: pd.DataFrame
+    interrupted: bool
+    resized: pd.DataFrame | None = field(default=None, kw_only=True)
+    with_current_requests: Plan | None = field(default=None, kw_only=True)
+
+    @property
+    def headline(self) -> str:
+        doubt = " The plan is not confirmed, because a part of it was not evaluated." if self.unevaluated else ""
+        condition = "" if self.resized is None else "With the new requests: "
+        return f"{condition}{self._result()}{doubt}"
+
+    @property
+    def notes(self) -> list[str]:
+        sentences = self._details()
+        if len(self.limits):
+            first = self.limits.iloc[0]
+            subject = f"{first['workload']}: " if first["workload"] else ""
+            sentences.append(f"The main limit, on {counted(first['nodes'], 'node')}: {subject}{first['reason']}.")
+        if self.interrupted:
+            sentences.append("The search was interrupted, so a better plan may exist.")
+        if not self.unevaluated and len(self.moves):
+            sentences.append("Every move passes the scheduler's filters.")
+        return sentences
+
+    @property
+    def text(self) -> str:
+        doubts = [notice.message for notice in (*self.unevaluated, *self.caveats)]
+        return " ".join([self.headline, *self.notes, *doubts])
+
+    @property
+    def tables(self) -> dict[str, pd.DataFrame]:
+        tables = {"limits": self.limits, "moves": self.moves, "usage": self.usage}
+        return tables if self.resized is None else {**tables, "resized": self.resized}
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the plan as `k8slab what-if --json` prints it.
+
+        Returns
+        -------
+        dict
+            The keys of `Answer.to_dict`, and commands, interrupted and the plan's lists of nodes and pods.
+        """
+        document = {**super().to_dict(), **self._lists(), "commands": self.commands, "interrupted": self.interrupted}
+        if self.with_current_requests is not None:
+            document["with_current_requests"] = self.with_current_requests.summary
+        return document
+
+    def to_html(self, path: str | Path) -> Path:
+        """Write the report as a self-contained HTML file.
+
+        Parameters
+        ----------
+        path : str or Path
+            The output file.
+
+        Returns
+        -------
+        Path
+            The file that was written.
+        """
+        from k8slab.analysis.plans.report import render
+
+        return write_text(Path(path), render(self))
+
+    def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:
+        """Plot the nodes before and after the plan, each as wide as its capacity and filled by its requests.
+
+        Parameters
+        ----------
+        ax : matplotlib.axes.Axes, optional
+            The axes to draw on. By default, a new figure.
+        resource : {"cpu", "memory"}, default "cpu"
+            The resource.
+
+        Returns
+        -------
+        matplotlib.axes.Axes
+            The axes.
+        """
+        from k8slab.analysis.plans.plots import plot_nodes
+
+        return plot_nodes(self.usage, resource, ax)
+
+    @abstractmethod
+    def _result(self) -> str:
+        """Return the answer in one sentence."""
+
+    @abstractmethod
+    def _details(self) -> list[str]:
+        """Return the sentences that follow it."""
+
+    def _lists(self) -> dict[str, list[str]]:
+        return {}
+
+    def _resize_first(self) -> list[str]:
+        return (
+            []
+            if self.resized is None
+            else ["# First set the requests in the table `resized`, and let the pods roll out."]
+        )

@@ -1,0 +1,151 @@
+"""Estimate which pods a drain leaves Pending, with the kernels of `kernels.plans.drains`."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from k8slab.application.disruption.evictor import RETRY_NS
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.experiments.plans.model import Problem
+from k8slab.experiments.plans.settled import Settled
+from k8slab.kernels.plans import drains as kernels
+from k8slab.kernels.plans.drains import Drain, Orders, Scoring
+from k8slab.kernels.plans.packing import EFFORT
+from k8slab.policies import Policy, plugins
+from k8slab.policies.engine.compiled import score_strategies
+
+_WEIGHTS: Final[dict[type, int]] = {
+    plugins.LeastAllocated: kernels.LEAST_ALLOCATED,
+    plugins.MostAllocated: kernels.MOST_ALLOCATED,
+    plugins.BalancedAllocation: kernels.BALANCE,
+    plugins.BalanceImprovement: kernels.BALANCE_IMPROVEMENT,
+    plugins.PodTopologySpread: kernels.SPREAD,
+}
+
+
+class DrainEstimate:
+    """A drain is given as its nodes in order. A node's blame is the size of its pods that find no other node.
+
+    rows      : int64[P]  the state row of each pod of the model
+    simulated : the orders in which `drain` is simulated
+    """
+
+    def __init__(self, cluster: Settled, problem: Problem, rows: Ints, seed: int) -> None:
+        self._model = problem.model
+        self._random = np.random.default_rng(seed)
+        self._packing = problem.packing(problem.model.home, cluster.nodes.alive, seed)
+        self._scoring = _scoring(cluster, problem, rows)
+        self.simulated = _simulated_orders(cluster, rows, problem.model.home, self._scoring.workload_of)
+
+    @property
+    def effort(self) -> int:
+        """The effort so far."""
+        return int(self._packing.totals[EFFORT])
+
+    def blame(self, nodes: Ints, orders: Orders) -> Floats:
+        """Return the blame of each node of a drain, summed over some orders."""
+        drain = self._drain(nodes, nodes)
+        kernels.estimate(self._model, self._packing, self._scoring, orders, drain, np.inf)
+        return drain.blame[nodes]
+
+    def walk(
+        self, nodes: Ints, optional: Ints, cost: Floats, limits: tuple[float, float], orders: Orders, effort: int
+    ) -> Ints | None:
+        """Return a drain of `optional` nodes without blame that a walk from `nodes` reaches with some effort, or None.
+
+        limits : the drain must cost more than the first, and at most the second
+        """
+        drains = self._drain(nodes, optional), self._drain(nodes, optional)
+        end = self.effort + effort
+        if kernels.walk_to_drain(self._model, self._packing, self._scoring, orders, drains, cost, limits, end):
+            return drains[0].sequence[: drains[0].size[0]]
+        return None
+
+    def with_shuffled(self, orders: Orders, count: int, *, by_node: bool) -> Orders:
+        """Return some orders and `count` more, with other ties and with the pods of each node shuffled.
+
+        by_node : whether all pods of a node precede those of the next, as with kubectl, which waits for each node
+        """
+        home = self._model.home
+        pods = [np.lexsort((self._random.random(len(home)), home)) for _ in range(count)]
+        return orders._replace(
+            pods=np.vstack([*pods, orders.pods]),
+            is_simultaneous=np.append(np.full(count, not by_node), orders.is_simultaneous),
+            seeds=np.append(self._random.integers(2**63, size=count, dtype=np.uint64), orders.seeds),
+            counts=orders.counts + count,
+        )
+
+    def _drain(self, nodes: Ints, optional: Ints) -> Drain:
+        return Drain(
+            sequence=np.append(nodes, np.setdiff1d(optional, nodes)),
+            size=np.array([len(nodes)]),
+            blame=np.zeros(len(self._packing.is_open)),
+            evicted=np.zeros_like(self._model.home),
+        )
+
+
+def _simulated_orders(cluster: Settled, rows: Ints, home: Ints, workload_of: Ints) -> Orders:
+    """Return the orders of `drain`, in which the controllers take turns forward or backward."""
+    baseline = cluster.baseline
+    state = cluster.state
+    world = baseline.steady_state().world
+    evictor = world.parts.evictor
+    assert evictor is not None
+    counts = np.array([baseline.order_count(evicted) for evicted in range(len(rows) + 1)])
+    numbers = range(counts.max())
+    forward = np.lexsort((rows, workload_of, home))
+    backward = np.lexsort((rows, -workload_of, home))
+    is_stateful = np.isin(state.pod_owner[rows], list(world.workloads.stateful_sets.ordinals))
+    budget_of = np.full(len(rows), -1)
+    allowed = []
+    for number, pods in evictor.budgets.group_by_budget(rows).items():
+        budget_of[pods] = len(allowed)
+        allowed.append(max(evictor.budgets.status(number, world.clock.now()).disruptions_allowed, 1))
+    return Orders(
+        pods=np.array([backward if number % 2 else forward for number in numbers]),
+        node_start=np.append(0, np.cumsum(np.bincount(home, minlength=len(cluster.nodes)))),
+        seeds=np.array([baseline.seed ^ number for number in numbers], dtype=np.uint64),
+        first_row=len(state.pod_node),
+        counts=counts,
+        is_simultaneous=np.ones(len(numbers), dtype=np.bool_),
+        rank_of=np.unique(-state.pod_columns(rows).priority.astype(np.int64), return_inverse=True)[1],
+        wait_of=np.where(is_stateful, evictor.grace_periods_ns(rows) // RETRY_NS, 0),
+        budget_of=budget_of,
+        allowed=np.array(allowed, dtype=np.int64),
+    )
+
+
+def _scoring(cluster: Settled, problem: Problem, rows: Ints) -> Scoring:
+    nodes = cluster.nodes
+    state = cluster.state
+    zones, zone_of = np.unique(cluster.label(ZONE), return_inverse=True)
+    staying = np.setdiff1d(cluster.relocating, rows)
+    workload_of = np.unique(state.pod_owner[np.append(rows, staying)], return_inverse=True)[1]
+    replicas = np.append(np.arange(len(rows)), ~state.pod_node[staying].astype(np.int64))
+    capacity = nodes.allocatable[[nodes.schema.index(CPU), nodes.schema.index(MEMORY)]].T
+    return Scoring(
+        weights=_weights(cluster.scheduler),
+        resources=np.array([problem.resources.index(CPU), problem.resources.index(MEMORY)]),
+        capacity=np.ascontiguousarray(np.maximum(capacity, 1), dtype=np.float64),
+        zone_of=zone_of,
+        workload_of=workload_of[: len(rows)],
+        workload_start=np.append(0, np.cumsum(np.bincount(workload_of))),
+        replicas=replicas[np.argsort(workload_of, kind="stable")],
+        on_node=np.zeros(len(nodes), dtype=np.int64),
+        in_zone=np.zeros(len(zones), dtype=np.int64),
+        seen_zones=np.zeros(len(zones), dtype=np.bool_),
+        feasible=np.zeros(len(nodes), dtype=np.int64),
+        crowding=np.zeros(len(nodes)),
+    )
+
+
+def _weights(policy: Policy) -> Floats:
+    weights = np.zeros(len(_WEIGHTS))
+    for score, weight in score_strategies(policy):
+        if type(score) in _WEIGHTS:
+            weights[_WEIGHTS[type(score)]] += weight
+    return weights

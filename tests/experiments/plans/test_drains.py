@@ -1,0 +1,92 @@
+"""The order of a drain's nodes, the estimate of a drain against its simulation, and the search for one."""
+
+from collections import Counter
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab.experiments.cluster_what_if.change import Change
+from k8slab.experiments.plans.drain_estimate import DrainEstimate
+from k8slab.experiments.plans.model import read_problem
+from k8slab.experiments.plans.settled import Settled
+from k8slab.policies import plugins
+from tests.support.kubernetes.packed import RECORDED, app, case_of, what_if
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+# The large pod fits only on c, which the small pod prefers too.
+TIGHT = case_of(
+    "xxxx",
+    app("small", 1000, "a"),
+    app("large", 2000, "b"),
+    app("job", 2000, "c", bare=True),
+    app("other", 3000, "d", bare=True),
+)
+BUDGET = {
+    "apiVersion": "policy/v1",
+    "kind": "PodDisruptionBudget",
+    "metadata": {"name": "app0"},
+    "spec": {"selector": {"matchLabels": {"app": "app0"}}, "maxUnavailable": 1},
+}
+SCORES = {
+    "default": None,
+    "packing": ((plugins.NodeResourcesFit(plugins.MostAllocated()), 2), (plugins.BalanceImprovement(), 1)),
+}
+
+
+def test_pods_reach_the_scheduler_in_the_order_of_the_drained_nodes():
+    cluster = what_if(TIGHT)
+    assert cluster.drain(["b", "a"]).ok
+    assert cluster.drain(["a", "b"]).pending["workload"].tolist() == ["default/large"]
+
+
+def test_plan_drains_the_nodes_in_an_order_that_works():
+    plan = what_if(TIGHT).consolidate()
+    assert (plan.drainable, plan.order_dependent) == (["b", "a"], [])
+    assert "kubectl drain --ignore-daemonsets --delete-emptydir-data b a" in plan.commands
+
+
+def test_nodes_that_depend_on_chance_are_cordoned_first_and_drained_last():
+    plan = replace(what_if(TIGHT).consolidate(), order_dependent=["a"])
+    assert "The last one may have to stay" in plan.headline
+    steps = [(line.split()[1], line.split()[-1]) for line in plan.commands if not line.startswith("#")]
+    assert steps == [("cordon", "a"), ("drain", "b"), ("drain", "a")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("scores", "more"), [("default", []), ("default", [BUDGET]), ("packing", [])])
+def test_estimate_leaves_the_same_pods_pending_as_the_simulation(scores, more):
+    policy = k8slab.policy("kube-default")
+    policy = replace(policy, scores=SCORES[scores] or policy.scores)
+    case = RECORDED[0]
+    baseline = what_if(case, *more, policy=policy, seed=5)._baseline()
+    cluster = Settled(baseline)
+    optional = np.setdiff1d(np.arange(len(cluster.nodes)), [item.node for item in cluster.blockers])
+    rows = cluster.relocating[np.isin(cluster.state.pod_node[cluster.relocating], optional)]
+    home = cluster.state.pod_node[rows].astype(np.int64)
+    problem = read_problem(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home)
+    rows = rows[problem.order]
+    sizes = dict(zip(cluster.state.pod_owner[rows], problem.model.size[problem.model.class_of], strict=True))
+    estimate = DrainEstimate(cluster, problem, rows, 0)
+    first = estimate.simulated._replace(counts=np.ones_like(estimate.simulated.counts))
+    rng = np.random.default_rng(0)
+    for _ in range(4):
+        nodes = rng.permutation(optional)[: case["removable"] + 1]
+        change = Change(drain=[cluster.nodes.names[node] for node in nodes.tolist()])
+        state = baseline.settle(change, baseline.dump, baseline.adoption).world.state
+        pending = Counter(state.pod_owner[state.pod_alive & (state.pod_node < 0)])
+        assert pending
+        expected = sum(sizes[owner] * count for owner, count in pending.items())
+        assert estimate.blame(nodes, first).sum() == pytest.approx(expected)
+
+
+def test_ctrl_c_during_a_walk_returns_a_confirmed_drain(monkeypatch):
+    def interrupt(*arguments):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(DrainEstimate, "walk", interrupt)
+    plan = what_if(TIGHT).consolidate()
+    assert plan.interrupted
+    assert plan.drainable == ["b", "a"]
+    assert plan.drain.ok
