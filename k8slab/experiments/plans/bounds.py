@@ -27,6 +27,8 @@ _MAX_CLASSES: Final = 48
 _MAX_INTEGERS: Final = 200
 _MAX_EXACT_VARIABLES: Final = 400
 _MAX_BRANCHES: Final = 300
+# With more new nodes than this, the relaxation is only rounded. The integer program is slow, and gains little.
+_MAX_WHOLE_NODES: Final = 50
 _OPTIMAL: Final = 0
 _STDOUT: Final = 1
 
@@ -98,7 +100,11 @@ def cheapest_cover(
     relaxed = _solve(cost, constraints, Bounds(fewest, most), 0)
     if relaxed.status != _OPTIMAL:
         return Cover(float(cost @ fewest), fewest)
-    if np.count_nonzero(fewest < most) <= _MAX_INTEGERS:
+    if relaxed.x[most > 1].sum() > _MAX_WHOLE_NODES:
+        rounded = _solve(cost, constraints, Bounds(np.floor(relaxed.x + 1e-9), np.ceil(relaxed.x - 1e-9)), 1)
+        if rounded.x is not None:
+            return Cover(float(relaxed.fun), rounded.x)
+    elif np.count_nonzero(fewest < most) <= _MAX_INTEGERS:
         whole = _solve(cost, constraints, Bounds(fewest, most), 1)
         if whole.x is not None:
             return Cover(max(float(whole.mip_dual_bound), float(relaxed.fun)), whole.x)

@@ -36,6 +36,9 @@ _ECONOMICAL_KINDS: Final = 36
 _CHEAP_KINDS: Final = 12
 _SPARE_NODES: Final = 4
 _MAX_DOUBLINGS: Final = 8
+# The first placement takes the largest pods first, with each of these amounts of noise. Without noise, all pods of one
+# shape come together, and fill nodes that would suit a later shape better.
+_SIZE_NOISE: Final = (0.0, 0.3, 0.6, 1.0)
 _MAX_REPAIRS: Final = 12
 _BALANCE: Final = 0.95
 _IRREPLACEABLE: Final = "the node stays, because no new node has the size, labels, volume or devices for its pod"
@@ -58,6 +61,11 @@ class _Candidates(NamedTuple):
     packing: Packing
     fleet: Fleet
     search: Search
+
+    def rank(self) -> tuple[int, int, float]:
+        """Return what makes a placement worse: pods without a node, pods without a second node, and the price."""
+        price = self.fleet.cost[self.packing.is_open].sum()
+        return int((self.packing.node_of < 0).sum()), int(self.fleet.is_exempt.sum()), float(price)
 
 
 class _Verified(NamedTuple):
@@ -191,16 +199,40 @@ class CheapestNodes:
         return [item for item in shares if item.supply.any()]
 
     def _filled(self, kinds: Ints, needed: Ints, economy: Floats) -> _Candidates:
+        """Return the best of several greedy placements on these nodes, of which `needed` of each kind start open."""
         problem = self._problem(kinds)
         model = problem.model
-        pods = len(model.home)
         number_in_kind = np.arange(len(kinds)) - np.searchsorted(kinds, kinds)
-        packing = problem.packing(
-            model.home, self._for_nodes(problem, number_in_kind < needed[kinds], False), self._effort.seed
-        )
+        is_open = self._for_nodes(problem, number_in_kind < needed[kinds], False)
+        spare = np.argsort(economy[kinds], kind="stable")
+        rows = self._offers.rows[problem.order]
+        random = np.random.default_rng(self._effort.seed)
+
+        def placed(noise: float) -> _Candidates:
+            packing = problem.packing(model.home, is_open, self._effort.seed)
+            fleet = self._new_fleet(problem, kinds)
+            search = new_search(fleet, packing)
+            sizes = model.size[model.class_of] * random.lognormal(sigma=noise, size=len(rows))
+            waiting = np.argsort(-sizes, kind="stable")
+            while True:  # A pod with affinity may need one that comes later.
+                fill(model, packing, fleet, search, waiting, spare)
+                if len(left := waiting[packing.node_of[waiting] < 0]) == len(waiting):
+                    break
+                waiting = left
+            first_stranded(model, packing, fleet, search, 0, spare)
+            return _Candidates(kinds, spare, rows, problem, packing, fleet, search)
+
+        best = min(map(placed, _SIZE_NOISE), key=_Candidates.rank)
+        found = self._demands(problem, kinds, best.packing.node_of >= 0, best.fleet.is_exempt)
+        fleet = best.fleet._replace(supply=supply_matrix(found, len(is_open)), demand=np.ones(len(found)))
+        search = new_search(fleet, best.packing)._replace(best_fallback=best.search.fallback)
+        return best._replace(fleet=fleet, search=search)
+
+    def _new_fleet(self, problem: Problem, kinds: Ints) -> Fleet:
+        """Return the fleet of these new nodes, still without demands."""
         domains = {Survive.NODE: np.arange(len(kinds)), Survive.ZONE: self._zone[kinds], None: np.full(len(kinds), -1)}
         cost = self._for_nodes(problem, self._price[kinds], 0.0)
-        fleet = Fleet(
+        return Fleet(
             cost=cost,
             guide=cost,
             is_optional=np.arange(len(cost)) < len(kinds),
@@ -210,22 +242,8 @@ class CheapestNodes:
             group_limit=self._limit,
             failure_domain=self._for_nodes(problem, domains[self._survive], -1),
             domains=int(domains[self._survive].max()) + 1,
-            is_exempt=np.zeros(pods, dtype=np.bool_),
+            is_exempt=np.zeros(len(problem.order), dtype=np.bool_),
         )
-        spare = np.argsort(economy[kinds], kind="stable")
-        search = new_search(fleet, packing)
-        waiting = np.arange(pods)
-        while True:  # A pod with affinity may need one that comes later.
-            fill(model, packing, fleet, search, waiting, spare)
-            if len(left := np.flatnonzero(packing.node_of < 0)) == len(waiting):
-                break
-            waiting = left
-        first_stranded(model, packing, fleet, search, 0, spare)
-        supply = supply_matrix(self._demands(problem, kinds, packing.node_of >= 0, fleet.is_exempt), len(cost))
-        fleet = fleet._replace(supply=supply, demand=np.ones(supply.shape[1]))
-        fallback = search.fallback
-        search = new_search(fleet, packing)._replace(best_fallback=fallback)
-        return _Candidates(kinds, spare, self._offers.rows[problem.order], problem, packing, fleet, search)
 
     def _bound(self, candidates: _Candidates, one_of_each: Problem) -> float:
         """Return a lower bound on the price of any nodes for the pods that the first solution places."""

@@ -66,6 +66,13 @@ def uniform(packing: Packing) -> float:
     return float(mix(packing.rng[0]) >> np.uint64(11)) / 2.0**53
 
 
+@inlined_kernel
+def next_node(node: int, count: int) -> int:
+    """Return the next node of a cycle through `count` nodes. It skips, because neighbors are often of one kind."""
+    stride = count // _CANDIDATES + 1
+    return node + stride if node + stride < count else (node + 1) % stride
+
+
 @no_refcount_kernel
 def charge(model: Model, packing: Packing, pod: int, node: int, sign: int) -> None:
     """Add a pod to the resources and counters of a node (sign 1), or subtract it (sign -1)."""
@@ -174,7 +181,7 @@ def best_node(model: Model, packing: Packing, pod: int) -> int:
     visited = 0
     while visited < count and found < _CANDIDATES:
         visited += 1
-        node = node + 1 if node + 1 < count else 0
+        node = next_node(node, count)
         if not (packing.is_open[node] and admits(model, packing, pod_class, node)):
             continue
         found += 1

@@ -22,6 +22,7 @@ from k8slab.kernels.plans.packing import (
     best_node,
     charge,
     move,
+    next_node,
     obeys_rules,
     select_victims,
     uniform,
@@ -388,7 +389,7 @@ def _eject_for(model: Model, packing: Packing, search: Search, pod: int) -> int:
     victims = 0
     tried = 0
     for _ in range(count):
-        node = node + 1 if node + 1 < count else 0
+        node = next_node(node, count)
         if not (packing.is_open[node] and model.allowed[mask, node]):
             continue
         weight, ejected = _try_ejection(model, packing, search, pod, node)

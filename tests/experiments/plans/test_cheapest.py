@@ -37,6 +37,16 @@ def test_recorded_clusters_get_valid_plans_at_the_best_known_price():
     assert sum(plan.cost_per_hour for plan in plans) <= 1.01 * sum(case["cheapest_known"] for case in RECORDED)
 
 
+@pytest.mark.long
+def test_many_pods_go_to_the_types_that_suit_their_shapes():
+    sizes = [[cpu, cpu * ratio] for cpu in (500, 1000, 2000) for ratio in (1, 2, 3, 4)]
+    case = case_of("x", *(app(f"app{number}", 0, [""] * 200, size=size) for number, size in enumerate(sizes)))
+    case["types"] = [["compute", 36000, 68000, 1.53], ["general", 32000, 122000, 1.536]]
+    plan = what_if(case).cheapest_nodes(catalogue_of(case), effort=0.01)
+    assert is_valid(case, destinations(plan.moves), new_nodes_of(case, plan))
+    assert plan.cost_per_hour <= 1.03 * plan.bound
+
+
 def test_daemon_sets_and_headroom_take_room_on_each_node():
     plan = cheapest(SIX_CORES)
     assert plan.cost_per_hour == pytest.approx(plan.bound) == 0.29

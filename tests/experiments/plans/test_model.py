@@ -8,7 +8,7 @@ import pytest
 from k8slab.experiments.plans.model import read_problem
 from k8slab.experiments.plans.settled import Settled
 from k8slab.experiments.plans.verification import Verifier
-from k8slab.kernels.plans.packing import admitting_nodes, fewest_victims, move
+from k8slab.kernels.plans.packing import admitting_nodes, fewest_victims, move, next_node
 from tests.support.kubernetes.packed import HOST, ZONE, app, case_of, pod_spec, what_if
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
@@ -63,3 +63,11 @@ def test_kernels_admit_the_same_nodes_as_the_filters(seed):
         sizes = sorted(model.request[model.class_of[model.home == node], cpu], reverse=True)
         enough = (count for count in range(len(sizes) + 1) if packing.free[node, cpu] + sum(sizes[:count]) >= 3500)
         assert victims[node] == next(enough, len(rows) + 1)
+
+
+def test_next_node_visits_every_node_once():
+    for count in range(1, 200):
+        cycle = [0]
+        for _ in range(count):
+            cycle.append(next_node(cycle[-1], count))
+        assert sorted(cycle[1:]) == list(range(count))
