@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
+from scipy import sparse
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
@@ -54,7 +55,7 @@ class Problem:
     order     : int64[P]     for each pod of the model, its index among the pods that were given
     resources : the names of the model's R resources
     room      : int64[N, R]  what is free without these pods
-    counts    : the counters without these pods
+    counts    : the counters without these pods, as one sparse row, since most counts by host are 0
     is_apart  : bool[C]      whether a node can hold only one pod of the class
     """
 
@@ -62,7 +63,7 @@ class Problem:
     order: Ints
     resources: tuple[str, ...]
     room: Ints
-    counts: np.ndarray
+    counts: sparse.coo_array
     is_apart: Mask
 
     @property
@@ -77,7 +78,7 @@ class Problem:
             node_of=np.full(pods, -1),
             is_open=is_open.copy(),
             free=self.room.copy(),
-            counts=self.counts.copy(),
+            counts=self.counts.toarray()[0],
             changed_at=np.zeros(len(self.model.layout_of), dtype=np.int64),
             head=np.full(len(self.room), -1),
             following=np.full(pods, -1),
@@ -129,7 +130,9 @@ class _Reader:
         self._numbers: dict[DomainCounter, int] = {}
         self._spread_counters: set[int] = set()
         self._layout_of: list[int] = []
-        self._counts: list[np.ndarray] = []
+        self._counter_start = [0]
+        self._nonzero_slots = [np.zeros(0, dtype=np.int64)]
+        self._nonzero_counts = [np.zeros(0, dtype=np.int32)]
         self._gains: list[dict[int, int]] = [{} for _ in self._examples]
         self._rules: list[set[Rule]] = [set() for _ in self._examples]
         self._by_selector_class: defaultdict[int, list[int]] = defaultdict(list)
@@ -162,13 +165,15 @@ class _Reader:
             allowed=np.frombuffer(b"".join(masks), dtype=np.bool_).reshape(len(masks), nodes).copy(),
             slot=np.stack([layout.slot for layout in self._layouts]),
             layout_of=np.array(self._layout_of, dtype=np.int64),
-            counter_start=_offsets(map(len, self._counts)),
+            counter_start=np.array(self._counter_start, dtype=np.int64),
             gain_start=_offsets(map(len, self._gains)),
             gains=np.array([item for gains in self._gains for item in gains.items()], dtype=np.int64).reshape(-1, 2),
             rule_start=_offsets(map(len, self._rules)),
             rules=np.array([rule for rules in self._rules for rule in sorted(rules)], dtype=np.int64).reshape(-1, 3),
         )
-        counts = np.concatenate([np.zeros(0, dtype=np.int32), *self._counts])
+        slots = np.concatenate(self._nonzero_slots)
+        entries = np.concatenate(self._nonzero_counts), (np.zeros_like(slots), slots)
+        counts = sparse.coo_array(entries, shape=(1, self._counter_start[-1]))
         is_apart = np.array([self._is_apart(number, model) for number in self._classes()], dtype=np.bool_)
         return Problem(model, order, resources, room, counts, is_apart)
 
@@ -229,9 +234,12 @@ class _Reader:
         return self._counters[key]
 
     def _add_counter(self, layout: Layout, counts: Ints, gains: dict[int, int]) -> int:
-        number = len(self._counts)
+        number = len(self._layout_of)
         self._layout_of.append(self._layouts.setdefault(layout, len(self._layouts)))
-        self._counts.append(counts.astype(np.int32))
+        slots = np.flatnonzero(counts)
+        self._nonzero_slots.append(self._counter_start[-1] + slots)
+        self._nonzero_counts.append(counts[slots].astype(np.int32))
+        self._counter_start.append(self._counter_start[-1] + len(counts))
         for pod_class, gain in gains.items():
             self._gains[pod_class][number] = gain
         return number
