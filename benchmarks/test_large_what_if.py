@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from typing import NamedTuple
 
 import pytest
 
@@ -46,6 +47,29 @@ for question, condition in json.loads(sys.argv[2]).items():
 """
 
 
+class Step(NamedTuple):
+    """The CPU time of loading or of a question, and the peak memory of the process until then."""
+
+    name: str
+    seconds: float
+    gigabytes: float
+
+
+def ask_in_new_process(questions, folder):
+    """Load a dump of 5,000 nodes, ask the questions and assert their conditions. Return the steps."""
+    path = folder / "dump.json"
+    path.write_text(json.dumps({"kind": "List", "items": dump(NODES)}))
+    steps = []
+    command = [sys.executable, "-c", ASK, path, json.dumps(questions)]
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
+        for line in process.stdout:
+            step = Step(*json.loads(line))
+            print(f"{step.name[:60]:60} {step.seconds:6.1f} s, {step.gigabytes:.2f} GB at most so far", flush=True)
+            steps.append(step)
+    assert (process.returncode, len(steps)) == (0, 1 + len(questions))
+    return steps
+
+
 def test_losing_a_zone_against_loading_the_dump():
     objects = dump(1000)
     cluster, load_s = cpu_seconds(lambda: k8slab.ClusterWhatIf(objects), rounds=1)
@@ -58,13 +82,4 @@ def test_losing_a_zone_against_loading_the_dump():
 
 
 def test_every_question_on_5000_nodes_needs_less_than_3_gb(tmp_path):
-    path = tmp_path / "dump.json"
-    path.write_text(json.dumps({"kind": "List", "items": dump(NODES)}))
-    steps = []
-    command = [sys.executable, "-c", ASK, path, json.dumps(QUESTIONS)]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
-        for name, seconds, gigabytes in map(json.loads, process.stdout):
-            print(f"{name[:60]:60} {seconds:6.1f} s, {gigabytes:.2f} GB at most so far", flush=True)
-            steps.append(gigabytes)
-    assert (process.returncode, len(steps)) == (0, 1 + len(QUESTIONS))
-    assert max(steps) < 3
+    assert max(step.gigabytes for step in ask_in_new_process(QUESTIONS, tmp_path)) < 3

@@ -1,16 +1,13 @@
-"""The time and memory of plans on large generated dumps."""
+"""The time and memory of plans on large generated dumps. The largest takes about 10 minutes."""
 
 import json
-import subprocess
-import sys
 
 import pytest
 
 import k8slab
 from benchmarks.generated import dump
 from benchmarks.measuring import cpu_seconds, report
-from benchmarks.test_large_what_if import ASK
-from tests.support.paths import ROOT
+from benchmarks.test_large_what_if import ask_in_new_process
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 LARGE_POD = {
@@ -20,31 +17,33 @@ LARGE_POD = {
 }
 # Each question, with a condition on its answer.
 QUESTIONS = {
-    "consolidate()": "answer.ok and len(answer.removed) >= 0.9 * answer.bound and len(answer.drainable) > nodes // 5",
-    "cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())": "answer.cost_per_hour <= 1.25 * answer.bound",
-    f"make_room({LARGE_POD})": "answer.ok and len(answer.moves) <= answer.bound + 1",
-}
+    "consolidate()":
+        "answer.ok and len(answer.removed) >= 0.99 * answer.bound and len(answer.drainable) > 0.3 * nodes",
+    "cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())":
+        "answer.ok and len(answer.moves) > 20 * nodes and answer.cost_per_hour <= 1.015 * answer.bound",
+    f"make_room({LARGE_POD})": "answer.ok and 0 < len(answer.moves) == answer.bound",
+}  # fmt: skip
 
 
-@pytest.mark.parametrize("question", QUESTIONS)
-def test_plan_for_1000_nodes_against_loading_the_dump(question, tmp_path):
-    eval(f"cluster.{question}", {"cluster": k8slab.ClusterWhatIf(dump(30)), "k8slab": k8slab})  # loads the kernels
-    path = tmp_path / "dump.json"
+@pytest.fixture(scope="module")
+def dump_path(tmp_path_factory):
+    path = tmp_path_factory.mktemp("plans") / "dump.json"
     path.write_text(json.dumps({"kind": "List", "items": dump(1000)}))
-    cluster, load_s = cpu_seconds(lambda: k8slab.ClusterWhatIf(path), rounds=1)
+    return path
+
+
+@pytest.mark.parametrize("question", QUESTIONS, ids=lambda question: question.partition("(")[0])
+def test_plan_for_1000_nodes_against_loading_the_dump(question, dump_path):
+    eval(f"cluster.{question}", {"cluster": k8slab.ClusterWhatIf(dump(12)), "k8slab": k8slab})  # loads the kernels
+    cluster, load_s = cpu_seconds(lambda: k8slab.ClusterWhatIf(dump_path), rounds=1)
     answer, plan_s = cpu_seconds(lambda: eval(f"cluster.{question}", {"cluster": cluster, "k8slab": k8slab}), rounds=1)
+    assert eval(QUESTIONS[question], {"answer": answer, "nodes": 1000}), answer.summary
     name = question.partition("(")[0]
     report(f"{name} for 1,000 nodes, against loading the dump", f"{plan_s:.1f} s; {plan_s / load_s:.1f} times")
-    assert eval(QUESTIONS[question], {"answer": answer, "nodes": 1000}), answer.summary
     assert plan_s <= 10 * load_s
 
 
-@pytest.mark.parametrize("question", QUESTIONS)
-def test_plan_for_5000_nodes_needs_less_than_3_gb(question, tmp_path):
-    path = tmp_path / "dump.json"
-    path.write_text(json.dumps({"kind": "List", "items": dump(5000)}))
-    command = [sys.executable, "-c", ASK, path, json.dumps({question: QUESTIONS[question]})]
-    lines = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout.splitlines()
-    _, seconds, gigabytes = json.loads(lines[-1])
-    report(f"{question.partition('(')[0]} for 5,000 nodes", f"{seconds:.0f} s, {gigabytes:.2f} GB")
-    assert gigabytes < 3
+def test_plans_for_5000_nodes_need_less_than_3_gb(tmp_path):
+    load, *plans = ask_in_new_process(QUESTIONS, tmp_path)
+    assert max(step.gigabytes for step in plans) < 3
+    assert max(step.seconds for step in plans) <= 10 * load.seconds
