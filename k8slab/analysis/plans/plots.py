@@ -15,21 +15,22 @@ from k8slab.units import counted
 
 HEIGHT: Final = 3.4
 _COLUMNS: Final = {"cpu": "cpu_milli", "memory": "memory_bytes"}
-_BASELINES: Final = {"before": 1.35, "after": 0.0}
+_ROW_DISTANCE: Final = 1.35
 # With more nodes than this, the gaps between them would hide the nodes.
 _MAX_SEPARATED: Final = 150
 
 
 def plot_nodes(usage: pd.DataFrame, resource: str, ax: Axes | None = None) -> Axes:
-    """Draw a row of nodes for before and one for after, from a plan's `usage` frame. The fullest nodes come first."""
+    """Draw a row of nodes for each value of `when` in a plan's `usage` frame. The fullest nodes come first."""
     if resource not in _COLUMNS:
         raise UnknownName("resource", resource, _COLUMNS)
     ax = style.new_axes(ax, height=HEIGHT)
     theme = style.theme()
     divisor, _ = style.for_people(resource)
     widest = usage.groupby("when")[f"allocatable_{_COLUMNS[resource]}"].sum().max() / divisor
+    baselines = {when: -number * _ROW_DISTANCE for number, when in enumerate(usage["when"].unique())}
     labels = []
-    for when, bottom in _BASELINES.items():
+    for when, bottom in baselines.items():
         nodes = usage[usage["when"] == when]
         capacity = nodes[f"allocatable_{_COLUMNS[resource]}"].to_numpy() / divisor
         requested = nodes[f"requested_{_COLUMNS[resource]}"].to_numpy() / divisor
@@ -42,7 +43,7 @@ def plot_nodes(usage: pd.DataFrame, resource: str, ax: Axes | None = None) -> Ax
             steps = np.column_stack([heights, np.zeros(len(nodes))]).ravel()
             ax.stairs(bottom + steps, edges, baseline=bottom, fill=True, color=color, linewidth=0)
         labels.append(f"{when}\n{counted(len(nodes), 'node')}\n{requested.sum() / (capacity.sum() or 1):.0%} requested")
-    ax.set_yticks([bottom + 0.5 for bottom in _BASELINES.values()], labels)
+    ax.set_yticks([bottom + 0.5 for bottom in baselines.values()], labels)
     ax.tick_params(axis="y", length=0)
     ax.set_xlim(0, widest * 1.01 or 1)
     style.finish(

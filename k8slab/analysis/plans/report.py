@@ -14,10 +14,10 @@ if TYPE_CHECKING:
 
 def render(plan: Plan) -> str:
     """Return the report as a self-contained page."""
-    from k8slab.analysis.plans.plots import HEIGHT, plot_nodes
+    from k8slab.analysis.plans.plots import HEIGHT
 
     figures = [
-        embed_plot(partial(plot_nodes, plan.usage, resource), HEIGHT, f"Requested {resource} by node")
+        embed_plot(partial(plan.plot, resource=resource), HEIGHT, f"Requested {resource} by node")
         for resource in ("cpu", "memory")
     ]
     numbers = {name: value for name, value in plan.summary.items() if type(value) in (int, float)}

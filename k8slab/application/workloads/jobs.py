@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -60,6 +61,16 @@ class Jobs(Reconciler):
         if progress.failure or not progress.failed_indexes:
             return progress.failure
         return f"the Job fails: it does not retry {counted(progress.failed_indexes, 'pod')} (backoffLimitPerIndex)"
+
+    def tolerated_evictions(self, owner: int) -> float:
+        """Return how many of its running pods can be evicted once each before a Job is bound to fail."""
+        spec = self._workloads.spec(owner)
+        rules = spec.job_rules
+        if rules.on_disruption == "Ignore":
+            return math.inf
+        if rules.on_disruption != "Count" or rules.limit_per_index == 0:
+            return 0
+        return max(spec.backoff_limit - self._progress[owner].failed, 0)
 
     def reconcile(self, owner: int, now_ns: int) -> int:
         workloads, progress = self._workloads, self._progress[owner]

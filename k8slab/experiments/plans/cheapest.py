@@ -23,7 +23,7 @@ from k8slab.experiments.plans.effort import TOLERANCE, Effort
 from k8slab.experiments.plans.limits import Cause, limits_frame, why_open
 from k8slab.experiments.plans.model import Problem, read_problem
 from k8slab.experiments.plans.offers import ARCH, Offers
-from k8slab.experiments.plans.settled import Settled, usage, with_pods
+from k8slab.experiments.plans.settled import JOB_FAILS, Settled, usage, with_pods
 from k8slab.experiments.plans.verification import Verifier
 from k8slab.kernels.plans.packing import SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
@@ -385,6 +385,9 @@ class CheapestNodes:
         for item in cluster.blockers:
             if self._offers.replaced[item.node] and item.pod in cluster.pods and cluster.pods[item.pod].workload:
                 pods[item.reason.partition(" (--")[0]].append(item.pod)
+        moving = cluster.relocating[self._offers.replaced[cluster.state.pod_node[cluster.relocating]]]
+        if failing := moving[cluster.beyond_retries(moving)].tolist():
+            pods[JOB_FAILS] = failing
         return [
             Notice("drain-blocker", f"The drain would wait for, or harm, {cluster.listed(rows)}: {reason}.", len(rows))
             for reason, rows in pods.items()

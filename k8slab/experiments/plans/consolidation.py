@@ -17,7 +17,7 @@ from k8slab.experiments.plans.drains import DrainSearch
 from k8slab.experiments.plans.effort import TOLERANCE, Effort
 from k8slab.experiments.plans.limits import Cause, limits_frame, why_open
 from k8slab.experiments.plans.model import read_problem
-from k8slab.experiments.plans.settled import Settled
+from k8slab.experiments.plans.settled import JOB_FAILS, Settled
 from k8slab.experiments.plans.verification import Verifier
 from k8slab.kernels.plans.search import Fleet, new_search
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
@@ -27,6 +27,8 @@ from k8slab.units import counted, joined
 # By how much of a node's cost the search prefers to keep the node with the most room, and the one with the most pods.
 _PREFER_LARGE: Final = 0.3
 _PREFER_BUSY: Final = 0.05
+# The most rejected pods of one verification whose cause is looked up.
+_MAX_EXPLAINED: Final = 50
 
 
 class Consolidation:
@@ -44,6 +46,8 @@ class Consolidation:
         self._problem = read_problem(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home)
         self._rows = rows[self._problem.order]
         self._fleet = self._new_fleet()
+        # By node, why a verification has kept it.
+        self._rejections: dict[int, Cause] = {}
 
     def plan(self) -> ConsolidationPlan:
         """Search, verify the result, and find the nodes that a plain drain empties."""
@@ -150,6 +154,12 @@ class Consolidation:
             rows = self._rows[moved]
             verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
             rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
+            reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
+            if not rejected:
+                rejected = cluster.beyond_retries(rows)
+                reasons = dict.fromkeys(rejected, JOB_FAILS)
+            for pod, reason in reasons.items():
+                self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
             if not rejected:
                 node_of = home.copy()
                 node_of[moved] = verifier.node_of
@@ -164,7 +174,7 @@ class Consolidation:
         causes = why_open(self._problem, packing, self._fleet, lambda pod: cluster.subject(int(self._rows[pod])))
         unexplained: Mask = best.is_open & self._is_optional
         for node in np.flatnonzero(unexplained).tolist():
-            causes.setdefault(node, Cause("the search found no verified plan without it"))
+            causes.setdefault(node, self._rejections.get(node, Cause("the search found no verified plan without it")))
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(item.reason, cluster.subject(item.pod) if item.pod in cluster.pods else "")
         return causes

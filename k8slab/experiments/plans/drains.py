@@ -85,6 +85,7 @@ class DrainSearch:
         """Return the most expensive drain that was found, which costs at most as much as the nodes `closed`."""
         ceiling = float(self._cost[closed].sum())
         nodes = self._largest_pods_first(np.flatnonzero(closed))
+        self._protect_jobs(closed)
         unevaluated: tuple[Notice, ...] = ()
         failures = 0
         walks = _WALKS
@@ -112,6 +113,12 @@ class DrainSearch:
             walks = _LATER_WALKS if excess <= 0 else 0
             if walks:
                 self._orders = self._estimate.with_shuffled(self._orders, failures, by_node=False)
+
+    def _protect_jobs(self, closed: Mask) -> None:
+        """Of a Job that cannot lose all its pods, evict only those that the verified plan moves."""
+        owners = self._cluster.state.pod_owner[self._rows]
+        homes = self._home[np.isin(owners, owners[self._cluster.beyond_retries(self._rows)])]
+        self._is_optional[homes] &= closed[homes]
 
     def _largest_pods_first(self, nodes: Ints) -> Ints:
         first_pod = np.full(len(self._cost), len(self._home))

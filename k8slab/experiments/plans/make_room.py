@@ -143,7 +143,7 @@ class _Planner:
         if (nodes < 0).any():
             found = None if math.isinf(bound) else search.run()
             moves, nodes, is_schedulers_choice = self._verified(found or [])
-            if len(nodes) and not is_schedulers_choice:
+            if len(nodes) and not is_schedulers_choice and not self._gates():
                 unevaluated.append(_OTHER_CHOICE)
         placed = targets[: len(nodes)]
         moved = self._rows[[item.pod for item in moves]]
@@ -160,6 +160,7 @@ class _Planner:
                         *unevaluated,
                         *self._gates(),
                         *self._tolerating_all_taints(moved),
+                        *self._failing_jobs(moved),
                         *cluster.unevaluated(np.append(moved, targets)),
                     ]
                 )
@@ -250,6 +251,13 @@ class _Planner:
             return []
         message = f"No command can choose the node of {self._cluster.listed(rows)}, whose pods tolerate every taint."
         return [Notice("tolerates-all-taints", message, len(rows))]
+
+    def _failing_jobs(self, moved: Ints) -> list[Notice]:
+        rows = moved[self._cluster.beyond_retries(moved)].tolist()
+        if not rows:
+            return []
+        message = f"The moves evict more pods of {self._cluster.listed(rows)} than the backoffLimit allows."
+        return [Notice("job-retries", message, len(rows))]
 
     def _caveats(self) -> list[Notice]:
         cluster = self._cluster

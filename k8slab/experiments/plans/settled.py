@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -41,6 +42,7 @@ from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import counted, joined
 
 NO_CONTROLLER: Final = "no controller recreates it"
+JOB_FAILS: Final = "the eviction makes its Job fail"
 # cluster-autoscaler's names for blocking pods, in words.
 _REASONS: Final = {
     BLOCK_REASONS[BARE]: "no built-in controller recreates it",
@@ -90,6 +92,7 @@ class Settled:
         reasons |= {row: (POD, NO_CONTROLLER) for row in rows.tolist() if not self.pods[row].workload}
         reasons |= {row: (POD, f"the dump has no {kind}") for row, kind in self.missing_objects(rows).items()}
         reasons |= dict.fromkeys(self.in_one_domain(rows).tolist(), (POD, "its gang must stay in one topology domain"))
+        reasons |= dict.fromkeys(rows[self.tolerated_evictions(rows) == 0].tolist(), (POD, JOB_FAILS))
         return found + [Blocker(int(self.state.pod_node[row]), *reason, row) for row, reason in reasons.items()]
 
     @cached_property
@@ -113,6 +116,27 @@ class Settled:
         """Return those of the pods whose gang must share a topology domain, which plans do not model."""
         column = self.state.pod_columns(rows).labels.get(TOPOLOGY_KEY)
         return rows[:0] if column is None else rows[column.codes >= 0]
+
+    def tolerated_evictions(self, rows: Ints) -> Floats:
+        """Return for each pod how many evictions its Job survives, or infinity if it belongs to none."""
+        workloads = self.baseline.steady_state().world.workloads
+        owners, index = np.unique(self.state.pod_owner[rows], return_inverse=True)
+        tolerated = np.full(len(owners), np.inf)
+        for number, owner in enumerate(owners.tolist()):
+            if owner >= 0 and workloads.spec(owner).kind == "Job":
+                tolerated[number] = workloads.jobs.tolerated_evictions(owner)
+        return tolerated[index]
+
+    def beyond_retries(self, rows: Ints) -> list[int]:
+        """Return the indices of the pods whose eviction makes their Job fail, if they are evicted in this order."""
+        owners = self.state.pod_owner[rows].tolist()
+        evictions: Counter[int] = Counter()
+        found = []
+        for index, tolerated in enumerate(self.tolerated_evictions(rows).tolist()):
+            evictions[owners[index]] += 1
+            if evictions[owners[index]] > tolerated:
+                found.append(index)
+        return found
 
     def without(self, rows: Ints) -> NodeColumns:
         """Return the nodes without these pods."""

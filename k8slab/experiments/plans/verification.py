@@ -81,6 +81,14 @@ class Verifier:
         """Return the scheduler's message about a pod that has no node."""
         return self._policy.evaluate_snapshot(self._snapshot, pod).message()
 
+    def obstacle(self, pod: int, is_open: Mask) -> str:
+        """Return which filter rejects the last of the open nodes for a pod that has no node."""
+        for item in self._profile(pod).filters:
+            is_open = is_open & passing_nodes([item], Decision.on(self._snapshot, pod))
+            if not is_open.any():
+                return f"the filter {item.name} rejects the nodes that stay"
+        return "the filters reject the nodes that stay"
+
     def _try(self, pod: int, node: int) -> bool:
         if node < 0 or not self.admits(pod, node):
             return False

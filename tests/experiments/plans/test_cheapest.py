@@ -14,6 +14,7 @@ from tests.support.kubernetes.packed import (
     catalogue_of,
     destinations,
     is_valid,
+    job,
     new_nodes_of,
     objects_of,
     what_if,
@@ -130,3 +131,9 @@ def test_notices_name_protected_pods_missing_requests_and_abandoned_zones():
     plan = cheapest(case_of("xy", app("cache", 100, "a", spec=volumes), app("idle", 0, "b")))
     assert {"drain-blocker", "no-requests", "fewer-zones"} <= {notice.code for notice in plan.caveats}
     assert any("default/cache: it has local storage" in line for line in plan.commands)
+
+
+def test_notice_names_a_job_that_the_drain_would_fail():
+    case = case_of("xx")
+    plan = what_if(case, *job("ab", backoffLimit=1)).cheapest_nodes(catalogue_of(case), effort=0.1)
+    assert "default/train: the eviction makes its Job fail" in plan.text

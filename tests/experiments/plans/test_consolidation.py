@@ -19,6 +19,7 @@ from tests.support.kubernetes.packed import (
     catalogue_of,
     destinations,
     is_valid,
+    job,
     nodes_of,
     what_if,
 )
@@ -158,6 +159,7 @@ def test_filter_that_the_search_does_not_know_is_still_respected():
     plan = what_if(case_of("xxxx", app("web", 100, "abcd")), policy=policy).consolidate()
     assert plan.removed
     assert plan.moves["to_node"].is_unique
+    assert "the filter at_most_two_replicas rejects the nodes that stay" in plan.limits["reason"].tolist()
 
 
 def test_pod_that_tolerates_the_cordon_does_not_count_as_drained():
@@ -262,3 +264,27 @@ def test_requests_that_outgrow_their_nodes_are_not_ok():
 def test_unusable_requests_are_an_error(requests, message):
     with pytest.raises(InputError, match=message):
         what_if(HALF_EMPTY).consolidate(requests=requests)
+
+
+def test_pod_stays_if_its_eviction_fails_its_job():
+    plan = what_if(case_of("xx"), *job("ab", backoffLimit=0)).consolidate()
+    assert plan.removed == []
+    assert plan.limits["reason"].tolist() == ["the eviction makes its Job fail"]
+    ignore = {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]}]}
+    plan = what_if(case_of("xx"), *job("ab", backoffLimit=0, podFailurePolicy=ignore)).consolidate()
+    assert (len(plan.drainable), plan.ok) == (1, True)
+
+
+def test_no_more_pods_of_a_job_move_than_it_retries():
+    plan = what_if(case_of("xxx"), *job("abc", backoffLimit=1)).consolidate()
+    assert (len(plan.removed), len(plan.drainable), plan.ok) == (1, 1, True)
+    assert "default/train: the eviction makes its Job fail" in plan.text
+
+
+def test_picture_has_a_row_for_the_drain_and_one_for_chosen_destinations():
+    labels = [label.get_text().split("\n") for label in what_if(HALF_EMPTY).consolidate().plot().get_yticklabels()]
+    assert labels == [
+        ["before", "4 nodes", "48% requested"],
+        ["after the drain", "2 nodes", "95% requested"],
+        ["chosen destinations", "2 nodes", "95% requested"],
+    ]

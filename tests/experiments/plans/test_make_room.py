@@ -12,6 +12,7 @@ from tests.support.kubernetes.packed import (
     case_of,
     destinations,
     is_valid,
+    job,
     nodes_of,
     objects_of,
     pod_spec,
@@ -106,3 +107,16 @@ def test_pod_that_tolerates_every_taint_gets_no_commands():
     web = app("web", 1000, "aabb", spec={"tolerations": [{"operator": "Exists"}]})
     plan = what_if(case_of("xx", web, app("big", 3000, [""]))).make_room("big")
     assert (len(plan.moves), plan.ok, plan.commands) == (1, False, [])
+
+
+@pytest.mark.parametrize(("retries", "verdict"), [(0, "unsafe"), (1, "not evaluated"), (2, "safe")])
+def test_no_commands_evict_more_pods_of_a_job_than_it_retries(retries, verdict):
+    cluster = what_if(case_of("xx", app("big", 4000, [""])), *job("aabb", 1000, backoffLimit=retries))
+    plan = cluster.make_room("big")
+    assert (plan.verdict, bool(plan.commands)) == (verdict, retries == 2)
+
+
+def test_gated_pod_is_not_said_to_run_out_of_room():
+    plan = what_if(case_of("x", app("web", 100, [""], spec={"schedulingGates": [{"name": "quota"}]}))).make_room("web")
+    assert "wait for the scheduling gates quota" in plan.text
+    assert "runs out of room" not in plan.text

@@ -64,6 +64,16 @@ def workload(kind, name, spec, nodes):
         yield pod
 
 
+def job(nodes, cpu=100, **fields):
+    """Return the Job train and its pods."""
+    controller, *pods = workload("Job", "train", pod_spec([cpu, 100]) | {"restartPolicy": "Never"}, nodes)
+    controller["apiVersion"] = "batch/v1"
+    controller["spec"] |= {"parallelism": len(nodes), **fields}
+    for pod in pods:
+        pod["metadata"]["ownerReferences"][0]["apiVersion"] = "batch/v1"
+    return [controller, *pods]
+
+
 def objects_of(case):
     items = []
     for node in case["nodes"]:

@@ -6,6 +6,8 @@ import shlex
 from dataclasses import dataclass
 from typing import Any
 
+import pandas as pd
+
 from k8slab.experiments.cluster_what_if.answers import ChangeAnswer
 from k8slab.experiments.plans.answers.plan import DRAIN, Plan, money, some
 from k8slab.units import counted
@@ -110,6 +112,14 @@ class ConsolidationPlan(Plan):
                 f"With the current requests, {counted(len(current.drainable), 'node')} can be drained{saving}."
             )
         return sentences
+
+    def _plotted_usage(self) -> pd.DataFrame:
+        if self.drain is None:
+            return self.usage
+        nodes = self.drain.nodes[~self.drain.nodes["node"].isin(self.drainable)]
+        drained = nodes.rename(columns=lambda name: name.replace("after_", "requested_")).assign(when="after the drain")
+        is_before = self.usage["when"] == "before"
+        return pd.concat([self.usage[is_before], drained, self.usage[~is_before].assign(when="chosen destinations")])
 
     def _lists(self) -> dict[str, list[str]]:
         return {"drainable": self.drainable, "removed": self.removed, "order_dependent": self.order_dependent}

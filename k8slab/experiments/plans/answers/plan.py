@@ -138,7 +138,7 @@ class Plan(Answer):
         """
         from k8slab.analysis.plans.plots import plot_nodes
 
-        return plot_nodes(self.usage, resource, ax)
+        return plot_nodes(self._plotted_usage(), resource, ax)
 
     @abstractmethod
     def _result(self) -> str:
@@ -147,6 +147,10 @@ class Plan(Answer):
     @abstractmethod
     def _details(self) -> list[str]:
         """Return the sentences that follow it."""
+
+    def _plotted_usage(self) -> pd.DataFrame:
+        """Return `usage`, with the label of each row of the picture in the column when."""
+        return self.usage
 
     def _lists(self) -> dict[str, list[str]]:
         return {}

@@ -62,7 +62,9 @@ class RoomPlan(Plan):
 
     @property
     def commands(self) -> list[str]:
-        if not len(self.moves) or any(notice.code == "tolerates-all-taints" for notice in self.unevaluated):
+        if not len(self.moves) or any(
+            notice.code in ("tolerates-all-taints", "job-retries") for notice in self.unevaluated
+        ):
             return []
         lines = [
             "# kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move.",
@@ -89,7 +91,7 @@ class RoomPlan(Plan):
         return f"There is room for {subject} {moves}."
 
     def _details(self) -> list[str]:
-        sentences = [f"Without moves: {self.reason}"] if self.reason else []
+        sentences = [f"Without moves: {self.reason.rstrip('.')}."] if self.reason else []
         if self.bound:
             sentences.append(f"No plan has fewer than {counted(self.bound, 'move')}.")
         return sentences
