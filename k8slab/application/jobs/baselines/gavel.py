@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
@@ -16,6 +16,32 @@ if TYPE_CHECKING:
 
 # The node label that selects a GPU type, as pairs of key and value.
 GpuType = tuple[tuple[str, str], ...]
+# The cost of the jobs' mean GPU time in the program. It is small, so it only decides among equally fair solutions.
+_TIE_BREAK: Final = 1e-3
+
+
+@dataclass
+class _Account:
+    """One job on one GPU type: its current fraction of the time, the rounds that it was owed, and those that it got."""
+
+    share: float = 0.0
+    owed: float = 0.0
+    got: int = 0
+
+    def priority(self) -> tuple[float, float]:
+        if self.owed < 1e-9:
+            return 0.0, 0.0
+        return self.owed / self.got if self.got else np.inf, self.owed
+
+
+@dataclass
+class _Rounds:
+    """The jobs and nodes for which the program was solved, the accounts, and the choices of the last round."""
+
+    inputs: tuple[list[ActiveJob], list[NodeCapacity]] | None = None
+    type_gpus: dict[GpuType, float] = field(default_factory=dict)
+    accounts: dict[tuple[ActiveJob, GpuType], _Account] = field(default_factory=dict)
+    chosen: dict[ActiveJob, _Account] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -23,8 +49,8 @@ class GavelLas:
     """Max-min fairness over GPU types, by linear program. The queue "gavel-las", in rounds of 6 min.
 
     It follows Narayanan et al., "Heterogeneity-Aware Cluster Scheduling Policies for Deep Learning Workloads", OSDI
-    2020. The program gives each job a fraction of the time on each type. A round runs the jobs that are furthest behind
-    those fractions, each on one type. The differences from the paper are:
+    2020. When the jobs or the nodes change, the program gives each job a fraction of the time on each type. A round
+    runs the jobs that are furthest behind those fractions, each on one type. The differences from the paper are:
 
     - Jobs have equal weights and do not share GPUs, and their speeds on each type are known from `speed`.
     - The time that a job is owed accumulates over its life. The paper counts from the last change of the fractions.
@@ -33,9 +59,7 @@ class GavelLas:
     Jobs without GPUs start in the queue's order if they fit.
     """
 
-    # The rounds that each job was owed on each type, and those that it got.
-    _owed: dict[tuple[ActiveJob, GpuType], float] = field(default_factory=dict, init=False, repr=False, compare=False)
-    _got: dict[tuple[ActiveJob, GpuType], int] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _rounds: _Rounds = field(default_factory=_Rounds, init=False, repr=False, compare=False)
 
     def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, Any]:
         """Choose the jobs of one round, and their GPU types.
@@ -52,64 +76,90 @@ class GavelLas:
         dict
             The answer of an allocation function.
         """
+        rounds = self._rounds
+        for job, account in rounds.chosen.items():
+            if job.size:  # a job that found no nodes has not had its round
+                account.got += 1
+        jobs = runnable(jobs, capacity)
+        if (jobs, capacity.nodes) != rounds.inputs:
+            rounds.inputs = (jobs, capacity.nodes)
+            self._divide([job for job in jobs if job.gpus], capacity)
+        for account in rounds.accounts.values():
+            account.owed += account.share
+        free = total(capacity)
+        free_gpus = dict(rounds.type_gpus)
+        rounds.chosen = {}
+        answer: dict[ActiveJob, Any] = {}
+        for (job, kind), account in sorted(rounds.accounts.items(), key=lambda item: item[1].priority(), reverse=True):
+            if job in answer or not free_gpus[kind]:
+                continue
+            amounts = request(job, usual_size(job))
+            if (amounts <= free).all() and amounts[GPUS] <= free_gpus[kind]:
+                answer[job] = (usual_size(job), dict(kind))
+                rounds.chosen[job] = account
+                free -= amounts
+                free_gpus[kind] -= amounts[GPUS]
+        for job in (job for job in jobs if not job.gpus):
+            amounts = request(job, usual_size(job))
+            if (amounts <= free).all():
+                answer[job] = usual_size(job)
+                free -= amounts
+        # Jobs are placed in this order. Small ones last leave fewer gaps.
+        return dict(sorted(answer.items(), key=lambda item: -item[0].gpus))
+
+    def _divide(self, jobs: list[ActiveJob], capacity: Capacity) -> None:
+        """Solve the program, and keep an account for each job on each type that can run it."""
+        rounds = self._rounds
         nodes: dict[GpuType, list[NodeCapacity]] = {}
         for node in capacity.nodes:
             if node.gpus:
                 nodes.setdefault(tuple(node.gpu_label.items()), []).append(node)
-        jobs = runnable(jobs, capacity)
-        gpu_jobs = [job for job in jobs if job.gpus]
-        speeds = {(job, kind): _speed(job, kind, nodes[kind], capacity) for job in gpu_jobs for kind in nodes}
-        gpus = {kind: sum(total(node)[GPUS] for node in nodes[kind]) for kind in nodes}
-        if speeds:
-            table = np.reshape(list(speeds.values()), (len(gpu_jobs), len(nodes)))
-            shares = time_shares(table, np.array([job.gpus for job in gpu_jobs]), np.array([*gpus.values()]) / 1000)
-            for pair, share in zip(speeds, shares.flat, strict=True):
-                self._owed[pair] = self._owed.get(pair, 0.0) + share
-        free = total(capacity)
-        answer: dict[ActiveJob, Any] = {}
-        pairs = sorted((pair for pair in speeds if speeds[pair]), key=self._priority, reverse=True)
-        for job, kind in [*pairs, *((job, ()) for job in jobs if not job.gpus)]:
-            amounts = request(job, usual_size(job))
-            if job not in answer and (amounts <= free).all() and amounts[GPUS] <= gpus.get(kind, 0):
-                answer[job] = (usual_size(job), dict(kind))
-                free -= amounts
-                gpus[kind] = gpus.get(kind, 0) - amounts[GPUS]
-                self._got[job, kind] = self._got.get((job, kind), 0) + 1
-        return answer
-
-    def _priority(self, pair: tuple[ActiveJob, GpuType]) -> tuple[float, float]:
-        owed = self._owed[pair]
-        if owed < 1e-9:
-            return 0.0, 0.0
-        return owed / self._got[pair] if pair in self._got else np.inf, owed
+        rounds.type_gpus = {kind: sum(total(node)[GPUS] for node in nodes[kind]) for kind in nodes}
+        speeds = {(job, kind): _speed(job, kind, nodes[kind], capacity) for job in jobs for kind in nodes}
+        rounds.accounts = {pair: rounds.accounts.get(pair, _Account()) for pair, speed in speeds.items() if speed}
+        if not rounds.accounts:
+            return
+        table = np.reshape(list(speeds.values()), (len(jobs), len(nodes)))
+        type_gpus = np.array(list(rounds.type_gpus.values())) / 1000
+        shares = time_shares(table, np.array([job.gpus for job in jobs]), type_gpus)
+        for pair, share in zip(speeds, shares.flat, strict=True):
+            if pair in rounds.accounts:
+                rounds.accounts[pair].share = share
 
 
 def _speed(job: ActiveJob, kind: GpuType, nodes: list[NodeCapacity], capacity: Capacity) -> float:
-    names = nodes_for(job, usual_size(job), nodes)
-    return job.speed_on(names) if len(names) == usual_size(job) and capacity.could_run(job, dict(kind)) else 0.0
+    size = usual_size(job)
+    names = nodes_for(job, size, nodes)
+    return job.speed_on(names) if len(names) == size and capacity.could_run(job, dict(kind)) else 0.0
 
 
 def time_shares(speeds: Floats, job_gpus: Floats, type_gpus: Floats) -> Floats:
     """Return float64[J, T]: the fraction of the time for each job on each GPU type.
 
     It maximizes the least service: a job's GPUs times its mean speed, relative to its speed on a GPU drawn at random.
+    Of the solutions, it takes one with the least GPU time, so that no job gets a slow type while a fast one is idle.
 
     speeds : float64[J, T]  0 where a job cannot run
     """
-    from scipy import sparse
     from scipy.optimize import linprog
+    from scipy.sparse import coo_array
 
     jobs, types = speeds.shape
     usual = speeds @ type_gpus / type_gpus.sum()
     service = job_gpus[:, None] * speeds / np.where(usual > 0, usual, 1.0)[:, None]
-    per_job = sparse.kron(sparse.identity(jobs), np.ones((1, types)), format="csr")
-    per_type = sparse.kron(job_gpus[None, :], sparse.identity(types))
     # The variables are the fractions, followed by the least service.
-    constraints = sparse.bmat(
-        [[-per_job.multiply(service.ravel()), (usual > 0)[:, None].astype(float)], [per_job, None], [per_type, None]]
-    )
+    fraction = np.arange(speeds.size)
+    job, kind = np.divmod(fraction, types)
+    terms = [  # the constraints, variables and coefficients
+        (job, fraction, -service.ravel()),  # no job has less than the least service
+        (np.arange(jobs), np.full(jobs, speeds.size), usual > 0),
+        (jobs + job, fraction, np.ones(speeds.size)),  # a job runs on one type at a time
+        (2 * jobs + kind, fraction, job_gpus[job]),  # the jobs fit the GPUs of each type
+    ]
+    rows, columns, values = map(np.concatenate, zip(*terms, strict=True))
     limits = np.concatenate([np.zeros(jobs), np.ones(jobs), type_gpus])
     bounds = [*((0, float(speed > 0)) for speed in speeds.flat), (0, service.max())]
-    solution = linprog(np.append(np.zeros(speeds.size), -1.0), constraints, limits, bounds=bounds)
+    costs = np.append(_TIE_BREAK * job_gpus[job] / jobs, -1.0)
+    solution = linprog(costs, coo_array((values, (rows, columns))), limits, bounds=bounds)
     assert solution.success, solution.message  # no time for any job is always feasible
     return np.asarray(solution.x[:-1].reshape(jobs, types))
