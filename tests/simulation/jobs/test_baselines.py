@@ -8,7 +8,7 @@ import k8slab
 from k8slab import QueuePolicy
 from k8slab import simulation as sim
 from k8slab.application.jobs.baselines.gavel import time_shares
-from tests.support.simulation.gpu_jobs import gangs, gpu_nodes
+from tests.support.simulation.gpu_jobs import gangs, gpu_nodes, jobs_of
 
 
 def on_pool(table, queue, **size):
@@ -68,6 +68,25 @@ def test_conservative_keeps_its_first_promise_when_jobs_end_early(seed):
     assert early_s.max() > 100
 
 
+@pytest.mark.parametrize(("seed", "recorded_s"), [(0, 8_856_871), (3, 9_883_151), (4, 9_018_000)])
+def test_conservative_has_the_total_wait_that_pyss_gives(seed, recorded_s):
+    random = np.random.default_rng(seed)
+    table = {
+        "submit": np.sort(random.integers(0, 600_000, 40)),
+        "duration": random.integers(1000, 90_000, 40),
+        "cpu": random.integers(1, 9, 40),
+        "estimate": random.integers(90_000, 300_000, 40),
+    }
+    assert on_pool(table, "conservative", processors=8)["wait_s"].sum() == recorded_s
+
+
+def test_conservative_moves_reservations_when_a_node_returns():
+    pods = gangs([0, 400], [5000, 100], np.array([4, 4]), np.array([4, 4]))
+    outage = sim.ListedFailures(events=[{"at": 0, "duration": 1000, "node": "n1"}])
+    simulation = k8slab.Simulation(gpu_nodes([4, 4]), pods, queue="conservative", faults=[outage], policy="first-fit")
+    assert simulation.run("completion").frames.jobs["start_s"].tolist() == pytest.approx([0, 1000], abs=20)
+
+
 def test_conservative_survives_overruns():
     table = pd.DataFrame(random_jobs(0))
     jobs = on_pool(table.assign(estimate=table["duration"] / 3), "conservative", processors=8)
@@ -83,11 +102,11 @@ def test_optimus_gives_pods_to_the_jobs_that_gain_most():
 
 
 SPEEDS = np.array([[40.0, 10.0], [12.0, 4.0], [100.0, 50.0]])
-# The example of least attained service in the paper: three jobs, one V100 and one K80.
+# Three jobs on one V100 and one K80, as the authors' policy max_min_fairness_perf divides them.
 SHARES = np.array([[0.45, 0.0], [0.45, 0.09], [0.09, 0.91]])
 
 
-def test_gavel_solves_the_example_of_its_paper():
+def test_gavel_gives_the_fractions_of_the_authors_policy():
     assert time_shares(SPEEDS, np.ones(3), np.ones(2)).round(2) == pytest.approx(SHARES)
 
 
@@ -100,6 +119,36 @@ def test_gavel_gives_each_job_at_least_the_speed_of_an_equal_split(seed):
     assert ((shares * speeds).sum(axis=1) >= speeds @ gpus / 12 - 1e-7).all()
     assert (shares.sum(axis=0) <= gpus + 1e-7).all()
     assert (shares.sum(axis=1) <= 1 + 1e-7).all()
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_gavel_uses_no_slow_type_while_the_fastest_is_idle(seed):
+    random = np.random.default_rng(seed)
+    speeds = random.uniform(0.1, 1, (4, 3))
+    shares = time_shares(speeds, random.choice([1.0, 2.0, 4.0], 4), np.full(3, 16.0))
+    assert ((shares > 1e-9) == (speeds == speeds.max(axis=1, keepdims=True))).all()
+
+
+def test_gavel_divides_a_gpu_among_many_small_shares():
+    assert time_shares(np.ones((2000, 1)), np.full(2000, 0.001), np.ones(1)) == pytest.approx(0.5)
+
+
+# The mean completion times in the authors' simulator, with max_min_fairness_perf and a new allocation at each change.
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("seed", "sizes", "gap_s", "type_gpus", "recorded_s"),
+    [(0, [1], 600, 4, 24_413), (3, [1, 1, 2, 4], 2400, 8, 10_964)],
+)
+def test_gavel_is_close_to_the_authors_simulator(seed, sizes, gap_s, type_gpus, recorded_s):
+    random = np.random.default_rng(seed)
+    types = ["V100", "P100", "K80"]
+    work_s = random.integers(3000, 20_000, 30)
+    gpus = random.choice(sizes, 30)
+    speeds = pd.DataFrame({"V100": 1.0, "P100": random.uniform(0.4, 0.9, 30), "K80": random.uniform(0.1, 0.4, 30)})
+    speed = speeds.assign(job=speeds.index).melt("job", types, "label:gpu-model", "speed")
+    pods = gangs(gap_s * np.arange(30), work_s, gpus, gpus)
+    jobs = jobs_of(gpu_nodes([type_gpus] * 3, types), pods, queue="gavel-las", speed=speed)
+    assert jobs["jct_s"].mean() == pytest.approx(recorded_s, rel=0.02)
 
 
 @pytest.mark.long

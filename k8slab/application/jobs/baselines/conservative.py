@@ -30,7 +30,7 @@ class ConservativeBackfilling:
     """Every job gets a reservation when it arrives, and no later job may delay it. The queue "conservative".
 
     It follows Mu'alem and Feitelson, "Utilization, Predictability, Workloads, and User Runtime Estimates in Scheduling
-    the IBM SP2 with Backfilling", IEEE TPDS 12(6), 2001. When a job ends early, each reservation in turn moves to the
+    the IBM SP2 with Backfilling", IEEE TPDS 12(6), 2001. When a job ends, each reservation in turn moves to the
     earliest time that is free. The differences from the paper are:
 
     - A job that exceeds its estimate is not killed, but expected to double its run time. If that or a loss of capacity
@@ -39,6 +39,7 @@ class ConservativeBackfilling:
     """
 
     _reserved: dict[ActiveJob, _Reservation] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _resources: Floats = field(default_factory=lambda: np.zeros(3), init=False, repr=False, compare=False)
 
     def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
         """Start the jobs whose reservations have come.
@@ -58,21 +59,27 @@ class ConservativeBackfilling:
         now_s = capacity.now_s
         reserved = self._reserved
         jobs = runnable(jobs, capacity)
-        for job in reserved.keys() - set(jobs):
+        ended = reserved.keys() - set(jobs)
+        for job in ended:
             del reserved[job]
+        resources = total(capacity)
+        may_move = bool(ended) or (resources > self._resources).any()
+        self._resources[:] = resources
         waiting = [job for job in jobs if not job.size]
         for job in jobs:
             if job.size and (job not in reserved or reserved[job].end_s <= now_s + _TOLERANCE_S):
                 end_s = now_s + max(job.attained_s, _MIN_OVERRUN_S)
                 reserved[job] = _Reservation(now_s, end_s, request(job, job.size))
-        profile = _Profile(now_s, total(capacity), list(reserved.values()))
+        profile = _Profile(now_s, resources, list(reserved.values()))
         was_missed = any(job in reserved and reserved[job].start_s < now_s - _TOLERANCE_S for job in waiting)
         if was_missed or profile.is_overbooked():
             for job in waiting:
                 reserved.pop(job, None)
-            profile = _Profile(now_s, total(capacity), list(reserved.values()))
+            profile = _Profile(now_s, resources, list(reserved.values()))
         for job in waiting:
             if job in reserved:
+                if not may_move:
+                    continue
                 profile.add(reserved[job], 1)
             reserved[job] = profile.earliest(job.estimate_s - job.done_s, request(job, usual_size(job)))
             profile.add(reserved[job], -1)

@@ -22,7 +22,7 @@ class Optimus:
     - It knows the remaining work and the speed at each size, which the paper estimates from loss curves and samples.
     - A job has only workers and no parameter servers, and the placement policy chooses their nodes.
 
-    Only elastic jobs have a choice of sizes. Other jobs start in the queue's order if they fit.
+    Only elastic jobs have a choice of sizes. Other jobs run in the queue's order if they fit, and suspend later ones.
     """
 
     def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
