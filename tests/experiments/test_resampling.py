@@ -102,6 +102,21 @@ def test_doubtful_blocks_are_reported():
         load_trace(daily(20, duration=[60] * 20 + [6000] * 21)).resample()
 
 
+def test_replay_reports_a_queue_that_grows_across_blocks():
+    trace = load_trace(daily(duration=DAY))
+    with pytest.warns(InputWarning, match="Under fcfs, jobs wait 3d.* and a block lasts 1d"):
+        result = k8slab.replay(trace, processors=1, queues="fcfs", resample=2, workers=1)
+    assert "a trace of this length" in result.notices[-1].message
+
+
+def test_speed_table_finds_the_copies_of_its_jobs():
+    jobs = daily()
+    speed = pd.DataFrame({"job": jobs["job"], "speed": np.linspace(1, 2, len(jobs))})
+    found = k8slab.replay(load_trace(jobs), processors=2, queues="fcfs", speed=speed, resample=2, workers=1).jobs
+    speeds = found["job"].str.partition(".")[0].map(speed.set_index("job")["speed"])
+    assert found["jct_s"].tolist() == pytest.approx((600 / speeds).tolist())
+
+
 SERVERS, LOAD, SERVICE_S = 2, 0.6, 600.0
 # Erlang's formula for two servers.
 TRUE_WAIT_S = SERVICE_S * LOAD**2 / (1 - LOAD**2)

@@ -19,7 +19,7 @@ def causes_section(causes: Mapping[str, pd.DataFrame], kind: str, scope: str = "
     table = pd.DataFrame({"cause": frame["cause"].unique()})
     for name, rows in causes.items():
         cells = {row["cause"]: _share_text(row) for row in rows.to_dict("records")}
-        table[name] = table["cause"].map(cells).fillna("-")
+        table[name] = [cells.get(cause, "-") for cause in table["cause"]]
     table[f"a {kind} waited because"] = frame.drop_duplicates("cause")["meaning"].to_numpy()
     text = f"The total wait of all {kind}s, by the cause that a check of the cluster's state at each time shows.{scope}"
     text += _ESTIMATED if frame["margin_percent"].any() else ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from copy import copy
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -40,6 +41,8 @@ class SpeedTable:
         Describes a row, from 0, in messages.
     """
 
+    _is_for_sample = False
+
     def __init__(
         self, columns: dict[str, list[Any]], locate: Callable[[int], str] = lambda row: f"speed table, row {row + 1}"
     ) -> None:
@@ -63,7 +66,15 @@ class SpeedTable:
             raise InputError(f"the speed table has no row with {self._text(min(missing))}, which job {job.name} needs")
         return min(self.speeds[key] for key in keys)
 
+    def for_sample(self) -> SpeedTable:
+        """Return the table for a sample of its trace, in which each job's name ends in a dot and a number."""
+        table = copy(self)
+        table._is_for_sample = True
+        return table
+
     def _values(self, job: ActiveJob, name: str) -> list[Any]:
+        if name == "job" and self._is_for_sample:
+            return [job.name.rpartition(".")[0]] * job.size
         if name.startswith(NODE_LABEL):
             return job.node_labels(name.removeprefix(NODE_LABEL))
         return [KEYS[name](job) if name in KEYS else job[name]] * job.size

@@ -29,7 +29,7 @@ from k8slab.errors import InputError, InputWarning, Interrupted
 from k8slab.experiments import statistics
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute_all
-from k8slab.experiments.jobs.samples import Resampling, blocks_of, sample_seeds
+from k8slab.experiments.jobs.samples import Resampling, backlog_notices, blocks_of, sample_seeds, sample_speeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
 from k8slab.experiments.result import TrialResult
@@ -169,6 +169,8 @@ def replay(
     if blocks is not None:
         resampling = Resampling(workload.content_hash(), blocks.block_ns, blocks.count, tuple(blocks.notices()))
         emit_warnings(resampling.notices)
+        if settings.get("speed") is not None:
+            settings["speed"] = sample_speeds(settings["speed"])
     if "seed" in settings and chosen[0] != base.seed:
         raise InputError(f"seed={base.seed}, but seeds starts with {chosen[0]}; give only one of them")
 
@@ -199,7 +201,12 @@ def replay(
         raise Interrupted(f"{error} of further seeds", partial=finished) from None
     ends = [*(run.end_notices for run in runs.values()), *(item.notices for item in repeats)]
     emit_warnings(dict.fromkeys(notice for notices in ends for notice in notices))
-    return QueueComparison(runs, warmup, repeats, resampling)
+    result = QueueComparison(runs, warmup, repeats, resampling)
+    if blocks is not None:
+        backlog = backlog_notices(result.frame, blocks.length_s / base.load_factor)
+        emit_warnings(backlog)
+        result.notices += backlog
+    return result
 
 
 def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> list[QueuePolicy]:

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from k8slab.application.jobs.speed import Speed, SpeedLike, SpeedTable, as_speeds
 from k8slab.datasets import Trace, Workload
-from k8slab.datasets.traces.resampling import Blocks
+from k8slab.datasets.traces.resampling import DOUBTFUL_BLOCKS, Blocks
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.units import duration_ns
+from k8slab.units import duration_ns, format_duration
 from k8slab.validation import check_integer
 
+if TYPE_CHECKING:
+    import pandas as pd
+
 DEFAULT_SAMPLES: Final = 20
+# With a mean wait above this part of a block, much of one block's queue is left to the next.
+_LONG_WAIT_BLOCKS: Final = 0.25
 
 
 class Resampling(NamedTuple):
@@ -45,3 +51,21 @@ def blocks_of(source: Trace | Workload, resample: int | bool, block: str | float
     if not isinstance(source, Trace):
         raise InputError("only a Trace can be resampled, not a Workload. Pass the trace and the cluster")
     return Blocks.of(source, duration_ns("1d" if block is None else block, "block", least_ns=1))
+
+
+def sample_speeds(speed: SpeedLike) -> list[Speed]:
+    """Return the speeds for samples. A table finds each copy of a job under its name in the trace."""
+    return [item.for_sample() if isinstance(item, SpeedTable) else item for item in as_speeds(speed)]
+
+
+def backlog_notices(runs: pd.DataFrame, block_s: float) -> tuple[Notice, ...]:
+    """Report the queue with the longest waits, if these are not short beside a block of `block_s` simulated seconds."""
+    waits_s = runs.groupby("queue")["total_wait_mean"].mean()
+    if not waits_s.max() > _LONG_WAIT_BLOCKS * block_s:
+        return ()
+    message = (
+        f"Under {waits_s.idxmax()}, jobs wait {format_duration(round(waits_s.max()) * 10**9)} on average, and a block "
+        f"lasts {format_duration(round(block_s) * 10**9)}. If the queue grows throughout the trace, the means and "
+        "intervals hold only for a trace of this length. Lower the load, or choose a longer block."
+    )
+    return (Notice(DOUBTFUL_BLOCKS, message),)
