@@ -3,18 +3,37 @@
 from __future__ import annotations
 
 import ast
+import dis
 import functools
 import hashlib
 import inspect
+import sys
+import sysconfig
 import textwrap
 import tokenize
 import types
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from pathlib import Path
+from typing import Any, Final
 
 import numpy as np
 
 from k8slab._compat import released_name
+
+_STANDARD_LIBRARY: Final = Path(sysconfig.get_path("stdlib"))
+_LOADS: Final = ("LOAD_GLOBAL", "LOAD_NAME")
+
+
+def is_user_module(name: str | None) -> bool:
+    """Return whether a module is the user's own code, and not k8slab, an installed package or the standard library."""
+    if name is None or name == "__main__" or name not in sys.modules:
+        return True
+    file = getattr(sys.modules[name], "__dict__", {}).get("__file__")
+    if not isinstance(file, str) or not file.endswith(".py") or name.partition(".")[0] == "k8slab":
+        return False
+    if "site-packages" in file or "dist-packages" in file:
+        return False
+    return not Path(file).is_relative_to(_STANDARD_LIBRARY)
 
 
 def code_hash(plugin: object) -> str:
@@ -78,6 +97,14 @@ def referenced_values(function: types.FunctionType) -> dict[str, Any]:
     referenced = {name: function.__globals__[name] for name in names if name in function.__globals__}
     cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
     return referenced | {name: cell.cell_contents for name, cell in cells if _is_filled(cell)}
+
+
+def loaded_values(function: types.FunctionType) -> dict[str, Any]:
+    """Like `referenced_values`, without the globals that only have the name of an attribute that the function reads."""
+    codes = code_objects(function.__code__)
+    names = {step.argval for code in codes for step in dis.get_instructions(code) if step.opname in _LOADS}
+    names.update(function.__code__.co_freevars)
+    return {name: value for name, value in referenced_values(function).items() if name in names}
 
 
 def with_variables(function: types.FunctionType, values: Mapping[str, Any]) -> types.FunctionType:

@@ -54,18 +54,20 @@ class JobReporter(Reporter):
             is_complete = run.to_completion and not notices
             notices += run.frames.job_outcomes.notices(to_completion=is_complete)
         of_speeds = [*contention_notices(run), *unused_speed_notices(run), *slowdown_notices(run)]
-        return [*notices, *of_speeds, *order_notices(run.world), *topology_notices(run.world), *_unplaced_notices(run)]
+        return [*notices, *of_speeds, *order_notices(run.world), *topology_notices(run.world), *_allocator_notices(run)]
 
 
-def _unplaced_notices(run: RunRecord) -> list[Notice]:
+def _allocator_notices(run: RunRecord) -> list[Notice]:
     allocator = run.world.parts.allocator
-    if allocator is None or not allocator.unplaced:
+    if allocator is None:
         return []
+    if not allocator.unplaced:
+        return allocator.notices
     message = (
         f"Queue {run.simulation.queue.name} asked for {counted(allocator.unplaced, 'start')} that did not fit the "
         "nodes, so those jobs waited. The free resources were fragmented, or a filter ruled them out."
     )
-    return [Notice("unplaced-allocations", message, allocator.unplaced)]
+    return [*allocator.notices, Notice("unplaced-allocations", message, allocator.unplaced)]
 
 
 def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:

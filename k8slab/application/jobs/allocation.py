@@ -23,6 +23,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, device_requests
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
+from k8slab.domain.notices import Notice
 from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError, NotEnoughCapacity, PluginError
 from k8slab.units import counted, duration_ns, format_duration
@@ -47,14 +48,18 @@ class _Wanted(NamedTuple):
 class Allocator:
     """Runs a queue's `allocate` after each event or in rounds, and tells its hooks of arrivals and completions.
 
+    notices     : the doubts about the copy of the user's object
     sets_speeds : whether a speed function reads the state of the user's object, so that any call can change a speed
     function    : the run's copy of `allocate`
     rejected    : the jobs that the function has rejected
     unplaced    : the number of starts that did not fit the nodes, under ``when_blocked="skip"``
     """
 
-    def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort, *, sets_speeds: bool) -> None:
+    def __init__(
+        self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort, notices: list[Notice], *, sets_speeds: bool
+    ) -> None:
         assert parts.queue.allocate is not None
+        self.notices = notices
         self._parts = parts
         self._inputs = inputs
         self._stopper = stopper

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -118,6 +119,8 @@ class QueuePolicy:
     def __post_init__(self) -> None:
         if not callable(self.order) or not (self.backfill_order is None or callable(self.backfill_order)):
             raise InputError("QueuePolicy: an order must be a function, such as lambda job: job.estimate_s")
+        if _needs_two_arguments(self.order):
+            raise InputError("QueuePolicy: an order takes one job. To allocate, pass QueuePolicy(allocate=...)")
         if self.when_blocked not in get_args(WhenBlocked):
             raise UnknownName("when_blocked", str(self.when_blocked), get_args(WhenBlocked))
         if self.backfill_order is not None and self.when_blocked != "backfill":
@@ -202,6 +205,14 @@ class QueuePolicy:
         left = "style='text-align:left'"
         cells = "".join(f"<tr><th {left}>{name}</th><td {left}>{escape(text)}</td></tr>" for name, text in rows)
         return f"<b>Queue policy {escape(self.name)}</b><table>{cells}</table>"
+
+
+def _needs_two_arguments(function: Callable[..., Any]) -> bool:
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except ValueError:  # some built-in functions have no signature
+        return False
+    return sum(item.kind is item.POSITIONAL_OR_KEYWORD and item.default is item.empty for item in parameters) == 2
 
 
 def _order_text(order: Order) -> str:

@@ -18,8 +18,7 @@ from typing import Any, Final, TypeVar
 
 import numpy as np
 
-from k8slab.experiments.execution.job import is_user_module
-from k8slab.policies.source_code import referenced_values, with_variables
+from k8slab.policies.source_code import is_user_module, referenced_values, with_variables
 
 _T = TypeVar("_T")
 _IMMUTABLE: Final = (str, bytes, int, float, complex, np.generic, range, type, ModuleType, Enum, PurePath, np.ufunc)

@@ -5,18 +5,15 @@ from __future__ import annotations
 import math
 import pickle
 import sys
-import sysconfig
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from k8slab.errors import K8slabError
 from k8slab.policies.python_file import MODULE_PREFIX
-
-_STANDARD_LIBRARY: Final = Path(sysconfig.get_path("stdlib"))
+from k8slab.policies.source_code import is_user_module
 
 
 @dataclass(frozen=True, eq=False)
@@ -98,15 +95,3 @@ class Product(Sequence[Any]):
             index, position = divmod(index, len(factor))
             items.append(factor[position])
         return tuple(reversed(items))
-
-
-def is_user_module(name: str | None) -> bool:
-    """Return whether a module is the user's own code, and not k8slab, an installed package or the standard library."""
-    if name is None or name == "__main__" or name not in sys.modules:
-        return True
-    file = getattr(sys.modules[name], "__dict__", {}).get("__file__")
-    if not isinstance(file, str) or not file.endswith(".py") or name.partition(".")[0] == "k8slab":
-        return False
-    if "site-packages" in file or "dist-packages" in file:
-        return False
-    return not Path(file).is_relative_to(_STANDARD_LIBRARY)

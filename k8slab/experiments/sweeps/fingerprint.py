@@ -8,7 +8,6 @@ bytecode, which is what runs even if the file has changed since. Functions of in
 from __future__ import annotations
 
 import dataclasses
-import dis
 import functools
 import hashlib
 import types
@@ -21,12 +20,10 @@ import pandas as pd
 
 import k8slab
 from k8slab.datasets import Cluster, Workload
-from k8slab.experiments.execution.job import is_user_module
 from k8slab.experiments.runtime.run import Run
 from k8slab.policies.node_plugins.function import NodeFunction
-from k8slab.policies.source_code import code_objects, referenced_values
+from k8slab.policies.source_code import code_objects, is_user_module, loaded_values
 
-_LOADS = ("LOAD_GLOBAL", "LOAD_NAME")
 _SCALARS = (type(None), bool, int, float, complex, str, bytes, range, PurePath, np.generic, np.dtype)
 
 
@@ -135,12 +132,8 @@ def _hash(parts: Iterable[str]) -> str:
 
 def _references(function: types.FunctionType) -> dict[str, Any]:
     """Return the globals and closure variables that a function reads, and what it reads from the user's modules."""
-    codes = list(code_objects(function.__code__))
-    names = sorted({name for code in codes for name in code.co_names})
-    # `names` includes attributes, which may have the name of an unrelated global.
-    variables = {op.argval for code in codes for op in dis.get_instructions(code) if op.opname in _LOADS}
-    variables.update(function.__code__.co_freevars)
-    references = {name: value for name, value in referenced_values(function).items() if name in variables}
+    names = sorted({name for code in code_objects(function.__code__) for name in code.co_names})
+    references = loaded_values(function)
     modules = [(name, value) for name, value in references.items() if isinstance(value, types.ModuleType)]
     visited = set()
     while modules:

@@ -35,8 +35,10 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
     world.calendar.add(progress)
     inputs = JobInputs(scheduler.order_inputs(0), state, partial(world.usage.full, resource=state.schema.index(CPU)))
     if parts.queue.allocate is not None:
-        parts.queue, speeds, shares_state = copy_allocator(parts.queue, speeds)
-        world.parts.allocator = Allocator(parts, inputs, scheduler, sets_speeds=shares_state)
+        own = copy_allocator(parts.queue, speeds)
+        parts.queue = own.queue
+        speeds = own.speeds
+        world.parts.allocator = Allocator(parts, inputs, scheduler, own.notices, sets_speeds=own.shares_state)
         scheduler.plan = world.parts.allocator.run
     elif parts.queue.preemption is not None:
         scheduler.plan = partial(_preemptive_pass, scheduler, progress)

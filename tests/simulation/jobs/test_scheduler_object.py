@@ -44,11 +44,34 @@ class Reader:
         return self.scheduler.gain
 
 
-@pytest.mark.parametrize(
-    "speed_of",
-    [lambda own: own.speed, lambda own: lambda job: own.gain, Reader, lambda own: partial(Scheduler.speed, own)],
-    ids=["method", "closure", "other object", "partial"],
-)
+def through_a_dict(own):
+    parts = {"schedulers": [own]}
+    return lambda job: parts["schedulers"][0].gain
+
+
+class Wrapper:
+    def __init__(self, speed):
+        self.speed = speed
+
+    def __call__(self, job):
+        return self.speed(job)
+
+
+SPEEDS_OF = {
+    "method": lambda own: own.speed,
+    "closure": lambda own: lambda job: own.gain,
+    "other object": Reader,
+    "partial": lambda own: partial(Scheduler.speed, own),
+    "default": lambda own: lambda job, scheduler=own: scheduler.gain,
+    "keyword": lambda own: lambda job, *, scheduler=own: scheduler.gain,
+    "dict": through_a_dict,
+    "nested objects": lambda own: Wrapper(Reader(own)),
+    "closure in an object": lambda own: Wrapper(lambda job: own.gain),
+    "method in a partial": lambda own: partial(lambda speed, job: speed(job), own.speed),
+}
+
+
+@pytest.mark.parametrize("speed_of", SPEEDS_OF.values(), ids=SPEEDS_OF)
 def test_speed_reads_the_state_of_the_allocator(speed_of):
     scheduler = Scheduler()
     inputs = pool(2, job=["a", "b"], submit=[0, 20])
@@ -57,6 +80,23 @@ def test_speed_reads_the_state_of_the_allocator(speed_of):
     for _ in range(2):
         assert simulation.run("completion").frames.jobs["end_s"].tolist() == [80, 100]
     assert scheduler.gain == 1.0
+
+
+def test_speed_that_cannot_reach_the_copy_is_reported():
+    scheduler = Scheduler()
+
+    class Speed:
+        def __call__(self, job):
+            return scheduler.gain
+
+    cluster, jobs = pool(1, job=["a"])
+    with pytest.warns(InputWarning, match="refers to another Scheduler than the copy that queue custom calls"):
+        k8slab.replay(jobs, cluster, QueuePolicy(allocate=scheduler), speed=Speed())
+
+
+def test_allocator_is_not_taken_for_an_order():
+    with pytest.raises(InputError, match=r"pass QueuePolicy\(allocate="):
+        QueuePolicy(Scheduler())
 
 
 def test_hooks_are_called_between_rounds_and_the_copy_can_be_read():
