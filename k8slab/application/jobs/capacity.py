@@ -62,6 +62,9 @@ class CapacityModel:
         self._node_class = self._gpu_request = np.zeros(0, dtype=np.int64)
         self._classes: dict[tuple[int, ...], int] = {}
         self._samples: list[int] = []
+        self._keys: list[tuple[int, ...]] = []
+        # For the first classes, the nodes that pass the static filters.
+        self._allowed: list[Mask] = []
         self._largest_job = 1
         self._needs: PodNeeds | None = None
         self._domains: dict[int, tuple[Domains, Ints]] = {}
@@ -91,9 +94,10 @@ class CapacityModel:
         keys = np.column_stack([pods.tolerations.codes, pods.specs.codes, model_codes(pods)]).astype(np.int64)
         inverse, first = group_equal_rows(keys)
         known = len(self._samples)
+        earlier_classes = set(self._node_class[rows].tolist())
         classes = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
         self._node_class[rows] = np.array(classes)[inverse]
-        self._replace_changed_samples()
+        self._replace_changed_samples(earlier_classes)
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
         if self._needs is not None and len(self._samples) == known and self._largest_job == len(self._needs.trial_node):
@@ -108,12 +112,14 @@ class CapacityModel:
         if key not in self._classes:
             self._classes[key] = len(self._samples)
             self._samples.append(row)
+            self._keys.append(key)
         return self._classes[key]
 
-    def _replace_changed_samples(self) -> None:
-        """Give each class whose sample has left it another one, or forget the class if it has no pods."""
-        for key, number in list(self._classes.items()):
-            if self._node_class.item(self._samples[number]) == number:
+    def _replace_changed_samples(self, classes: set[int]) -> None:
+        """Give each of these classes whose sample has left it another one, or forget the class if it has no pods."""
+        for number in classes:
+            key = self._keys[number]
+            if self._classes.get(key) != number or self._node_class.item(self._samples[number]) == number:
                 continue
             rows = np.flatnonzero(self._node_class == number)
             rows = rows[self._table.jobs_of(rows) >= 0]
@@ -125,6 +131,7 @@ class CapacityModel:
     def nodes_changed(self) -> None:
         """Discard everything that depends on the nodes' attributes."""
         self._needs = None
+        self._allowed = []
         self._domains = {}
         self._tree = None
         self.other_pods_changed()
@@ -161,10 +168,9 @@ class CapacityModel:
     def _new_needs(self) -> PodNeeds:
         state = self._state
         nodes = state.node_columns()
-        snapshot = self._policy.snapshot(nodes, state.pod_columns(np.array(self._samples, dtype=np.int64)))
-        allowed = np.zeros((len(self._samples), len(nodes)), dtype=np.bool_)
-        for pod in range(len(allowed)):
-            allowed[pod] = allowed_nodes(self._policy, snapshot, pod) & nodes.alive
+        new_samples = np.array(self._samples[len(self._allowed) :], dtype=np.int64)
+        snapshot = self._policy.snapshot(nodes, state.pod_columns(new_samples))
+        self._allowed += [allowed_nodes(self._policy, snapshot, pod) & nodes.alive for pod in range(len(new_samples))]
         self._device_capacity = np.zeros((len(nodes), 0), dtype=np.int64)
         gpu_size = np.full(len(nodes), -1)
         if self._has_devices and nodes.devices is not None and nodes.devices.used.shape[1]:
@@ -174,7 +180,7 @@ class CapacityModel:
             request=state.pod_request,
             gpu_request=self._gpu_request,
             node_class=self._node_class,
-            allowed=allowed,
+            allowed=np.array(self._allowed, dtype=np.bool_).reshape(len(self._allowed), len(nodes)),
             gpu_size=gpu_size,
             trial_node=np.zeros(self._largest_job, dtype=np.int64),
             trial_units=np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64),

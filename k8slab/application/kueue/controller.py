@@ -248,6 +248,8 @@ class KueueController:
             return
         queue = self.kueue.queues[local_queue.cluster_queue]
         shape = self._shape(job, queue)
+        if queue.nodes is not None:
+            self._table.topology[job] = -1  # Kueue chooses its domain, so the job queue need not search for one.
         workload = Workload(job, queue, priority, now_ns, shape.pod_sets)
         self._shape_of[job] = shape
         self._workloads[job] = workload

@@ -26,7 +26,7 @@ from k8slab.domain.kueue.quota import Flavors, Workload
 from k8slab.domain.kueue.scheduler import Event, EventKind
 from k8slab.domain.kueue.topology import why_invalid
 from k8slab.errors import UnknownName
-from k8slab.experiments.kueue.applied_jobs import AppliedJob, Part, queued_controllers, workloads_of
+from k8slab.experiments.kueue.applied_jobs import AppliedJob, Part, queued_controllers, source_title, workloads_of
 from k8slab.experiments.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
 from k8slab.experiments.kueue.gating import MANAGED_LABEL
 from k8slab.experiments.kueue.job_pods import Admitted, resume, stop_pods, suspend
@@ -226,7 +226,7 @@ class _Admission:
     def _submit(self, job: AppliedJob, now_ns: int) -> None:
         first = job.controllers[0]
         level = self._priority(job.controllers)
-        self._check_local_queue(first, first.labels[QUEUE_LABEL])
+        self._check_local_queue(self._dump.expanded.get(source_title(first), first), first.labels[QUEUE_LABEL])
         queue, blocked = self._kueue.config.local_queues[f"{first.namespace}/{first.labels[QUEUE_LABEL]}"]
         pod_sets = []
         for name, parts in job.pod_sets.items():

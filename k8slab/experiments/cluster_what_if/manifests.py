@@ -14,11 +14,13 @@ from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import is_finished, owner_of
 from k8slab.datasets.kubernetes.sources import Item, Source, name_of, read_source, split_sources
 from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
 from k8slab.experiments.cluster_what_if import argo
 from k8slab.experiments.cluster_what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.experiments.cluster_what_if.checks.components import check_components, check_reloads
 from k8slab.experiments.cluster_what_if.checks.workloads import check_new_pods, refusal
+from k8slab.experiments.kueue.applied_jobs import source_title
 from k8slab.experiments.kueue.gating import report_gated_manifests
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.units import joined
@@ -107,6 +109,7 @@ def _add_files(dump: Dump, files: list[_File], rollouts: Mapping[ApiObject, str]
 def _accepted_pods(applied: list[ApiObject], before: Dump, dump: Dump) -> list[ApiObject]:
     """Undo the manifests that the API server refuses. Return the new pods and the template pods of the others."""
     pods = []
+    refused = set()
     for obj in applied:
         old = before.get(obj.kind, obj.full_name)
         if obj.kind in _RESTARTABLE and obj.previous is None and old is not None:
@@ -115,10 +118,15 @@ def _accepted_pods(applied: list[ApiObject], before: Dump, dump: Dump) -> list[A
         if reason := refusal(obj):
             dump.report.add("refused-manifest", f"{obj.title} ({reason})")
             dump.restore(obj, before)
+            refused.add(source_title(obj))
         elif obj.kind in CONTROLLER_KINDS:
             pods.append(template_pod(obj))
         elif obj.kind == "Pod" and (obj.previous is None or is_finished(obj.previous)):
             pods.append(obj)
+    # Kueue admits a job as a whole, so its other pods must not be evaluated as if they were all.
+    for obj in applied:
+        if QUEUE_LABEL in obj.labels and source_title(obj) in refused and dump.get(obj.kind, obj.full_name) is obj:
+            dump.restore(obj, before)
     return pods
 
 

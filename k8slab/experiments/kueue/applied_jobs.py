@@ -49,7 +49,7 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
     jobs: dict[str, list[ApiObject]] = {}
     for obj in (*dump.of("Deployment"), *dump.of("Job")):
         old = before.get(obj.kind, obj.full_name)
-        title = _title(obj)
+        title = source_title(obj)
         if obj is old or (obj.kind == "Deployment" and title == obj.title):
             continue
         is_plain_new_job = old is None and title == obj.title
@@ -62,7 +62,7 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
     return dict(sorted(jobs.items(), key=lambda item: item[1][0].number))
 
 
-def _title(controller: ApiObject) -> str:
+def source_title(controller: ApiObject) -> str:
     """Return the title of a controller, or that of the object for which it stands."""
     kind, _, name = controller.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")
     return f"{kind} {controller.namespace}/{name}" if name else controller.title

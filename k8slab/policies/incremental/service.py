@@ -36,6 +36,7 @@ _NOT_STORED: Final = "The pods are placed before they are stored, and the score 
 _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, which the compiled paths follow."
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
+_ASSIGNED: Final = "Kueue assigns a node to each pod, so a score index would not save time."
 _RESTRICTED: Final = "The pods must share a topology domain, and are evaluated on a snapshot of it."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
@@ -105,10 +106,15 @@ class PlacementService:
         self._numpy_decisions = numpy_decisions
         self._placers: dict[Policy, IndexedPlacer] = {}
         self._scans: dict[Policy, ScanCache] = {}
+        self._has_assigned_nodes = False
         self._general: Placer | None = None
         self._restricted: RestrictedPlacer | None = None
         self._last: IndexedPlacer | Placer | None = None
         self._attempts: Counter[tuple[str, str]] = Counter()
+
+    def expect_assigned_nodes(self) -> None:
+        """Do without the score index, because most pods will select one node, and each such class would rebuild it."""
+        self._has_assigned_nodes = True
 
     @property
     def paths(self) -> tuple[PathUse, ...]:
@@ -274,6 +280,8 @@ class PlacementService:
 
     def _cannot_index(self, policy: Policy) -> str:
         """Return the reason why a policy cannot have an `IndexedPlacer`, or ""."""
+        if self._has_assigned_nodes:
+            return _ASSIGNED
         if policy in self._placers:
             return ""
         if len(policy.profiles) > 1:

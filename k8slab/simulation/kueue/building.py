@@ -23,6 +23,7 @@ from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from k8slab.domain.resources import GPU, PODS, is_gpu
 from k8slab.domain.topology.columns import REQUEST_LABELS, request_of
 from k8slab.errors import InputError, UnknownName
+from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.jobs.elastic import has_size_ranges
 from k8slab.simulation.jobs.sources import BarePods
 from k8slab.simulation.kueue.settings import Kueue
@@ -45,6 +46,8 @@ def build_kueue(world: World, settings: Kueue) -> None:
     if settings.config.topologies:
         if world.scheduler.parts.topology is not None:
             raise InputError("both Kueue and the queue policy have a topology; expected only one of them")
+        if isinstance(world.scheduler.placer, PlacementService):
+            world.scheduler.placer.expect_assigned_nodes()
         watcher = NodeWatcher(world.state, world.scheduler.parts.table, settings.config)
     kueue = KueueScheduler(settings.config, settings.eviction_delay_ns, watcher.usage if watcher else None)
     controller = KueueController(kueue, world.scheduler, ManagedJobs(queues, template, templates), watcher)
