@@ -167,8 +167,8 @@ class NodeUsage:
         for group in groups:
             found = self._place_group(group, free)
             if isinstance(found, str):
-                subject = f"its pod set {group.workers.name}" if len(groups) > 1 else "it"
-                return Misfit(group.flavor, f"For {subject}, the topology of flavor {group.flavor} has {found}.")
+                start = f"For its pod set {group.workers.name}, the" if len(groups) > 1 else "The"
+                return Misfit(group.flavor, f"{start} topology of flavor {group.flavor} has {found}.")
             for assigned in found.values():
                 np.subtract.at(free, assigned.nodes, self._vector(assigned.needs))
             placement |= found

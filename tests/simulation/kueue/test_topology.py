@@ -100,7 +100,7 @@ def test_kueue_and_the_queue_policy_give_the_same_run():
 
 def test_wait_for_a_rack_is_explained():
     result = run(trace(*SCATTERED, topology_key="rack"), kueue=kueue())
-    assert "the topology of flavor tas has room for 1 of 2 pods in one rack." in result.explain_job("z")
+    assert "The topology of flavor tas has room for 1 of 2 pods in one rack." in result.explain_job("z")
 
 
 def test_kueue_preempts_only_what_frees_a_rack():
