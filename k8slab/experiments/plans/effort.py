@@ -63,6 +63,8 @@ class Effort:
             end = packing.totals[EFFORT] + per_round * _ROUNDS // 2
             for start in range(0, len(first), _NODES_PER_CALL):
                 ejections = _FIRST_EJECTIONS if packing.totals[EFFORT] < end else 0
+                if not ejections and fleet.domains:
+                    break  # Even without ejections, each step would try the loss of every node or zone.
                 close_in_turn(model, packing, fleet, search, first[start : start + _NODES_PER_CALL], ejections)
                 bar.tick()
             typical = float(np.median(fleet.cost[fleet.is_optional]))
