@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -102,8 +103,7 @@ class WorkloadController(WorkloadPods):
         self._replicas.append(spec.replicas)
         self._pods.append([])
         self._made.append(0)
-        self._starts.append((spec.start_ns, owner))
-        self._starts.sort()
+        insort(self._starts, (spec.start_ns, owner))
         if spec.kind == "DaemonSet":
             self.daemon_sets.owners.append(owner)
         if spec.kind == "StatefulSet":

@@ -144,10 +144,11 @@ class _Reader:
         resources, request, room = self._amounts()
         masks: dict[bytes, int] = {}
         mask_of = []
+        room_by_resource = np.ascontiguousarray(np.maximum(room, 0).T)
         for number in self._classes():
             allowed = self._read_class(number)
             if self._offered is not None:
-                allowed &= self._offered & (request[number] <= np.maximum(room, 0)).all(axis=1)
+                allowed &= self._offered & (request[number, :, None] <= room_by_resource).all(axis=0)
             mask_of.append(masks.setdefault(allowed.tobytes(), len(masks)))
         self._read_ports()
         self._read_shared_volumes()
