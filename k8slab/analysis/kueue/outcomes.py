@@ -270,7 +270,8 @@ class KueueOutcomes:
         after = {EventKind.EVICT: " after a preemption", EventKind.REQUEUE: " after a timeout"}.get(cause.kind, "")
         if cause.reason == NODE_FAILURES:
             after = " after the loss of a node"
-        return f"waits for quota {span}{after}. At {format_duration(at_ns)}: {reason}"
+        wanted = "quota" if cause.workload.queue.nodes is None else "admission"
+        return f"waits for {wanted} {span}{after}. At {format_duration(at_ns)}: {reason}"
 
     def notices(self) -> list[Notice]:
         """Describe unused inputs, preemption cycles, and the jobs that are left without quota or without room."""

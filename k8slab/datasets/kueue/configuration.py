@@ -13,6 +13,8 @@ from k8slab.units import configured_duration_ns
 
 _INT32: Final = 2**31 - 1
 _DISABLE_PODS_READY: Final = "DisableWaitForPodsReady"
+# It is on by default, but Configurations from before Kueue 0.14 name it.
+_TOPOLOGY_AWARE: Final = "TopologyAwareScheduling"
 
 
 def configuration_of(dump: Dump) -> Fields:
@@ -45,7 +47,7 @@ def wait_for_pods_ready(settings: Fields, report: Report) -> WaitForPodsReady | 
     """Return the settings of waitForPodsReady, or None if it is off. Report the other feature gates."""
     gates = settings.inside("featureGates")
     for name in gates.content:
-        if name != _DISABLE_PODS_READY:
+        if name != _DISABLE_PODS_READY and not (name == _TOPOLOGY_AWARE and gates.flag(name)):
             report.add("unmodeled-field", f"featureGates.{name} in {settings.owner.title}")
     fields = settings.inside("waitForPodsReady")
     if gates.flag(_DISABLE_PODS_READY) or not _is_enabled(fields):

@@ -66,7 +66,7 @@ def _annotated_slices(annotations: Fields) -> tuple[Slice, ...]:
         return _layers(Fields(annotations.owner, {_SLICE_LAYERS: layers}, annotations.path), _SLICE_LAYERS)
     if not has_one_layer:
         return ()
-    size = annotations.text(_SLICE_SIZE)
+    size = annotations.required_text(_SLICE_SIZE)
     if not (size.isascii() and size.isdecimal() and len(size) < 10 and int(size)):
         annotations.fail(_SLICE_SIZE, annotations.get(_SLICE_SIZE), "a whole number of 1 or more")
     return (Slice(annotations.required_text(_SLICE_LEVEL), int(size)),)

@@ -377,7 +377,7 @@ class ChangeAnswer(Answer):
         if self.later_cycles is not None and self.later_cycles.repeating:
             sentences.append("The descheduler does not stop evicting.")
         if refused := [item.workload for item in self.untested_findings if item.finding == NOT_ADMITTED]:
-            sentences.append(f"Kueue has no quota for {_listed(refused)}.")
+            sentences.append(f"Kueue does not admit {_listed(refused)}.")
         sentences += _describe_outcomes(self.pods)
         if self.verdict != SAFE and self.outages:
             sentences.append(f"There is an outage of {_listed(self.outages)}.")

@@ -7,6 +7,7 @@ adds that label in a namespace with a LocalQueue named "default". Source: pkg/co
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from difflib import get_close_matches
 from functools import cached_property
 from typing import Any, Final
 
@@ -14,7 +15,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import KUEUE_INTEGRATIONS
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
-from k8slab.datasets.kubernetes.kinds.nested import list_items, metadata_keys
+from k8slab.datasets.kubernetes.kinds.nested import list_items, metadata_keys, nested_fields
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.report import Report
@@ -112,10 +113,9 @@ def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: S
         return ", ".join(_kueue_keys(obj.content)) or scope.why_unlabeled_wait(namespace)
     # A copy of such a label elsewhere, as in the pod template, has no effect once the job itself has it.
     simulated = [key for key in (QUEUE_LABEL, PRIORITY_LABEL) if labels.get(key)]
-    # Topology annotations count only in pod templates, so the job's own are probably a mistake.
-    simulated += [key for key in TOPOLOGY_ANNOTATIONS if job.inside("metadata", "annotations").get(key) is None]
+    simulated += [key for key in TOPOLOGY_ANNOTATIONS if key in _pod_annotations(obj.content)]
     if others := [key for key in _kueue_keys(obj.content) if key not in simulated]:
-        return ", ".join(others)
+        return ", ".join(map(_with_hint, others))
     if not scope.manages(integration):
         return f"the Configuration lacks the integration {integration}"
     if not scope.manages_namespace(namespace):
@@ -125,6 +125,23 @@ def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: S
     if owner_of(obj):
         return "Kueue may manage its owner instead"
     return _unsimulated_ray_field(obj) if integration.startswith("ray.io/") else ""
+
+
+def _pod_annotations(content: Any) -> set[str]:
+    """Return the keys of the annotations of the pod templates in an object."""
+    keys: set[str] = set()
+    for _, value in nested_fields(content):
+        if isinstance(value, Mapping) and isinstance(value.get("spec"), Mapping) and "containers" in value["spec"]:
+            keys.update(ApiObject("Pod", value).metadata.inside("annotations").content)
+    return keys
+
+
+def _with_hint(key: str) -> str:
+    if key in TOPOLOGY_ANNOTATIONS:
+        return f"{key} has an effect only as an annotation of a pod template"
+    if close := get_close_matches(key, TOPOLOGY_ANNOTATIONS, n=1, cutoff=0.9):
+        return f"{key} is unknown; did you mean {close[0]}?"
+    return key
 
 
 def _unsimulated_ray_field(obj: ApiObject) -> str:

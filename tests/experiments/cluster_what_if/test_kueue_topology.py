@@ -74,7 +74,7 @@ def test_placement_equals_the_recording(name):
 
 
 def test_job_that_fits_no_rack_is_explained():
-    answer = ClusterWhatIf(racks()).apply(job(3))
+    answer = ClusterWhatIf([*racks(), configuration(featureGates={"TopologyAwareScheduling": True})]).apply(job(3))
     assert (answer.ok, answer.unevaluated, len(answer.pods)) == (False, (), 0)
     assert "has room for 2 of 3 pods in one rack, even if no other workload is admitted." in answer.text
     assert "has no level row" in ClusterWhatIf(racks()).apply(job(1, request={"preferred-topology": "row"})).text
@@ -168,6 +168,15 @@ def test_invalid_annotations_are_an_error(annotations):
         ClusterWhatIf(racks()).apply(job(2, request=annotations))
 
 
+def test_misplaced_or_misspelled_request_is_unevaluated_with_a_hint():
+    as_label = job(2)
+    metadata = as_label["spec"]["template"]["metadata"]
+    metadata["labels"] = metadata.pop("annotations")
+    what_if = ClusterWhatIf(racks())
+    assert "only as an annotation of a pod template" in what_if.apply(as_label).unevaluated[0].message
+    assert "did you mean" in what_if.apply(job(2, request={"requierd-topology": "rack"})).unevaluated[0].message
+
+
 def test_slices_of_two_layers_stay_together():
     layers = json.dumps([{"topology": "rack", "size": 6}, {"topology": HOST, "size": 3}])
     answer = ClusterWhatIf(racks()).apply(job(12, cpu=1, request={"slice-required-topology-constraints": layers}))
@@ -184,7 +193,7 @@ def ray_cluster(workers):
 def other_kinds(workers):
     """Return jobs with one pod and some workers, of 2 cores each. All are suspended, as users write them."""
     roles = {"Worker": {"replicas": workers, "template": template(2)}, "Master": {"template": template(2)}}
-    submitter = {"submitterPodTemplate": template(0), "shutdownAfterJobFinishes": True}
+    submitter = {"submitterPodTemplate": template(0, restartPolicy="Never"), "shutdownAfterJobFinishes": True}
     group_of_pods = {"size": workers + 1, "workerTemplate": template(2)}
     return [
         queued("kubeflow.org/v1", "PyTorchJob", pytorchReplicaSpecs=roles, runPolicy={"suspend": True}),

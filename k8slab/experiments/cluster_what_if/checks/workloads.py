@@ -12,6 +12,7 @@ from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.columns import node_table
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, node_of
 from k8slab.datasets.kubernetes.report import Report
@@ -101,7 +102,9 @@ def refusal(obj: ApiObject) -> str:
     if obj.kind != "Job" and not selects(_selector(obj), template_pod(obj).labels):
         return "its selector does not match the labels of its template"
     restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
-    if restart_policy and (restart_policy == "Always") == (obj.kind == "Job"):
+    # An operator that creates the pods itself has other rules than the controller that stands for it.
+    is_stand_in = bool(obj.metadata.inside("annotations").get(EXPANDED_FROM))
+    if restart_policy and not is_stand_in and (restart_policy == "Always") == (obj.kind == "Job"):
         return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
     if reason := _invalid_resources(obj.spec.inside("template", "spec")):
         return reason
