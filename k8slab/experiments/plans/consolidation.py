@@ -152,18 +152,18 @@ class Consolidation:
         while True:
             moved = np.flatnonzero(~is_open[home])
             rows = self._rows[moved]
-            verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
-            rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
-            reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
-            if not rejected:
-                rejected = cluster.beyond_retries(rows)
+            if rejected := cluster.beyond_retries(rows):
                 reasons = dict.fromkeys(rejected, JOB_FAILS)
+            else:
+                verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
+                rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
+                if not rejected:
+                    node_of = home.copy()
+                    node_of[moved] = verifier.node_of
+                    return Solution(node_of, is_open), moved[verifier.sequence]
+                reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
             for pod, reason in reasons.items():
                 self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
-            if not rejected:
-                node_of = home.copy()
-                node_of[moved] = verifier.node_of
-                return Solution(node_of, is_open), moved[verifier.sequence]
             # Each node that stays also takes the rejected pods of others.
             homes = np.unique(home[moved[rejected]])
             is_open[homes[: (len(homes) + 1) // 2]] = True

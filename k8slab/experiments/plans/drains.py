@@ -35,7 +35,7 @@ _PODS_IN_ALL_SHUFFLES: Final = 100_000
 # later one gives up twice as many nodes as the last, which ends the search soon.
 _CAREFUL_SIMULATIONS: Final = 6
 _SMALL_CLUSTER: Final = 2000
-# The share of a drain's nodes that is given up at once, because a failed simulation of a large drain takes long.
+# The share of a tight drain's nodes that is given up at once, because a failed simulation of a large drain takes long.
 _MARGIN: Final = 0.01
 # A node that stays makes room for the failing pods of about so many nodes.
 _RELIEF: Final = 3
@@ -45,7 +45,7 @@ _CHANCE: Final = "depends-on-order"
 class ConfirmedDrain(NamedTuple):
     """The nodes whose drain is ok, in order, and that drain.
 
-    order_dependent : the end of `nodes`, from the first one of which a pod fails in some shuffled order
+    order_dependent : those of `nodes` of which a pod fails in some shuffled order
     unevaluated     : why the drain of more nodes could not be confirmed
     """
 
@@ -133,7 +133,8 @@ class DrainSearch:
         if walks and not self._effort.interrupted:
             nodes = self._enlarged(nodes, ceiling, walks)
             nodes = self._less_fragile(nodes, ceiling)
-        return nodes[: len(nodes) - int(_MARGIN * len(nodes))]
+        is_tight = self._cost[nodes].sum() < ceiling - TOLERANCE
+        return nodes[: len(nodes) - int(_MARGIN * len(nodes))] if is_tight else nodes
 
     def _enlarged(self, nodes: Ints, ceiling: float, walks: int) -> Ints:
         """Return a drain that costs more, if walks find one. The step grows with each success."""
@@ -175,7 +176,7 @@ class DrainSearch:
     def _order_dependent(self, nodes: Ints) -> Ints:
         none = self._orders._replace(counts=np.zeros_like(self._orders.counts))
         blame = self._estimate.blame(nodes, self._estimate.with_shuffled(none, self._shuffles[-1], by_node=True))
-        return nodes[np.cumsum(blame) > 0]
+        return nodes[blame > 0]
 
     def _reduced(self, nodes: Ints, blame: Floats, count: int) -> Ints:
         """Return a drain without the `count` nodes that have the most blame for their cost."""

@@ -46,12 +46,14 @@ class Verifier:
         """Place pods on their entries of `wanted`, or else on any open node. Return those for which there is none.
 
         Spread and affinity depend on the order, so rejected pods are tried again for as long as any other is placed.
+        They are shuffled, because a round over pods that are sorted by zone places only about one in each zone.
         """
         waiting = list(pods)
+        random = np.random.default_rng(0)
         wanted = np.where(is_open[wanted], wanted, -1) if is_open.any() else np.full(len(wanted), -1)
         while len(rejected := [pod for pod in waiting if not self._try(pod, int(wanted[pod]))]) < len(waiting):
-            waiting = rejected
-        return [pod for pod in waiting if not self._try(pod, self._first_feasible(pod, is_open))]
+            waiting = random.permutation(np.array(rejected, dtype=np.int64)).tolist()
+        return [pod for pod in sorted(waiting) if not self._try(pod, self._first_feasible(pod, is_open))]
 
     def relocate(self, pod: int, node: int) -> bool:
         """Move a placed pod to a node if it passes the filters there, and return whether it does."""

@@ -8,6 +8,7 @@ import pytest
 
 import k8slab
 from k8slab.experiments.cluster_what_if.change import Change
+from k8slab.experiments.plans.answers.plan import DRAIN
 from k8slab.experiments.plans.drain_estimate import DrainEstimate
 from k8slab.experiments.plans.model import read_problem
 from k8slab.experiments.plans.settled import Settled
@@ -47,11 +48,11 @@ def test_plan_drains_the_nodes_in_an_order_that_works():
     assert "kubectl drain --ignore-daemonsets --delete-emptydir-data b a" in plan.commands
 
 
-def test_nodes_that_depend_on_chance_are_cordoned_first_and_drained_last():
-    plan = replace(what_if(TIGHT).consolidate(), order_dependent=["a"])
-    assert "The last one may have to stay" in plan.headline
-    steps = [(line.split()[1], line.split()[-1]) for line in plan.commands if not line.startswith("#")]
-    assert steps == [("cordon", "a"), ("drain", "b"), ("drain", "a")]
+def test_nodes_that_depend_on_chance_are_drained_singly_in_their_turn():
+    plan = replace(what_if(TIGHT).consolidate(), order_dependent=["b"])
+    assert "1 of them may have to stay" in plan.headline
+    steps = [line.replace(DRAIN, "drain") for line in plan.commands if not line.startswith("#")]
+    assert steps == ["kubectl cordon b a", "drain b", "drain a"]
 
 
 @pytest.mark.long

@@ -1,6 +1,7 @@
 """The kernels on a model that was read from the plugins, against those plugins and against plain Python."""
 
 import random
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -71,3 +72,16 @@ def test_next_node_visits_every_node_once():
         for _ in range(count):
             cycle.append(next_node(cycle[-1], count))
         assert sorted(cycle[1:]) == list(range(count))
+
+
+def test_spread_pods_that_are_sorted_by_zone_need_few_rounds_of_verification(monkeypatch):
+    selector = {"matchLabels": {"app": "web"}}
+    spread = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": selector}
+    case = case_of("xyz", app("web", 10, "a" * 40 + "b" * 40 + "c" * 40, spec={"topologySpreadConstraints": [spread]}))
+    cluster = Settled(what_if(case)._baseline())
+    rows = cluster.relocating[np.argsort(cluster.state.pod_node[cluster.relocating])]
+    verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
+    admits = Mock(wraps=verifier.admits)
+    monkeypatch.setattr(verifier, "admits", admits)
+    assert verifier.place(range(120), cluster.state.pod_node[rows], cluster.nodes.alive) == []
+    assert admits.call_count < 5 * 120

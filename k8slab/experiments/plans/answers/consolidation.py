@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any
 
 import pandas as pd
@@ -30,8 +31,8 @@ class ConsolidationPlan(Plan):
     drain : ChangeAnswer or None
         The simulated drain of `drainable`, unless that is empty.
     order_dependent : list of str
-        The last nodes of `drainable`, of which some may have to stay if ties or the order of a node's pods differ from
-        the simulation. This is an estimate from random orders.
+        The nodes of `drainable` that may have to stay if ties or the order of a node's pods differ from the
+        simulation. This is an estimate from random orders.
     """
 
     removed: list[str]
@@ -62,13 +63,14 @@ class ConsolidationPlan(Plan):
         if len(self.drainable) > 1:
             lines.append("# Keep the order of the nodes, because it decides where their pods go.")
         if self.order_dependent:
-            # Otherwise the pods of the first drain would land on these nodes.
-            lines.append(f"kubectl cordon {shlex.join(self.order_dependent)}")
-        if first := [node for node in self.drainable if node not in self.order_dependent]:
-            lines.append(f"{DRAIN} {shlex.join(first)}")
-        if self.order_dependent:
-            lines.append("# Run these one at a time. If a pod stays Pending, uncordon the node and keep it.")
-            lines += [f"{DRAIN} {shlex.quote(node)}" for node in self.order_dependent]
+            # Otherwise the pods of one command would land on the nodes of the next.
+            lines.append(f"kubectl cordon {shlex.join(self.drainable)}")
+        for may_stay, nodes in groupby(self.drainable, key=self.order_dependent.__contains__):
+            if may_stay:
+                lines.append("# Run these one at a time. If a pod stays Pending, uncordon the node and keep it.")
+                lines += [f"{DRAIN} {shlex.quote(node)}" for node in nodes]
+            else:
+                lines.append(f"{DRAIN} {shlex.join(nodes)}")
         return [*lines, "# When the evicted pods are ready again, remove the drained nodes from their node groups."]
 
     @property
@@ -80,9 +82,8 @@ class ConsolidationPlan(Plan):
             return f"A plain drain can remove none of the {counted(self._node_count, 'node')}."
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
         result = f"{len(self.drainable):,} of {counted(self._node_count, 'node')} can be drained together{saving}."
-        if count := len(self.order_dependent):
-            which = "The last one" if count == 1 else f"Some of the last {count:,}"
-            return f"{result} {which} may have to stay, depending on chance in the scheduler."
+        if self.order_dependent:
+            return f"{result} {len(self.order_dependent):,} of them may have to stay if pods come in an unlucky order."
         return result
 
     def _details(self) -> list[str]:
