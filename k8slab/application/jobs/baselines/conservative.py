@@ -71,8 +71,8 @@ class ConservativeBackfilling:
                 end_s = now_s + max(job.attained_s, _MIN_OVERRUN_S)
                 reserved[job] = _Reservation(now_s, end_s, request(job, job.size))
         profile = _Profile(now_s, resources, list(reserved.values()))
-        was_missed = any(job in reserved and reserved[job].start_s < now_s - _TOLERANCE_S for job in waiting)
-        if was_missed or profile.is_overbooked():
+        missed = {job for job in waiting if job in reserved and reserved[job].start_s < now_s - _TOLERANCE_S}
+        if missed or profile.is_overbooked():
             for job in waiting:
                 reserved.pop(job, None)
             profile = _Profile(now_s, resources, list(reserved.values()))
@@ -81,7 +81,9 @@ class ConservativeBackfilling:
                 if not may_move:
                     continue
                 profile.add(reserved[job], 1)
-            reserved[job] = profile.earliest(job.estimate_s - job.done_s, request(job, usual_size(job)))
+            # A very short job that finds no node would otherwise be retried without a pause.
+            length_s = max(job.estimate_s - job.done_s, _MIN_OVERRUN_S if job in missed else 0.0)
+            reserved[job] = profile.earliest(length_s, request(job, usual_size(job)))
             profile.add(reserved[job], -1)
         later = {job: reserved[job].start_s for job in waiting if reserved[job].start_s > now_s + _TOLERANCE_S}
         if later:
