@@ -209,7 +209,7 @@ class QueuePolicy:
 
 def _needs_two_arguments(function: Callable[..., Any]) -> bool:
     try:
-        parameters = inspect.signature(function).parameters.values()
+        parameters = inspect.signature(function, follow_wrapped=False).parameters.values()
     except ValueError:  # some built-in functions have no signature
         return False
     return sum(item.kind is item.POSITIONAL_OR_KEYWORD and item.default is item.empty for item in parameters) == 2

@@ -7,14 +7,14 @@ from copy import deepcopy
 from dataclasses import replace
 from functools import partial
 from types import FunctionType, MethodType, SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy
 from k8slab.application.jobs.speed import Speed
 from k8slab.domain.notices import Notice
 from k8slab.policies.source_code import is_user_module, loaded_values, with_variables
 
-_SCALARS = (int, float, str, bool, type(None))
+_SCALARS: Final = (int, float, str, bool, type(None))
 
 
 class OwnFunctions(NamedTuple):

@@ -1,6 +1,6 @@
 """One object of the user allocates, sets speeds, hears of jobs, rejects them and chooses GPUs."""
 
-from functools import partial
+from functools import partial, wraps
 
 import pandas as pd
 import pytest
@@ -97,6 +97,14 @@ def test_speed_that_cannot_reach_the_copy_is_reported():
 def test_allocator_is_not_taken_for_an_order():
     with pytest.raises(InputError, match=r"pass QueuePolicy\(allocate="):
         QueuePolicy(Scheduler())
+
+
+def test_decorator_may_supply_the_second_argument_of_an_order():
+    def weighted(job, weight):
+        return weight * job.estimate_s
+
+    order = wraps(weighted)(lambda job: weighted(job, -1))
+    assert run(pool(1, duration=[10, 20]), QueuePolicy(order)).frames.jobs["start_s"].tolist() == [20, 0]
 
 
 def test_hooks_are_called_between_rounds_and_the_copy_can_be_read():
