@@ -56,7 +56,8 @@ class TrialPlots(PlotNamespace):
         ax.set_yticks(rows, [", ".join(cells) for cells in key_cells(trials.keys)])
         ax.set_ylim(len(rows) - 0.5, -0.5)
         style.thousands(ax.xaxis)
-        heading, note = style.sentence(result.heading(metric)), seeds_note(intervals["seeds"].to_numpy())
+        heading = style.sentence(result.heading(metric))
+        note = seeds_note(intervals["seeds"].to_numpy(), "sample" if trials.blocks else "seed")
         note += ", with 95 % confidence intervals. Gray points are runs." if values.shape[1] > 1 else "."
         return style.finish(ax, heading, heading, "", note=note, grid="x")
 

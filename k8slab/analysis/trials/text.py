@@ -24,10 +24,10 @@ def run_heading(metric: str, unit: str) -> str:
     return metric_label(metric) + (f" ({unit_symbol(unit)})" if unit_symbol(unit) else "")
 
 
-def seeds_note(seeds: Ints) -> str:
-    """Say how many seeds the means of a plot cover."""
+def seeds_note(seeds: Ints, noun: str = "seed") -> str:
+    """Say how many seeds or samples the means of a plot cover."""
     counts = f"{seeds.min():,} to {seeds.max():,}" if np.ptp(seeds) else f"{seeds.max():,}"
-    return f"Means over {counts} seeds" if seeds.max() > 1 else "One seed"
+    return f"Means over {counts} {noun}s" if seeds.max() > 1 else f"One {noun}"
 
 
 class NumberFormat:
