@@ -16,6 +16,7 @@ from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.selection import SelectingQueue
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
+from k8slab.domain.topology.placement import DomainTree, fitting_pods, place
 from k8slab.errors import PluginError
 from k8slab.state.columns import SUCCEEDED
 from k8slab.state.past import NotRecorded
@@ -95,6 +96,8 @@ class PastQueue:
     def why_held(self, job: int) -> Finding | None:
         """Say why a job that fits did not start, or return None if the queue gives no reason."""
         queue = self._queue
+        if room := self._lacking_room(job):
+            return Finding(Cause.FRAGMENTED, f"The topology of queue {queue.name} had {room}.")
         if queue.allocate is not None:
             when = "last call" if queue.every is None else f"last round, which it holds every {queue.every}"
             return Finding(Cause.QUEUE_ORDER, f"Queue {queue.name} had not allocated these pods in its {when}.")
@@ -111,6 +114,22 @@ class PastQueue:
             if not fit.fits and self._blocks(fit):
                 return self._behind_unknown(head) if before is None else self._behind(job, head, fit)
         return None
+
+    def _lacking_room(self, job: int) -> str:
+        """Return what the queue's topology had room for if that was too little, or "". It knows paths and slices."""
+        placer = self._scheduler.parts.topology
+        if placer is None or job in placer.declined:
+            return ""
+        demand = self.demand(job)
+        request = placer.requests[job]
+        if request.why_invalid(demand.needed):
+            return ""
+        fit = Fit(self._filters, demand)
+        levels = self._scheduler.parts.model.levels
+        tree = DomainTree(levels, self._filters.nodes(all_available=False).labels, self._state.node_count)
+        pods = fitting_pods(fit.free.T, self._state.pod_request[demand.pods].min(axis=0)) * fit.matching
+        found = place(tree, request, demand.needed, pods[tree.nodes])
+        return found if isinstance(found, str) else ""
 
     def _behind_unknown(self, blocked: int) -> Finding | None:
         """Without the order, the queue is the cause by exclusion, unless a store can delay the scheduler too."""

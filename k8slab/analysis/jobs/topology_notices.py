@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.jobs.topology import TopologyPlacer
 from k8slab.datasets.workload import Workload
 from k8slab.domain.job_columns import PREFERRED_TOPOLOGY, SLICE_TOPOLOGY
 from k8slab.domain.notices import Notice
@@ -14,15 +17,7 @@ def topology_notices(world: World) -> list[Notice]:
     """Return notices on the requests that no topology has served, and on the jobs that a topology could not place."""
     scheduler = world.scheduler
     if isinstance(scheduler, JobScheduler) and scheduler.parts.topology is not None:
-        declined = scheduler.parts.topology.declined
-        if not declined:
-            return []
-        example = scheduler.parts.table.name_of(min(declined))
-        message = (
-            f"The placement policy, not the topology, placed {counted(len(declined), 'job')} with unequal pods or "
-            f"inter-pod constraints, such as {example}. It has kept only a required level."
-        )
-        return [Notice("topology-declined", message, len(declined))]
+        return list(_queue_notices(scheduler.parts.topology, scheduler))
     if world.parts.kueue is not None and world.parts.kueue.kueue.nodes is not None:
         return []
     traces = [part for part in world.workload_parts if isinstance(part, Workload)]
@@ -31,3 +26,18 @@ def topology_notices(world: World) -> list[Notice]:
         return []
     message = f"Ignored {joined(columns)}, which needs a Topology in the queue policy or in Kueue's configuration."
     return [Notice("topology-unused", message)]
+
+
+def _queue_notices(placer: TopologyPlacer, scheduler: JobScheduler) -> Iterator[Notice]:
+    if declined := placer.declined:
+        example = scheduler.parts.table.name_of(min(declined))
+        message = (
+            f"The placement policy, not the topology, placed {counted(len(declined), 'job')} with unequal pods or "
+            f"inter-pod constraints, such as {example}. It has kept only a required level."
+        )
+        yield Notice("topology-declined", message, len(declined))
+    if scheduler.has_autoscaler and any(request.required or request.slices for request in placer.requests):
+        message = (
+            "Node autoscalers see pods one by one, so they add no node that only a required level or a slice needs."
+        )
+        yield Notice("topology-no-scale-up", message)

@@ -76,19 +76,20 @@ class Topology:
 class TopologyPlacer:
     """Chooses the nodes of jobs. The placement policy can only refuse them, so its scores play no part.
 
+    requests : by job
     declined : the jobs that are left to the placement policy, because counting pods cannot decide where they fit
     """
 
     def __init__(self, parts: QueueParts, topology: Topology) -> None:
         self._parts = parts
         self._topology = topology
-        self._requests: list[TopologyRequest] = []
+        self.requests: list[TopologyRequest] = []
         self.declined: set[int] = set()
 
     def read_new_jobs(self) -> None:
         """Read the requests of the jobs that the table has gained. Raises InputError if one is invalid."""
         table = self._parts.table
-        jobs = np.arange(len(self._requests), table.count)
+        jobs = np.arange(len(self.requests), table.count)
         leaders = self._parts.state.pod_columns(table.leaders(jobs))
         default = self._topology.default_request
         for index, job in enumerate(jobs.tolist()):
@@ -97,7 +98,7 @@ class TopologyPlacer:
                 raise InputError(f"job {table.name_of(job)}: {reason}")
             if reason := request.why_unsuited(self._topology.levels):
                 raise InputError(f"job {table.name_of(job)}: the topology of queue {self._parts.queue.name} {reason}")
-            self._requests.append(request)
+            self.requests.append(request)
             if request.required:  # Backfilling and preemption then make room within one domain.
                 table.topology[job] = table.topology_keys.setdefault(request.required, len(table.topology_keys))
 
@@ -105,7 +106,7 @@ class TopologyPlacer:
         """Return whether the pods have no inter-pod constraints, and are equal but for a smaller last one."""
         parts = self._parts
         is_countable = parts.state.plain(waiting.pods).all() and parts.model.is_exact(waiting) and not parts.force
-        if is_countable and not (self._requests[job].slices and self._has_leader(waiting.pods)):
+        if is_countable and not (self.requests[job].slices and self._has_leader(waiting.pods)):
             return True
         self.declined.add(job)
         return False
@@ -137,7 +138,7 @@ class TopologyPlacer:
     def _assign(self, job: int, waiting: WaitingJob, free: Ints, limits: Ints) -> Ints | None:
         """Return the nodes by the free resources, int64[N, R]. `limits`, int64[N], has the most pods of each node."""
         tree = self._parts.model.tree
-        request = self._requests[job]
+        request = self.requests[job]
         first, last = self._parts.state.pod_request[waiting.pods[[0, -1]]]
         # With the node as the last level, each leaf is one node.
         fitting = fitting_pods(free, first)

@@ -23,7 +23,7 @@ class ImportedSpec(WorkloadSpec):
     first_ordinal : spec.ordinals.start of a StatefulSet
     rejection     : why the API server rejects the template; "" if it does not
     by_age        : the names of the pods in the input, in the order in which their age lets a scale-down delete them
-    node_selectors : if not empty, the new pods take these in turn
+    node_selectors : those of the first pods that it creates, if Kueue has assigned nodes to them
     """
 
     imported: ClassVar[bool] = True
@@ -33,8 +33,9 @@ class ImportedSpec(WorkloadSpec):
     node_selectors: tuple[tuple[tuple[str, str], ...], ...] = ()
 
     def assigned_specs(self, numbers: Sequence[int]) -> Codes[PodSpec]:
-        """Return the constraints of the pods with these numbers. Requires `node_selectors`."""
-        selectors = (self.node_selectors[number % len(self.node_selectors)] for number in numbers)
+        """Return the constraints of the pods with these numbers. A replacement is tied to no node."""
+        assigned = self.node_selectors
+        selectors = (assigned[number] if number < len(assigned) else self.spec.node_selector for number in numbers)
         return Codes.of(replace(self.spec, node_selector=selector) for selector in selectors)
 
     def selects_nodes(self, labels: Mapping[str, Codes[str]], names: Names) -> Mask:

@@ -9,6 +9,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
+from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
 from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIELDS, Fields, TraceFormat
 from k8slab.datasets.traces.parents import read_parents
@@ -30,7 +31,7 @@ from k8slab.units import joined
 _MIN_PLAUSIBLE_BYTES: Final = 4 * 2**20
 _COMPARED_ROWS: Final = 1000
 _REQUESTS: Final = {CPU: "cpu_milli", MEMORY: "memory_bytes", GPU: "gpu_milli"}
-_READ_BY_SIMULATIONS: Final = (*SIZE_RANGES, PREFERRED_TOPOLOGY, SLICE_TOPOLOGY, SLICE_SIZE)
+_TOPOLOGY_COLUMNS: Final = {squash(name): name for name in (PREFERRED_TOPOLOGY, SLICE_TOPOLOGY, SLICE_SIZE)}
 _OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, for queues, speeds and Kueue, which can read them."
 
 
@@ -54,8 +55,15 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
         jobs["priority"] = np.nan_to_num(fields.whole_numbers("priority", minimum=1 - 2**31))
     parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields, jobs)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
+    for heading in list(others):
+        if (name := _TOPOLOGY_COLUMNS.get(squash(heading), heading)) not in others:
+            others[name] = others.pop(heading)
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
-    used = (*_READ_BY_SIMULATIONS, *(fields.headings.get(name) for name in ("deadline", "due_in") if deadlines))
+    used = (
+        *SIZE_RANGES,
+        *_TOPOLOGY_COLUMNS.values(),
+        *(fields.headings.get(name) for name in ("deadline", "due_in") if deadlines),
+    )
     unused = [name for name in others if name not in used]
     rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
     others |= deadlines

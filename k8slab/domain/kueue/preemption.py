@@ -106,7 +106,9 @@ def _candidates(
                 yield other
 
 
-def _fill_back(queue: Queue, wanted: Usage, removed: Victims, has_room: RoomTest, *, may_borrow: bool) -> Victims:
+def _fill_back(
+    queue: Queue, wanted: Usage, removed: Victims, has_room: RoomTest = None, *, may_borrow: bool
+) -> Victims:
     """Spare the removed workloads that need not go, latest first, and restore the usage of all."""
     # The last one made the preemptor fit, so it is needed.
     for workload in reversed(list(removed)[:-1]):

@@ -35,6 +35,15 @@ def pod_set_groups(pod_sets: Sequence[PodSet]) -> list[list[PodSet]]:
     return [sorted(group, key=lambda pod_set: -pod_set.size) for group in groups.values()]
 
 
+def uneven_slices(pod_sets: Sequence[PodSet]) -> str:
+    """Describe a pod set that has pods beyond its last whole slice, or return "". Kueue admits it without those."""
+    for pod_set in pod_sets:
+        slices = pod_set.topology.slices if pod_set.topology else ()
+        if slices and pod_set.size > slices[0].size and pod_set.size % slices[0].size:
+            return f"the slice size {slices[0].size} does not divide {pod_set.size}"
+    return ""
+
+
 def why_invalid(pod_sets: Sequence[PodSet]) -> str:
     """Return why the topology requests of a workload cannot be served by any topology, or ""."""
     for pod_set in pod_sets:

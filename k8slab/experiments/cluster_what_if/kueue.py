@@ -24,7 +24,7 @@ from k8slab.domain.kueue.explanation import flavor_text, why_pending
 from k8slab.domain.kueue.flavors import may_ever_fit
 from k8slab.domain.kueue.quota import Flavors, Workload
 from k8slab.domain.kueue.scheduler import Event, EventKind
-from k8slab.domain.kueue.topology import why_invalid
+from k8slab.domain.kueue.topology import uneven_slices, why_invalid
 from k8slab.errors import UnknownName
 from k8slab.experiments.kueue.applied_jobs import AppliedJob, Part, queued_controllers, source_title, workloads_of
 from k8slab.experiments.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
@@ -232,6 +232,9 @@ class _Admission:
         for name, parts in job.pod_sets.items():
             pod = template_pod(parts[0].controller)
             pod_sets.append(self._queues.pod_set(name, sum(part.size for part in parts), pod, annotated_request(pod)))
+        if uneven := uneven_slices(pod_sets):
+            self._dump.report.add("kueue-gated", f"{job.title} ({uneven}, so Kueue would leave some pods gated)")
+            return
         if problem := job.refusal or why_invalid(pod_sets):
             blocked = f"its manifest is invalid: {problem}"
         if blocked:

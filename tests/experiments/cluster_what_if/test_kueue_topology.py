@@ -152,6 +152,12 @@ def test_what_is_not_modeled_is_unevaluated(objects, change):
     assert ClusterWhatIf(objects).change(**change).unevaluated
 
 
+def test_replacement_of_a_drained_pod_is_not_tied_to_the_drained_node():
+    answer = ClusterWhatIf(racks()).change(apply=job(1), drain="a0")
+    assert answer.unevaluated
+    assert "pending" not in answer.pods["outcome"].tolist()
+
+
 @pytest.mark.parametrize(
     "annotations",
     [
@@ -182,7 +188,7 @@ def test_slices_of_two_layers_stay_together():
     answer = ClusterWhatIf(racks()).apply(job(12, cpu=1, request={"slice-required-topology-constraints": layers}))
     assert set(Counter(nodes_of(answer)).values()) == {3}
     uneven = job(3, cpu=1, request={"slice-required-topology": "rack", "slice-size": "2"})
-    assert "the slice size 2 does not divide 3" in ClusterWhatIf(racks()).apply(uneven).text
+    assert "the slice size 2 does not divide 3" in ClusterWhatIf(racks()).apply(uneven).unevaluated[0].message
 
 
 def ray_cluster(workers):

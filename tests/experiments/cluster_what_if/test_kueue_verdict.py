@@ -16,11 +16,10 @@ from tests.support.kueue.manifests import configuration, group, kueue_object, te
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 QUEUE = "kueue.x-k8s.io/queue-name"
 POD_KINDS = ["Pod", "CronJob", *CONTROLLER_KINDS, *(kind for kind, entry in WORKLOAD_KINDS.items() if entry["pods"])]
-# The labels and annotations of Kueue 0.19 that users set, and one that it does not have.
+# The labels and annotations of Kueue 0.19 that users set and that are not modeled, and one that it does not have.
 KEYS = (
     "admission-gated-by elastic-job job-completions-equal-parallelism job-min-parallelism max-exec-time-seconds "
-    "pod-group-name pod-group-total-count podset-group-name podset-preferred-topology podset-required-topology "
-    "podset-slice-required-topology podset-unconstrained-topology prebuilt-workload-name priority-boost future"
+    "pod-group-name pod-group-total-count prebuilt-workload-name priority-boost future"
 )
 
 
@@ -246,7 +245,8 @@ def unmodeled_paths(schema, prefix=""):
 def test_setting_or_removing_a_field_that_is_not_modeled_is_unevaluated(kind):
     priority_class = {**kueue_object("WorkloadPriorityClass", "high"), "value": 1}
     del priority_class["spec"]
-    objects = [*dump(), kueue_object("Cohort", "all"), priority_class, configuration()]
+    topology = kueue_object("Topology", "hall", levels=[{"nodeLabel": "rack"}])
+    objects = [*dump(), kueue_object("Cohort", "all"), priority_class, topology, configuration()]
     plain = next(obj for obj in objects if obj["kind"] == kind)
     what_if = ClusterWhatIf(objects)
     assert what_if.apply(plain).ok

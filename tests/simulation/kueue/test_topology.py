@@ -59,7 +59,7 @@ SCATTERED = [("w", 0, 100, 1), ("x", 1, 9, 1), ("y", 2, 200, 1), ("z", 20, 50, 2
 
 def test_required_job_waits_for_a_rack_and_preferred_job_spreads(either):
     assert outcome(run(trace(*SCATTERED, topology_key="rack"), **either))["z"] == (100, "a0 a1")
-    assert outcome(run(trace(*SCATTERED, preferred_topology="rack"), **either))["z"] == (20, "a1 b1")
+    assert outcome(run(trace(*SCATTERED, **{"Preferred Topology": "rack"}), **either))["z"] == (20, "a1 b1")
 
 
 def test_slices_stay_in_racks(either):
@@ -101,6 +101,8 @@ def test_kueue_and_the_queue_policy_give_the_same_run():
 def test_wait_for_a_rack_is_explained():
     result = run(trace(*SCATTERED, topology_key="rack"), kueue=kueue())
     assert "The topology of flavor tas has room for 1 of 2 pods in one rack." in result.explain_job("z")
+    result = run(trace(*SCATTERED, topology_key="rack"), queue=SKIP)
+    assert "had room for 1 of 2 pods in one rack." in str(result.explain("z"))
 
 
 def test_kueue_preempts_only_what_frees_a_rack():
