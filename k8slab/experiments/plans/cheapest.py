@@ -404,7 +404,7 @@ class CheapestNodes:
             found.append(Notice("no-requests", message, len(unsized)))
         zones = set(np.array(self._original.label(ZONE))[self._offers.replaced].tolist()) - {""}
         if zones and (unused := sorted(zones - set(new.labels[ZONE].to_array()))):
-            message = f"The plan has no new node in zone {joined(unused)}. --survive zone requires several zones."
+            message = f"The plan has no new node in zone {joined(unused)}. To keep several zones, use --survive zone."
             found.append(Notice("fewer-zones", message, len(unused)))
         if "windows" in new.labels["kubernetes.io/os"].to_array():
             found.append(Notice("windows-prices", "Windows nodes get the same prices as Linux nodes."))

@@ -93,6 +93,7 @@ class Settled:
         reasons |= {row: (POD, f"the dump has no {kind}") for row, kind in self.missing_objects(rows).items()}
         reasons |= dict.fromkeys(self.in_one_domain(rows).tolist(), (POD, "its gang must stay in one topology domain"))
         reasons |= dict.fromkeys(rows[self.tolerated_evictions(rows) == 0].tolist(), (POD, JOB_FAILS))
+        reasons |= dict.fromkeys(self._pinned(rows), (POD, "its template names a node"))
         return found + [Blocker(int(self.state.pod_node[row]), *reason, row) for row, reason in reasons.items()]
 
     @cached_property
@@ -116,6 +117,12 @@ class Settled:
         """Return those of the pods whose gang must share a topology domain, which plans do not model."""
         column = self.state.pod_columns(rows).labels.get(TOPOLOGY_KEY)
         return rows[:0] if column is None else rows[column.codes >= 0]
+
+    def _pinned(self, rows: Ints) -> list[int]:
+        """Return those of the running pods whose replacements would bypass the scheduler, by `spec.nodeName`."""
+        workloads = self.baseline.steady_state().world.workloads
+        owners = [owner for owner in range(len(workloads.names)) if workloads.spec(owner).spec.node_name]
+        return list(rows[np.isin(self.state.pod_owner[rows], owners) & (self.state.pod_node[rows] >= 0)].tolist())
 
     def tolerated_evictions(self, rows: Ints) -> Floats:
         """Return for each pod how many evictions its Job survives, or infinity if it belongs to none."""
@@ -180,6 +187,9 @@ class Settled:
         if len(gangs := self.in_one_domain(rows)):
             message = f"The pods of {self.listed(gangs.tolist())} must share a topology domain, which is not evaluated."
             found.append(Notice("gang-topology", message, len(gangs)))
+        if pinned := self._pinned(rows):
+            message = f"The template of {self.listed(pinned)} names a node, so its pods cannot move until that changes."
+            found.append(Notice("pinned-template", message, len(pinned)))
         if not baseline.steady_state().settled:
             found.append(Notice("not-settled", "Even without a change, pods keep being evicted or replaced."))
         return found

@@ -2,14 +2,17 @@
 
 import itertools
 import random
+from dataclasses import replace
 
 import pytest
 
 import k8slab
+from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from tests.support.kubernetes.packed import (
     app,
     case_of,
+    catalogue_of,
     destinations,
     is_valid,
     job,
@@ -120,3 +123,18 @@ def test_gated_pod_is_not_said_to_run_out_of_room():
     plan = what_if(case_of("x", app("web", 100, [""], spec={"schedulingGates": [{"name": "quota"}]}))).make_room("web")
     assert "wait for the scheduling gates quota" in plan.text
     assert "runs out of room" not in plan.text
+
+
+def test_no_plan_moves_a_pod_whose_template_names_its_node():
+    pinned = [app(name, 1000, name, spec={"nodeName": name}) for name in "ab"]
+    case = case_of("xx", *pinned, app("big", 4000, [""]))
+    cluster = what_if(case)
+    assert cluster.make_room("big").moves.empty
+    assert cluster.consolidate().removed == []
+    assert "names a node" in cluster.cheapest_nodes(catalogue_of(case), effort=0.1).unevaluated[0].message
+
+
+def test_room_in_one_topology_domain_is_not_claimed():
+    plan = replace(what_if(FRAGMENTED).make_room("big"), unevaluated=(Notice("gang-topology", "Not evaluated."),))
+    assert plan.headline.startswith("Whether there is room for default/big in one topology domain is unknown.")
+    assert plan.commands == []

@@ -15,6 +15,8 @@ from k8slab.experiments.plans.answers.plan import Plan
 from k8slab.units import counted
 
 PLAN_TAINT: Final = "k8slab.io/plan"
+# The notices with which the commands would fail, do harm or not help.
+_WITHOUT_COMMANDS: Final = ("tolerates-all-taints", "job-retries", "gang-topology")
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -62,9 +64,7 @@ class RoomPlan(Plan):
 
     @property
     def commands(self) -> list[str]:
-        if not len(self.moves) or any(
-            notice.code in ("tolerates-all-taints", "job-retries") for notice in self.unevaluated
-        ):
+        if not len(self.moves) or any(notice.code in _WITHOUT_COMMANDS for notice in self.unevaluated):
             return []
         lines = [
             "# kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move.",
@@ -87,6 +87,8 @@ class RoomPlan(Plan):
         subject = f"{self.workload} ({counted(self.pods, 'pod')})" if self.pods > 1 else self.workload
         if not len(self.placements):
             return f"No moves {'can make' if self.bound is None else 'were found that make'} room for {subject}."
+        if any(notice.code == "gang-topology" for notice in self.unevaluated):
+            return f"Whether there is room for {subject} in one topology domain is unknown."
         moves = f"after {counted(len(self.moves), 'move')}" if len(self.moves) else "without any move"
         return f"There is room for {subject} {moves}."
 
