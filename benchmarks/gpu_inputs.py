@@ -183,3 +183,22 @@ FAMILIES: Final = {
     "90 % load": Family(MIXED, [Pods(2, ANY_SHARE), WHOLE, MULTI], 0.9),
     "200 % load": Family(FOURS, [Pods(2, ANY_SHARE), WHOLE, Pods(0.2, [2, 4])], 2.0),
 }
+
+# Inputs on which `least-stranded` is known to lose. In each, many pods fit only some of the node types.
+LOSSES: Final = {
+    "pods name a model on whose nodes half of them cannot fit": Family(
+        [Nodes(4, 8, 96, 256, "A"), Nodes(32, 1, 8, 96, "B")],
+        [Pods(1, [1], (4, 12), (13, 51)), Pods(0.4, [1], (4, 12), (13, 51), "B")],
+    ),
+    "half of the pods fit only the large nodes": Family(
+        [Nodes(16, 4, 48, 384), Nodes(64, 1, 8, 96)], [Pods(1, [1], (3, 6, 9), (22, 45, 134))]
+    ),
+    "pods that strand GPUs fit only the large nodes, 130 % load": Family(
+        [Nodes(8, 4, 48, 256), Nodes(32, 1, 16, 96)], [Pods(1, [1], (5.6, 5.6, 22.4), [8])], 1.3
+    ),
+    "pods without GPUs fit only the large nodes": Family(
+        [Nodes(8, 8, 96, 512), Nodes(32, 2, 32, 128)],
+        [Pods(2, [0.38, 0.75, 0.88], (1, 4), [6]), Pods(0.03, [2, 3], [2], (39, 78)), Pods(0.3, [0], [8], [155])],
+        0.95,
+    ),
+}

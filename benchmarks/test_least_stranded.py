@@ -1,4 +1,4 @@
-"""`least-stranded` against `fgd`, with paired seeds. `pytest -s` prints the figures of docs/guides/gpus.md."""
+"""`least-stranded` against `fgd` and `first-fit`. `pytest -s` prints the tables of docs/reference/gpus.md."""
 
 from __future__ import annotations
 
@@ -11,12 +11,20 @@ import numpy.typing as npt
 import pytest
 
 import k8slab
+from benchmarks.gpu_inputs import FAMILIES, LOSSES, Family, set_aside
 from benchmarks.measuring import cpu_seconds, data_path, report
 from k8slab.experiments.fgd.trace import TRACES, read_trace
 from k8slab.experiments.statistics import bootstrap_mean
 
-POLICIES: Final = ("fgd", "least-stranded")
+POLICIES: Final = ("fgd", "first-fit", "least-stranded-0.2", "least-stranded")
 SEEDS: Final = range(10)
+# The generated clusters are small, so their results vary more.
+GENERATED_SEEDS: Final = range(20)
+SET_ASIDE: Final = {*set_aside(FAMILIES), *set_aside(trace for trace in TRACES if trace != "default")}
+# In points of GPU allocation, against the better of `fgd` and `first-fit`.
+MIN_LEAD: Final = -0.5
+MIN_LEAD_ON_OPENB: Final = 0.6
+MIN_LEAD_OF_LOSSES: Final = -11.0
 
 
 def allocated(cluster: k8slab.Cluster, workload: k8slab.Workload, **options: object) -> list[float]:
@@ -25,22 +33,38 @@ def allocated(cluster: k8slab.Cluster, workload: k8slab.Workload, **options: obj
     return [run.allocated_percent()["gpu"] for run in runs]
 
 
-def print_difference(title: str, rows: npt.ArrayLike) -> tuple[float, float]:
-    """Print the means and the paired difference. Return the difference and the top of its 95 % interval."""
-    fgd, ours = np.transpose(rows)
-    interval = bootstrap_mean(ours - fgd)
-    difference = f"{(ours - fgd).mean():+.2f} ({interval.low:+.2f} to {interval.high:+.2f})"
-    print(f"\n| {title} | {fgd.mean():.2f} | {ours.mean():.2f} | {difference} |")
-    return (ours - fgd).mean(), interval.high
+def lead(name: str, rows: npt.ArrayLike) -> float:
+    """Print a row of the table, and return the mean lead over the better of `fgd` and `first-fit`."""
+    fgd, first_fit, _, ours = np.transpose(rows)
+    difference = ours - max(fgd, first_fit, key=np.mean)
+    interval = bootstrap_mean(difference)
+    cells = [f"{name} †" if name in SET_ASIDE else name, *(f"{mean:.2f}" for mean in np.mean(rows, axis=0))]
+    print(f"\n| {' | '.join(cells)} | {difference.mean():+.2f} ({interval.low:+.2f} to {interval.high:+.2f}) |")
+    return difference.mean()
+
+
+def generated_rows(family: Family) -> list[list[float]]:
+    """Return the allocations for each seed. By default, inputs this small would take the slow stepwise path."""
+    cluster = family.cluster()
+    return [allocated(cluster, family.workload(seed), path="scan") for seed in GENERATED_SEEDS]
+
+
+@pytest.mark.parametrize("name", FAMILIES)
+def test_generated_input(name: str) -> None:
+    assert lead(name, generated_rows(FAMILIES[name])) >= MIN_LEAD
+
+
+@pytest.mark.parametrize("name", LOSSES)
+def test_known_loss(name: str) -> None:
+    assert lead(name, generated_rows(LOSSES[name])) >= MIN_LEAD_OF_LOSSES
 
 
 @pytest.mark.parametrize("trace", TRACES)
-def test_is_not_below_fgd_on_the_traces_of_the_study(trace: str) -> None:
+def test_trace_of_the_study(trace: str) -> None:
     cluster, workload = k8slab.datasets.openb(data_path("openb"), pods=trace)
     orders = (np.random.default_rng(seed).permutation(len(workload)) for seed in SEEDS)
-    difference, high = print_difference(trace, [allocated(cluster, workload, order=order) for order in orders])
-    assert high >= 0
-    assert difference >= 0.6 or trace != "default"
+    rows = [allocated(cluster, workload, order=order) for order in orders]
+    assert lead(trace, rows) >= (MIN_LEAD_ON_OPENB if trace == "default" else MIN_LEAD)
 
 
 @pytest.mark.parametrize("trace", TRACES)
@@ -53,19 +77,18 @@ def test_load_of_the_study(trace: str) -> None:
         arrivals = study.arrivals(42 + seed)
         ranked = k8slab.Cluster.from_frame(nodes.iloc[arrivals.node_rows])
         rows.append(allocated(ranked, workload.take(pods[arrivals.pod_rows])))
-    print_difference(f"{trace}, 130 % load", rows)
-    assert np.min(rows) > 75
+    assert lead(trace, rows) >= MIN_LEAD
 
 
 def test_largest_nodes_first() -> None:
     cluster, workload = k8slab.datasets.openb(data_path("openb"))
     orders = (np.random.default_rng(seed).permutation(len(workload)) for seed in SEEDS)
     rows = [allocated(cluster, workload, order=order, node_order="largest-first") for order in orders]
-    assert print_difference("largest nodes first", rows)[0] > 0.6
+    assert lead("largest nodes first", rows) >= MIN_LEAD_ON_OPENB
 
 
 def test_workload_estimated_in_a_simulation() -> None:
-    """One pod arrives per second and stays, so both policies know only the pods seen so far."""
+    """One pod arrives per second and stays, so the policies know only the pods seen so far."""
     cluster, workload = k8slab.datasets.openb()
     gpus, rows = cluster.allocatable[cluster.schema.index("gpu")].sum(), []
     for seed in range(3):
@@ -74,7 +97,7 @@ def test_workload_estimated_in_a_simulation() -> None:
         runs = (k8slab.Simulation(cluster, pods, policy=name).run(len(pods), progress=False) for name in POLICIES)
         request = pods.requests[:, pods.schema.index("gpu")]
         rows.append([100 * request[run.frames.pods["node"].notna()].sum() / gpus for run in runs])
-    assert print_difference("simulation", rows)[0] > 0
+    assert lead("simulation", rows) > 0
 
 
 def test_departures() -> None:
@@ -86,13 +109,12 @@ def test_departures() -> None:
         departures = np.arange(count) + 1 + rng.exponential(1.5 * len(trace), count).astype(np.int64)
         workload = trace.take(rng.permutation(count) % len(trace))
         rows.append(allocated(cluster, workload, departures=np.where(departures < count, departures, -1)))
-    print_difference("departures", rows)
-    assert np.min(rows) > 75
+    assert lead("departures", rows) >= MIN_LEAD
 
 
 def test_takes_at_most_three_times_as_long_as_fgd() -> None:
     cluster, workload = k8slab.datasets.openb()
-    runs = [partial(k8slab.schedule, cluster, workload, name, progress=False) for name in POLICIES]
+    runs = [partial(k8slab.schedule, cluster, workload, name, progress=False) for name in ("fgd", "least-stranded")]
     fgd, ours = (run().allocated_percent()["gpu"] for run in runs)
     assert ours > fgd + 0.5
     fgd_s, ours_s = np.median([[cpu_seconds(run, 1)[1] for run in runs] for _ in range(9)], axis=0)

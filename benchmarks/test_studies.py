@@ -119,7 +119,7 @@ ANSWERS = {
     "services-descheduler": "821ecb",
     "jobs-easy": "afafae",
     "jobs-fgd": "d92127",
-    "jobs-least-stranded": "dc92df",
+    "jobs-least-stranded": "62c263",
     "jobs-checkpoints": "68b03c",
     "jobs-tiresias-locality": "52fff6",
     "jobs-kueue": "26db42",

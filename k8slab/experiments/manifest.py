@@ -17,6 +17,7 @@ from k8slab.files.documents import parse_json
 from k8slab.files.inputs import forget_input
 from k8slab.files.text import read_text
 from k8slab.policies.claims.score import PreferredDevices
+from k8slab.policies.node_plugins.shipped import SCORES
 from k8slab.policies.plugins import BalancedAllocation, ImageLocality, NodeDeclaredFeatures
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.policies.versions import KubernetesVersion, at_release
@@ -105,7 +106,8 @@ def policies(
 def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
     """Pin a caller's policy to the Kubernetes release of its entry, whatever the version of the cluster.
 
-    Before 0.3.0, no release had NodeDeclaredFeatures, the score DynamicResources, or image volumes.
+    Before 0.3.0, no release had NodeDeclaredFeatures, the score DynamicResources, or image volumes, and
+    LeastStranded had another formula.
     """
     profiles = {profile.get("scheduler_name"): profile for profile in entry.get("profiles", ())}
 
@@ -119,7 +121,7 @@ def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
         def is_recorded(plugin: Any) -> bool:
             return plugin.name in plugins or not isinstance(plugin, NodeDeclaredFeatures | PreferredDevices)
 
-        scores = [(score, weight) for score, weight in profile.scores if is_recorded(score)]
+        scores = [(_recorded_version(score, plugins), weight) for score, weight in profile.scores if is_recorded(score)]
         if "sums_volumes" not in plugins.get(ImageLocality.name, ()):
             scores = [(ImageLocality() if type(score) is ImageLocality else score, weight) for score, weight in scores]
         filters = tuple(filter(is_recorded, profile.filters))
@@ -264,11 +266,24 @@ def _builtin_plugins() -> dict[str, Any]:
 
 def _shipped_score(plugin: Mapping[str, Any]) -> Any:
     """Return the shipped per-node score that has this entry's name and code, or None."""
-    from k8slab.policies.node_plugins.shipped import SCORES
+    for score in SCORES:
+        if score.name != plugin["name"]:
+            continue
+        arguments = score.arguments()
+        if all(arguments.get(key) == plugin.get(key) for key in ("code_sha256", "prepare_sha256")):
+            return score
+    return None
 
-    score = SCORES.get(plugin["name"])
-    hashes = ("code_sha256", "prepare_sha256")
-    return score if score is not None and all(score.arguments().get(key) == plugin.get(key) for key in hashes) else None
+
+def _recorded_version(score: Any, plugins: Mapping[str, Mapping[str, Any]]) -> Any:
+    """Return a shipped score in the version that a manifest records, with the parameters that the caller changed."""
+    is_shipped = any(getattr(score, "source", None) is shipped.source for shipped in SCORES)
+    recorded = _shipped_score(plugins[score.name]) if is_shipped and score.name in plugins else None
+    if recorded is None:
+        return score
+    defaults = score.source.defaults
+    changed = {key: value for key, value in score.parameters.items() if value != defaults[key]}
+    return recorded.with_parameters(**changed)
 
 
 def _build_plugin(plugin: Mapping[str, Any], builtin: Mapping[str, Any]) -> Any:

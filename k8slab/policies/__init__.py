@@ -13,9 +13,8 @@ from typing import Any, Final
 from k8slab._lazy import lazy_getattr
 from k8slab.errors import InputError, UnknownName
 from k8slab.policies import plugins
-from k8slab.policies.node_plugins import shipped
+from k8slab.policies.node_plugins import shipped, stranded, stranded_0_2
 from k8slab.policies.node_plugins.plugin import NodeScore, node_filter, node_score
-from k8slab.policies.node_plugins.stranded import least_stranded
 from k8slab.policies.policy import Policy
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.results import Decisions, Evaluation, Path
@@ -179,10 +178,9 @@ def _trimaran(target: float = 0.4) -> Policy:
     return _with_default_filters("trimaran", summary, ((score, 1),))
 
 
-def _least_stranded() -> Policy:
+def _stranded_factory(name: str, summary: str, score: NodeScore) -> Callable[..., Policy]:
     filters = (*FILTERS, plugins.GpuModelFit(), plugins.GpuDeviceFit())
-    summary = "Least GPU capacity lost to fragmentation and to a lack of CPU or memory."
-    return Policy("least-stranded", summary, filters, ((least_stranded, 1),))
+    return lambda: Policy(name, summary, filters, ((score, 1),))
 
 
 # Written with `node_score`. Each is compiled on first use, so `policy_names` omits them.
@@ -191,7 +189,16 @@ _BUILT_IN_PLUGIN: Final[dict[str, Callable[..., Policy]]] = {
     "l2-norm": _plugin_factory("l2-norm", "Packs: smallest L2 norm of the remaining resources.", shipped.l2_norm),
     "cosine": _plugin_factory("cosine", "Smallest angle between the request and the free resources.", shipped.cosine),
     "trimaran": _trimaran,
-    "least-stranded": _least_stranded,
+    "least-stranded": _stranded_factory(
+        "least-stranded",
+        "Least GPU capacity lost to fragmentation and to a lack of CPU or memory.",
+        stranded.least_stranded,
+    ),
+    "least-stranded-0.2": _stranded_factory(
+        "least-stranded-0.2",
+        "least-stranded as in release 0.2.0, which can spread small shares over idle GPUs.",
+        stranded_0_2.least_stranded,
+    ),
 }
 _FACTORIES: Final = {**_BUILT_IN, **_BUILT_IN_GPU, **_BUILT_IN_PLUGIN}
 

@@ -7,6 +7,7 @@ import textwrap
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.policies import gpu_policy_names, plugin_policy_names, policy_names
+from k8slab.policies.node_plugins import stranded_0_2
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
@@ -19,7 +20,8 @@ def example_code(comparison: Comparison, recipe: str | None) -> str:
 
     The report lacks the code of the user's own policies, so the example runs without them.
     """
-    built_in = [name for name in comparison.ranked() if _is_built_in(name)]
+    current = _current_names(comparison)
+    built_in = [current[name] for name in comparison.ranked() if _is_built_in(name)]
     best = json.dumps(built_in[0] if built_in else _DEFAULT_POLICY)
     return f"""\
 import numpy as np
@@ -48,9 +50,19 @@ def _is_built_in(name: str) -> bool:
     return name in (*policy_names(), *gpu_policy_names(), *plugin_policy_names())
 
 
+def _current_names(comparison: Comparison) -> dict[str, str]:
+    """Map each policy's name to the one that selects it today. They differ for least-stranded in results of 0.2.0."""
+    names = {policy.name: policy.name for policy in comparison.policies}
+    for policy in comparison.policies:
+        sources = [getattr(score, "source", None) for score, _ in policy.scores]
+        if policy.name == "least-stranded" and stranded_0_2.least_stranded.source in sources:
+            names[policy.name] = "least-stranded-0.2"
+    return names
+
+
 def _compare_call(comparison: Comparison) -> str:
     """The call to compare(), with the options that differ from their defaults."""
-    names = [policy.name for policy in comparison.policies]
+    names = list(_current_names(comparison).values())
     built_in = [name for name in names if _is_built_in(name)] or [_DEFAULT_POLICY]
     lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
     if own := [name for name in names if not _is_built_in(name)]:

@@ -129,7 +129,16 @@ class NodeFunction:
 
 
 def _restore(data: bytes) -> NodeFunction:
-    return NodeFunction(*pickle.loads(data))
+    restored = NodeFunction(*pickle.loads(data))
+    if not restored.is_shipped or restored.prepare is None:
+        return restored
+    # The file that a pickled LeastStranded names may now hold a later version, from which its hash would be computed.
+    # `prepare` is pickled by name, so its module is the one that holds the pickled version.
+    plugin = getattr(inspect.getmodule(restored.prepare), restored.function.__name__, None)
+    source = getattr(plugin, "source", None)
+    if isinstance(source, NodeFunction) and source.prepare is restored.prepare and source.name == restored.name:
+        return source
+    return restored
 
 
 def _reads(function: types.FunctionType, argument: str) -> Reads:

@@ -8,8 +8,8 @@ from __future__ import annotations
 import math
 from typing import Any, Final
 
+from k8slab.policies.node_plugins import stranded, stranded_0_2
 from k8slab.policies.node_plugins.plugin import NodeScore, node_score
-from k8slab.policies.node_plugins.stranded import least_stranded
 
 
 @node_score(name="Tetris")
@@ -56,6 +56,12 @@ def target_load_packing(node: Any, pod: Any, target: float = 0.4) -> float:
     return 100.0 * target * max(1.0 - load, 0.0) / (1.0 - target)
 
 
-SCORES: Final[dict[str, NodeScore]] = {
-    score.name: score for score in (tetris, l2_norm, cosine, target_load_packing, least_stranded)
-}
+# The two versions of LeastStranded have one name, and differ in the hash of their code.
+SCORES: Final[tuple[NodeScore, ...]] = (
+    tetris,
+    l2_norm,
+    cosine,
+    target_load_packing,
+    stranded.least_stranded,
+    stranded_0_2.least_stranded,
+)

@@ -236,7 +236,7 @@ def test_rerun_rebuilds_shipped_policies_and_checks_custom_ones():
 
 
 def test_shipped_policies_are_not_compared_by_default():
-    assert plugin_policy_names() == ("tetris", "l2-norm", "cosine", "trimaran", "least-stranded")
+    assert plugin_policy_names() == ("tetris", "l2-norm", "cosine", "trimaran", "least-stranded", "least-stranded-0.2")
     assert len(k8slab.policy_names()) == 10
     with pytest.raises(InputError, match="between 0 and 1"):
         k8slab.policy("trimaran", target=40)

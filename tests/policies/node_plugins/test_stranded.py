@@ -22,29 +22,32 @@ def random_input(seed, count=60):
     return k8slab.Cluster.from_frame(nodes), k8slab.Workload.from_frame(pods)
 
 
-def stranded(nodes, pods, model, cpu, memory, free):
+def stranded(pods, model, cpu, memory, free):
     """The formula of docs/reference/gpus.md, pod by pod. `pods` are rows of (mCPU, bytes, GPUs, accepted models)."""
     largest = [max(pod[r] for pod in pods) for r in (0, 1)]
-    demand, sharing = sum(pod[2] for pod in pods), [pod[2] for pod in pods if pod[2] < 1]
-    able = [
-        pod[2]
-        for pod in pods
-        if (not pod[3] or model in pod[3])
-        and all(
-            round(31 * math.sqrt(pod[r] / largest[r])) <= 31 * math.sqrt(left / largest[r]) + 1e-9
-            for r, left in enumerate((cpu, memory))
-        )
-    ]
-    load = sum(pod[2] / max(sum(n for m, n in nodes if m in pod[3]), 1) for pod in pods if model in pod[3])
-    idle, usable = free.count(1.0), 0.0
-    weight = max(sum(pod[2] <= 1 for pod in pods), sum(math.sqrt(pod[2]) for pod in pods if pod[2] > 1))
-    usable += idle * sum(math.sqrt(max(size, 1)) for size in able if size <= idle) / weight
-    for share in free:
-        if share < 1 and (fit := sum(size <= share + 1e-9 for size in sharing)):
-            usable += share * (fit / len(sharing)) ** 0.125 * sum(size <= share + 1e-9 for size in able) / fit
-    usable *= 1 + min(load * sum(n for _, n in nodes) / demand, 2)
+    accepting = [pod for pod in pods if not pod[3] or model in pod[3]]
+
+    def step(amount, r):
+        return int(math.sqrt(amount * (31**2 / largest[r])))
+
+    def fraction(gpus):
+        weights = [math.sqrt(max(pod[2], 1)) for pod in accepting]
+        fits = [
+            pod[2] <= gpus + 1e-9 and step(pod[0], 0) <= step(cpu, 0) and step(pod[1], 1) <= step(memory, 1)
+            for pod in accepting
+        ]
+        return np.average(fits, weights=weights)
+
+    usable = sum(share**1.5 * math.sqrt(fraction(share if share < 1 else free.count(1.0))) for share in free)
+    demand = sum(pod[2] for pod in pods)
     supplied = min(left * demand / sum(pod[r] for pod in pods) for r, left in enumerate((cpu, memory)))
-    return sum(free) - usable + sum(w * max(sum(free) - supplied / m, 0) for w, m in ((0.5, 0.6), (0.3, 1.2)))
+    return sum(free) - usable + 0.75 * max(sum(free) - supplied / 1.25, 0)
+
+
+def price(nodes, pods, model):
+    """`nodes` are rows of (model, GPUs)."""
+    load = sum(pod[2] / max(sum(n for m, n in nodes if m in pod[3]), 1) for pod in pods if model in pod[3])
+    return 2 * min(load * sum(n for _, n in nodes) / sum(pod[2] for pod in pods), 2)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -54,7 +57,8 @@ def test_explained_scores_and_devices_follow_the_formula(seed):
     cpu, memory, gpu = map(workload.schema.index, ("cpu", "memory", "gpu"))
     specs, models = workload.labels["gpu-spec"], cluster.labels["gpu-model"].to_array()
     rows = [(r[cpu], r[memory], r[gpu] / 1000, specs[p] or "") for p, r in enumerate(workload.requests.tolist())]
-    inputs = list(zip(models, cluster.allocatable[gpu] / 1000, strict=True)), [row for row in rows if row[2]]
+    nodes = list(zip(models, cluster.allocatable[gpu] / 1000, strict=True))
+    gpu_pods = [row for row in rows if row[2]]
     for pod, (pod_cpu, pod_memory, request, _) in enumerate(rows):
         evaluation, snapshot = placement.evaluate(pod), placement.snapshot(pod)
         assert evaluation.chosen == placement.node_rows[pod]
@@ -64,9 +68,10 @@ def test_explained_scores_and_devices_follow_the_formula(seed):
             options = [request * (np.arange(len(free)) == gpu_index) for gpu_index in np.flatnonzero(free >= request)]
             options = options or [(free == 1) & ((free == 1).cumsum() <= request)]
             options += [placement.devices[pod] / 1000] if node == evaluation.chosen else []
-            after = [stranded(*inputs, models[node], *(left - (pod_cpu, pod_memory)), list(free - t)) for t in options]
-            before = stranded(*inputs, models[node], *left, list(free))
-            assert evaluation.raw[0, node] == pytest.approx(before - min(after), abs=1e-8)
+            after = [stranded(gpu_pods, models[node], *(left - (pod_cpu, pod_memory)), list(free - t)) for t in options]
+            before = stranded(gpu_pods, models[node], *left, list(free))
+            cost = request * price(nodes, gpu_pods, models[node])
+            assert evaluation.raw[0, node] == pytest.approx(before - min(after) - cost, abs=1e-8)
             assert node != evaluation.chosen or after[-1] == pytest.approx(min(after), abs=1e-8)
 
 
@@ -76,6 +81,18 @@ def test_beats_fgd_on_openb_in_any_node_order():
     for order in ("given", "largest-first"):
         placement = k8slab.schedule(cluster, workload, "least-stranded", node_order=order)
         assert placement.allocated_percent()["gpu"] > fgd + 0.6
+
+
+def test_small_shares_leave_idle_gpus_to_whole_gpu_pods():
+    cluster = k8slab.Cluster.from_frame({"node": [f"n{i}" for i in range(12)], "cpu": 96, "memory": "768Gi", "gpu": 8})
+    milli = np.random.default_rng(0).permutation(np.repeat([142, 285, 428, 571, 1000], [39, 39, 39, 39, 40]))
+    pods = {"pod": [f"p{i}" for i in range(len(milli))], "cpu": 1, "memory": "4Gi", "gpu_milli": milli}
+    workload = k8slab.Workload.from_frame(pods)
+    corrected, released = (
+        k8slab.schedule(cluster, workload, name) for name in ("least-stranded", "least-stranded-0.2")
+    )
+    assert corrected.allocated_percent()["gpu"] > 99
+    assert released.allocated_percent()["gpu"] < 95
 
 
 def test_simulation_of_simultaneous_pods_equals_schedule():
