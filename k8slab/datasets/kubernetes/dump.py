@@ -249,6 +249,10 @@ class Dump:
         """Return the objects of one kind, in input order."""
         return list(self._objects.get(kind, {}).values())
 
+    def count(self, kind: str) -> int:
+        """Return the number of objects of one kind."""
+        return len(self._objects.get(kind, {}))
+
     def get(self, kind: str, full_name: str) -> ApiObject | None:
         """Return the object of a kind and a name (namespace/name), if there is one."""
         return self._objects.get(kind, {}).get(full_name)

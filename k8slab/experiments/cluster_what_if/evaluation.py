@@ -130,7 +130,7 @@ class Baseline:
 
     def order_count(self, changed_pods: int) -> int:
         """Return in how many orders of placement a change to so many pods is simulated."""
-        size = changed_pods + len(self.dump.of("Pod"))
+        size = changed_pods + self.dump.count("Pod")
         return max(min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // max(size, 1)), 1)
 
     def settle(
