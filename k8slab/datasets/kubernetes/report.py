@@ -147,6 +147,10 @@ _MESSAGES: Final = {
         "workload", "Assumed that a webhook injects the same sidecars into the new pods of {0} as into the existing "
         "ones: {1}."
     ),
+    "untainted-node": (
+        "node", "Pods can be scheduled on {0} whose Ready condition is not True, because the taint for that is "
+        "missing: {1}. Such pods may not start."
+    ),
     "not-ready": ("pod", "Assumed that {0} will stay not ready: {1}."),
     "not-ready-yet": ("pod", "Assumed that {0} will be ready after starting, or when the node recovers: {1}."),
     "dump-time": (

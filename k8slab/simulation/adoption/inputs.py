@@ -33,7 +33,7 @@ from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, 
 from k8slab.simulation.adoption.node_pools import adopt_node_pools
 from k8slab.simulation.adoption.pod_ages import with_ages
 from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
-from k8slab.simulation.adoption.timers import own_grace_label, timer_labels
+from k8slab.simulation.adoption.timers import is_unhealthy, own_grace_label, timer_labels
 from k8slab.simulation.adoption.workloads import AdoptedWorkload, adopt_workloads
 from k8slab.simulation.disruption.descheduling import Descheduler
 from k8slab.simulation.distributions import Distribution, Duration
@@ -48,6 +48,7 @@ from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 Pods = TypeVar("Pods", bound=Workload)
 
 DEFAULT_JOB_DURATION: Final = "10m"
+_UNHEALTHY_TAINTS: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 # Notices of the reader that do not apply: quotas are enforced, and missing pods are left to the controllers.
 _SUPERSEDED: Final = ("quota", "missing-replicas")
 
@@ -137,6 +138,7 @@ def adopt(
             marker.delays[name] = marker.delays.get(name, {}) | labels
     cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
     waiting = [pod for pod in unfinished if not node_of(pod) and cluster.names.row(nominated_node(pod)) < 0]
+    _report_untainted_nodes(dump)
     _report_pods(unfinished, marker, dump.report)
     selection.report_unmodeled(waiting, nodes, dump.report)
     autoscalers: list[Any] = []
@@ -301,6 +303,14 @@ def _waiting_parts(pods: list[ApiObject], marker: _PodMarker, source: str) -> li
         if chosen := [pods[index] for index in np.flatnonzero(selected)]:
             parts.append(marker.mark(kind.of(**pod_columns(chosen, PodReader(), source))))
     return parts
+
+
+def _report_untainted_nodes(dump: Dump) -> None:
+    """Report the unhealthy nodes that take pods. kube-scheduler reads taints, and not conditions."""
+    for node in filter(is_unhealthy, dump.of("Node")):
+        is_tainted = any(taint.text("key") in _UNHEALTHY_TAINTS for taint in node.spec.items("taints"))
+        if not (is_tainted or node.spec.flag("unschedulable")):
+            dump.report.add("untainted-node", node.name)
 
 
 def _report_pods(pods: list[ApiObject], marker: _PodMarker, report: Report) -> None:

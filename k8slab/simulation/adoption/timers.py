@@ -81,7 +81,7 @@ class _Timer(NamedTuple):
 def timer_labels(dump: Dump, pods: list[ApiObject]) -> dict[str, dict[str, str]]:
     """Return the labels READY_IN, EVICTED_IN and GONE_IN of those unfinished pods that have any, by pod name."""
     nodes = {node.name: node for node in dump.of("Node")}
-    unhealthy = {name for name, node in nodes.items() if _ready_status(node) not in ("True", True, None)}
+    unhealthy = {name for name, node in nodes.items() if is_unhealthy(node)}
     tainted = {name: taints for name, node in nodes.items() if (taints := _no_execute_taints(node))}
     timers = []
     for pod in pods:
@@ -102,6 +102,11 @@ def timer_labels(dump: Dump, pods: list[ApiObject]) -> dict[str, dict[str, str]]
         if not is_broken:
             labels.setdefault(timer.pod, {})[timer.label] = str(max(0, timer.due_ns - now_ns) // SECOND_NS)
     return labels
+
+
+def is_unhealthy(node: ApiObject) -> bool:
+    """Return whether a node has a Ready condition that is not True."""
+    return _ready_status(node) not in ("True", True, None)
 
 
 def _ready_condition(node: ApiObject) -> Fields | None:

@@ -80,6 +80,15 @@ def test_drain_one_by_one_stops_at_the_first_blocked_node():
     assert not in_place.pods["reason"].str.contains("tolerates").any()
 
 
+def test_unhealthy_node_without_its_taint_is_a_caveat():
+    silent = node("silent")
+    silent["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    cluster = k8slab.ClusterWhatIf([node("a"), silent, *running("Deployment", "web", ["a"])])
+    for answer in (cluster.drain("a"), cluster.cordon("a")):
+        assert not answer.unevaluated
+        assert [notice.count for notice in answer.caveats if notice.code == "untainted-node"] == [1]
+
+
 def test_accepted_blocker_leaves_the_later_drains_unevaluated():
     held = [*running("Deployment", "web", ["a"]), budget("web", maxUnavailable=0)]
     cluster = what_if(*held, *running("Deployment", "api", ["b"]))
