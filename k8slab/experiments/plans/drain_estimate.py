@@ -101,7 +101,7 @@ def _simulated_orders(cluster: Settled, rows: Ints, home: Ints, workload_of: Int
     backward = np.lexsort((rows, -workload_of, home))
     is_stateful = np.isin(state.pod_owner[rows], list(world.workloads.stateful_sets.ordinals))
     budget_of = np.full(len(rows), -1)
-    allowed = []
+    allowed: list[int] = []
     for number, pods in evictor.budgets.group_by_budget(rows).items():
         budget_of[pods] = len(allowed)
         allowed.append(max(evictor.budgets.status(number, world.clock.now()).disruptions_allowed, 1))
