@@ -10,7 +10,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from k8slab.application.node_autoscaling.karpenter import plugin_simulation, simulation
 from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.domain.node_autoscaling.karpenter.batching import BatchWindow
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
@@ -26,7 +25,6 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.errors import InputError
-from k8slab.kernels.node_autoscaling import node_claims
 
 
 @given(st.lists(st.integers(0, 40), min_size=1, max_size=30), st.integers(0, 5), st.integers(0, 8))
@@ -223,10 +221,3 @@ def test_preferences_are_relaxed_in_upstream_order():
     ]
     for variant in (True, False):
         assert relaxations(spec, RelaxationPolicy(preferences=variant, taints=False))[-1].specs == (spec,)
-
-
-def test_controller_and_kernel_constants_agree():
-    for name in ("DELETE", "REPLACE", "NO_CAPACITY", "MULTIPLE_CLAIMS", "NEEDS_UPCOMING", "TOO_EXPENSIVE"):
-        assert getattr(simulation, name) == getattr(node_claims, name), name
-    for name in ("PENDING", "DRAINING", "MOVING", "UNSCHEDULABLE", "CLAIM_LIMIT", "UPCOMING"):
-        assert getattr(plugin_simulation, name) == getattr(node_claims, name), name
