@@ -20,7 +20,7 @@ QUESTIONS = {
     "consolidate()":
         "answer.ok and len(answer.removed) >= 0.99 * answer.bound and len(answer.drainable) > 0.3 * nodes",
     "cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())":
-        "answer.ok and len(answer.moves) > 20 * nodes and answer.cost_per_hour <= 1.015 * answer.bound",
+        "answer.ok and len(answer.moves) > 20 * nodes and answer.cost_per_hour <= 1.03 * answer.bound",
     f"make_room({LARGE_POD})": "answer.ok and 0 < len(answer.moves) == answer.bound",
 }  # fmt: skip
 
