@@ -205,3 +205,24 @@ def test_the_api_server_refuses_a_restart_policy_of_another_kind(kind, policy):
 def test_a_snapshot_keeps_the_annotation_for_which_kueue_gates_a_replacement():
     pod = annotated(WEB[1], {"kueue.x-k8s.io/podset-required-topology": "rack"})
     assert codes(what_if(redact(WEB[0]), redact(pod)).drain("a")) == ["kueue-gated"]
+
+
+@pytest.mark.parametrize(
+    ("version", "kind", "policy", "expected"),
+    [
+        ("jobset.x-k8s.io/v1alpha2", "JobSet", "Always", ["refused-manifest"]),
+        ("argoproj.io/v1alpha1", "Rollout", "Never", ["refused-manifest"]),
+        ("leaderworkerset.x-k8s.io/v1", "LeaderWorkerSet", "Never", ["refused-manifest"]),
+        ("ray.io/v1", "RayCluster", "Never", []),
+    ],
+)
+def test_restart_policy_of_a_custom_kind_must_suit_the_controller_that_it_creates(version, kind, policy, expected):
+    template = {"metadata": {"labels": {"app": "x"}}, "spec": pod_spec(restartPolicy=policy)}
+    specs = {
+        "JobSet": {"replicatedJobs": [{"name": "main", "template": {"spec": {"template": template}}}]},
+        "Rollout": {"selector": {"matchLabels": {"app": "x"}}, "template": template, "strategy": {"canary": {}}},
+        "LeaderWorkerSet": {"leaderWorkerTemplate": {"size": 2, "workerTemplate": template}},
+        "RayCluster": {"headGroupSpec": {"template": template}},
+    }
+    applied = {"apiVersion": version, "kind": kind, "metadata": {"name": "x"}, "spec": specs[kind]}
+    assert codes(what_if().apply(applied)) == expected

@@ -93,6 +93,12 @@ def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump,
             after.report.add("absent-reference", f"{pod.title} ({reference.kind} {name})")
 
 
+def _is_ray_group(obj: ApiObject) -> bool:
+    """Return whether a Deployment stands for pods that KubeRay creates directly, with any restart policy."""
+    source_kind = obj.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
+    return obj.kind == "Deployment" and source_kind in ("RayCluster", "RayService", "RayJob")
+
+
 def refusal(obj: ApiObject) -> str:
     """Return why the API server would not store an applied controller, or ""."""
     if obj.kind not in CONTROLLER_KINDS or obj.kind == "ReplicationController":
@@ -102,9 +108,7 @@ def refusal(obj: ApiObject) -> str:
     if obj.kind != "Job" and not selects(_selector(obj), template_pod(obj).labels):
         return "its selector does not match the labels of its template"
     restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
-    # An operator that creates the pods itself has other rules than the controller that stands for it.
-    is_stand_in = bool(obj.metadata.inside("annotations").get(EXPANDED_FROM))
-    if restart_policy and not is_stand_in and (restart_policy == "Always") == (obj.kind == "Job"):
+    if restart_policy and not _is_ray_group(obj) and (restart_policy == "Always") == (obj.kind == "Job"):
         return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
     if reason := _invalid_resources(obj.spec.inside("template", "spec")):
         return reason
