@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from k8slab.application.jobs.speed import Speed, SpeedLike, SpeedTable, as_speeds
 from k8slab.datasets import Trace, Workload
 from k8slab.datasets.traces.resampling import DOUBTFUL_BLOCKS, Blocks
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.units import duration_ns, format_duration
@@ -63,9 +64,11 @@ def backlog_notices(runs: pd.DataFrame, block_s: float) -> tuple[Notice, ...]:
     waits_s = runs.groupby("queue")["total_wait_mean"].mean()
     if not waits_s.max() > _LONG_WAIT_BLOCKS * block_s:
         return ()
+    wait = format_duration(round(waits_s.max()) * SECOND_NS)
+    block = format_duration(round(block_s) * SECOND_NS)
     message = (
-        f"Under {waits_s.idxmax()}, jobs wait {format_duration(round(waits_s.max()) * 10**9)} on average, and a block "
-        f"lasts {format_duration(round(block_s) * 10**9)}. If the queue grows throughout the trace, the means and "
-        "intervals hold only for a trace of this length. Lower the load, or choose a longer block."
+        f"Under {waits_s.idxmax()}, jobs wait {wait} on average, and a block lasts {block}. If the queue grows "
+        "throughout the trace, the means and intervals hold only for a trace of this length. Lower the load, or "
+        "choose a longer block."
     )
     return (Notice(DOUBTFUL_BLOCKS, message),)

@@ -23,6 +23,7 @@ from k8slab.datasets.kubernetes.replicas import is_not_ready
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.columns import Codes
+from k8slab.domain.health.node_lifecycle import node_taints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN
 from k8slab.domain.resources import CPU, MEMORY
@@ -48,7 +49,6 @@ from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 Pods = TypeVar("Pods", bound=Workload)
 
 DEFAULT_JOB_DURATION: Final = "10m"
-_UNHEALTHY_TAINTS: Final = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
 # Notices of the reader that do not apply: quotas are enforced, and missing pods are left to the controllers.
 _SUPERSEDED: Final = ("quota", "missing-replicas")
 
@@ -308,7 +308,8 @@ def _waiting_parts(pods: list[ApiObject], marker: _PodMarker, source: str) -> li
 def _report_untainted_nodes(dump: Dump) -> None:
     """Report the unhealthy nodes that take pods. kube-scheduler reads taints, and not conditions."""
     for node in filter(is_unhealthy, dump.of("Node")):
-        is_tainted = any(taint.text("key") in _UNHEALTHY_TAINTS for taint in node.spec.items("taints"))
+        keys = {taint.text("key") for taint in node.spec.items("taints")}
+        is_tainted = node_taints.NOT_READY in keys or node_taints.UNREACHABLE in keys
         if not (is_tainted or node.spec.flag("unschedulable")):
             dump.report.add("untainted-node", node.name)
 
