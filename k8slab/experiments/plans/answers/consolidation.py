@@ -83,7 +83,7 @@ class ConsolidationPlan(Plan):
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
         result = f"{len(self.drainable):,} of {counted(self._node_count, 'node')} can be drained together{saving}."
         if self.order_dependent:
-            return f"{result} {len(self.order_dependent):,} of them may have to stay if pods come in an unlucky order."
+            return f"{result} {len(self.order_dependent):,} of them may have to stay if pods come in another order."
         return result
 
     def _details(self) -> list[str]:
