@@ -40,9 +40,9 @@ RESULT_CLASSES = (
     "k8slab.analysis.explorer.view.Explorer",
     "k8slab.experiments.scheduling.explanation.Explanation",
     "k8slab.experiments.explain.result.RunExplanation",
-    "k8slab.experiments.cluster_what_if.answers.ChangeAnswer",
-    "k8slab.experiments.cluster_what_if.answers.ReplicasAnswer",
-    "k8slab.experiments.cluster_what_if.answers.RemovalAnswer",
+    "k8slab.operations.what_if.answers.ChangeAnswer",
+    "k8slab.operations.what_if.answers.ReplicasAnswer",
+    "k8slab.operations.what_if.answers.RemovalAnswer",
 )
 
 project = "k8slab"

@@ -47,7 +47,6 @@ if TYPE_CHECKING:
     from k8slab.experiments.bin_packing.placement_bounds import Bound as Bound
     from k8slab.experiments.bin_packing.placement_bounds import placement_bound as placement_bound
     from k8slab.experiments.bin_packing.result import Packing as Packing
-    from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf as ClusterWhatIf
     from k8slab.experiments.jobs.replay import QueueComparison as QueueComparison
     from k8slab.experiments.jobs.replay import replay as replay
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
@@ -66,6 +65,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.sweeps.sweep import sweep as sweep
     from k8slab.facade import KubernetesOrchestrator as KubernetesOrchestrator
     from k8slab.facade import get_kubernetes_orchestrator as get_kubernetes_orchestrator
+    from k8slab.operations.what_if.questions import ClusterWhatIf as ClusterWhatIf
     from k8slab.policies import DefaultPreemption as DefaultPreemption
     from k8slab.policies import Policy as Policy
     from k8slab.policies import array as array
@@ -119,7 +119,7 @@ _EXPORTS = {
     "k8slab.experiments.scheduling.placement": ["Placement"],
     "k8slab.experiments.scheduling.schedule": ["schedule"],
     "k8slab.experiments.scheduling.variants": ["WhatIf", "what_if"],
-    "k8slab.experiments.cluster_what_if.questions": ["ClusterWhatIf"],
+    "k8slab.operations.what_if.questions": ["ClusterWhatIf"],
     "k8slab.experiments.sweeps.result": ["Sweep"],
     "k8slab.experiments.sweeps.sweep": ["sweep"],
     "k8slab.facade": ["KubernetesOrchestrator", "get_kubernetes_orchestrator"],

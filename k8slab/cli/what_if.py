@@ -23,7 +23,7 @@ from k8slab.files.output import check_output_file
 if TYPE_CHECKING:
     from k8slab.analysis.what_if.text import FindingGroup, Section
     from k8slab.domain.notices import Notice
-    from k8slab.experiments.cluster_what_if.answers import Answer
+    from k8slab.operations.what_if.answers import Answer
 
 _MAX_ROWS: Final = 30
 _MAX_CAUSES: Final = 10
@@ -235,8 +235,8 @@ def what_if_command(
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")
     check_output_file(out)
-    from k8slab.experiments.cluster_what_if.findings.table import failing_kinds
-    from k8slab.experiments.cluster_what_if.questions import ClusterWhatIf
+    from k8slab.operations.what_if.findings.table import failing_kinds
+    from k8slab.operations.what_if.questions import ClusterWhatIf
     from k8slab.policies.python_file import load_policy
 
     failing = fail_on or "default"

@@ -9,7 +9,7 @@ from k8slab.analysis.page import embed_plot, template
 from k8slab.analysis.what_if.text import finding_groups, sections
 
 if TYPE_CHECKING:
-    from k8slab.experiments.cluster_what_if.answers import Answer
+    from k8slab.operations.what_if.answers import Answer
 
 _MAX_ROWS: Final = 2000
 _MAX_NOTEBOOK_ROWS: Final = 50

@@ -9,7 +9,7 @@ import pandas as pd
 from k8slab.units import counted, format_bytes, format_cpu
 
 if TYPE_CHECKING:
-    from k8slab.experiments.cluster_what_if.answers import Answer
+    from k8slab.operations.what_if.answers import Answer
 
 _TITLES: Final = {
     "pending": "Pods that stay Pending",

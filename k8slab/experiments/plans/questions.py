@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.cluster_what_if.evaluation import Baseline
 from k8slab.experiments.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
 from k8slab.experiments.plans.right_sizing import Requests, overcommitted, resized
 from k8slab.experiments.plans.settled import Settled
+from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_number
 

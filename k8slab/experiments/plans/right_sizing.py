@@ -17,9 +17,9 @@ from k8slab.datasets.kubernetes.requests import effective_requests
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.experiments.cluster_what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
 from k8slab.files.text import read_text
+from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.simulation.adoption.mutations import with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.units import amount, counted, parse_quantity

@@ -28,10 +28,10 @@ from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.experiments.cluster_what_if.evaluation import Baseline
-from k8slab.experiments.cluster_what_if.outcomes import pods_of
-from k8slab.experiments.cluster_what_if.removals import unevaluated_moves
 from k8slab.experiments.node_autoscaling.drain_blockers import BUDGET, CONTROL_PLANE, POD, Blocker, DrainBlockers
+from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.outcomes import pods_of
+from k8slab.operations.what_if.removals import unevaluated_moves
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import GpuConstraints, with_required_filters
 from k8slab.policies.routing import scheduler_names

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.experiments.cluster_what_if.answers import UNSAFE
 from k8slab.experiments.plans.answers.plan import DRAIN, Plan, money, some
+from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
 _TOLERANCE: Final = 1e-6

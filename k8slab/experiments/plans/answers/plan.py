@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
 
-from k8slab.experiments.cluster_what_if.answers import Answer
 from k8slab.files.output import write_text
+from k8slab.operations.what_if.answers import Answer
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:

@@ -1,0 +1,98 @@
+"""The notices that limit an answer without ruling out that it is ok. The text of an answer repeats them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.domain.notices import Notice
+from k8slab.operations.what_if.checks.verdict import IN_ANSWER
+from k8slab.simulation.adoption.cluster_autoscaler import has_cluster_autoscaler
+from k8slab.units import counted, joined
+
+NO_BUDGETS: Final = Notice("no-budgets", "The dump has no PodDisruptionBudget, so none limits the drain.")
+ONE_ORDER: Final = Notice("one-order", "Only one order of placing the pods was simulated; another seed tries another.")
+NO_AUTOSCALER: Final = Notice(
+    "node-autoscaler", "The dump has no NodePool or cluster-autoscaler that can be simulated, so no autoscaler acts."
+)
+_CODES: Final = (
+    NO_BUDGETS.code,
+    ONE_ORDER.code,
+    "insights-archive",
+    "newer-kubernetes",
+    "resized-replacement",
+    "security-context",
+    "node-autoscaler",
+    "outage-by-chance",
+    "pod-autoscaler",
+)
+# The notices that only say what was done with input that is fully understood. Any other could change a verdict.
+_ROUTINE: Final = IN_ANSWER | {
+    "autoscaled", "autoscaler-group", "cron-job", "drifted-node", "finished", "helm-hook", "inactive", "kueue-other",
+    "node-age", "other-file", "resized", "static-node", "unused-kind", "vertical-autoscaler",
+}  # fmt: skip
+_NODE_POOL_LABEL: Final = "karpenter.sh/nodepool"
+_MAX_NAMED: Final = 3
+
+
+def among(notices: Iterable[Notice]) -> list[Notice]:
+    """Return the notices that are caveats."""
+    return [notice for notice in notices if notice.code in _CODES]
+
+
+def is_routine(notice: Notice) -> bool:
+    """Return whether a notice cannot change a verdict."""
+    return notice.code in _ROUTINE
+
+
+def node_autoscaler(dump: Dump) -> list[Notice]:
+    """Return the caveat for pods that do not fit, if the dump shows that a node autoscaler runs."""
+    pools = {pool.name for pool in dump.of("NodePool")}
+    pools |= {node.labels[_NODE_POOL_LABEL] for node in dump.of("Node") if _NODE_POOL_LABEL in node.labels}
+    if pools:
+        left_out = f"Karpenter is left out, and {_named(sorted(pools), 'NodePool')} may"
+    elif has_cluster_autoscaler(dump):
+        left_out = "cluster-autoscaler is left out, and it may"
+    else:
+        return []
+    message = f"{left_out} launch nodes for pods that do not fit. --with-autoscalers includes it."
+    return [Notice("node-autoscaler", message, max(1, len(pools)))]
+
+
+def outage_by_chance(workloads: list[str]) -> Notice:
+    """Return the caveat for workloads that have an outage only in other orders of placement."""
+    message = f"In another order of placing the pods, there is an outage of {_named(workloads, 'workload')}."
+    return Notice("outage-by-chance", message, len(workloads))
+
+
+def undrained_nodes(nodes: list[str]) -> list[Notice]:
+    """Return the notice for the nodes that a series of drains does not reach."""
+    if not nodes:
+        return []
+    message = f"The drains stop before {_named(nodes, 'node')}, so it is unknown where the pods there would go."
+    return [Notice("undrained-nodes", message, len(nodes))]
+
+
+def absent_volumes(workloads: list[str]) -> list[Notice]:
+    """Return the notice for workloads that cannot be placed again, because the dump lacks their volumes."""
+    if not workloads:
+        return []
+    message = f"It is unknown where the pods of {_named(workloads, 'workload')} can run: the dump lacks their volumes."
+    return [Notice("absent-volumes", message, len(workloads))]
+
+
+def applied_autoscalers(before: Dump, after: Dump) -> list[Notice]:
+    """Return the caveat for the HorizontalPodAutoscalers that a change adds."""
+    kind = "HorizontalPodAutoscaler"
+    names = [obj.full_name for obj in after.of(kind) if before.get(kind, obj.full_name) is None]
+    if not names:
+        return []
+    message = f"Of {_named(names, kind)}, only the replica bounds are evaluated; load can add pods up to maxReplicas."
+    return [Notice("pod-autoscaler", message, len(names))]
+
+
+def _named(names: list[str], kind: str) -> str:
+    if len(names) > _MAX_NAMED:
+        return counted(len(names), kind)
+    return f"{kind}{'s' if len(names) > 1 else ''} {joined(names)}"

@@ -1,0 +1,162 @@
+"""Find the applied manifests that the API server refuses, or whose pods need something that the dump lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from typing import Final, NamedTuple
+
+from k8slab.datasets.kubernetes.admission import Admission
+from k8slab.datasets.kubernetes.claims.checks import report_missing_objects
+from k8slab.datasets.kubernetes.claims.objects import claim_objects
+from k8slab.datasets.kubernetes.claims.pods import pod_claims
+from k8slab.datasets.kubernetes.columns import node_table
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
+from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
+from k8slab.datasets.kubernetes.pods import DEFAULT_SCHEDULER, node_of
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.datasets.kubernetes.selection import report_unmodeled
+from k8slab.datasets.kubernetes.templates import same_template, template_pod, with_metadata
+from k8slab.domain.admission.resource_lists import exceeded
+from k8slab.domain.admission.scopes import SYSTEM_CLASSES
+from k8slab.domain.api_parsing import parse_selector
+from k8slab.domain.pod_spec import Selector
+from k8slab.domain.selectors import selects
+from k8slab.operations.what_if.checks.pod_security import unsafe_sysctls
+from k8slab.units import joined
+
+# The fields of a spec that the API server does not allow to change, besides the selector, with their defaults.
+_IMMUTABLE: Final = {
+    "StatefulSet": {"serviceName": "", "podManagementPolicy": "OrderedReady"},
+    "Job": {"completionMode": "NonIndexed"},
+}
+
+
+class _Reference(NamedTuple):
+    """A field by which a pod names something of the cluster, and the names that always exist."""
+
+    field: str
+    kind: str
+    built_in: Collection[str]
+
+
+def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers: Collection[str]) -> None:
+    """Report what rules out an evaluation of applied pods and templates. `schedulers` are those of the policy."""
+    report = after.report
+    for reference in (
+        _Reference("priorityClassName", "PriorityClass", SYSTEM_CLASSES),
+        _Reference("runtimeClassName", "RuntimeClass", ()),
+        _Reference("schedulerName", "scheduler", (DEFAULT_SCHEDULER, *schedulers)),
+    ):
+        _check_reference(reference, pods, before, after)
+    _check_sysctls(pods, before, report)
+    admission = Admission(after)
+    for pod in pods:
+        if conflict := admission.preset_conflict(pod):
+            report.add("preset-field", f"{(pod.controller or pod).title} ({conflict})")
+        if pod.controller is None and (reason := _invalid_resources(pod.spec)):
+            report.add("refused-manifest", f"{pod.title} ({reason})")
+        if pod.controller is None and node_of(pod):  # The kubelet may reject it.
+            report.add("unmodeled-field", f"spec.nodeName in {pod.title}")
+        if after.of("Namespace") and not after.get("Namespace", pod.namespace):
+            report.add("new-namespace", pod.namespace)
+    report_unmodeled([pod for pod in pods if pod.controller is not None], node_table([]), report)
+    # The claims of a StatefulSet's pod have its ordinal in their names.
+    if claiming := [with_metadata(pod, {}, name=f"{pod.name}-0") for pod in pods if pod_claims(pod)]:
+        report_missing_objects(claiming, claim_objects(after), report)
+
+
+def _check_sysctls(pods: list[ApiObject], before: Dump, report: Report) -> None:
+    """Report the unsafe sysctls that no running pod shows to be allowed. A kubelet rejects a pod that has one."""
+    for pod in pods:
+        names = unsafe_sysctls(pod.spec.inside("securityContext"))
+        if not names:
+            continue
+        for other in before.of("Pod"):
+            if other.status.text("phase") == "Running":
+                names -= unsafe_sysctls(other.spec.inside("securityContext"))
+        for name in sorted(names):
+            report.add("unsimulated-change", f"{pod.title} (the kubelet may forbid the unsafe sysctl {name})")
+
+
+def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump, after: Dump) -> None:
+    # A name that a running pod uses exists, even if the dump lacks its object.
+    in_use = {pod.spec.text(reference.field) for pod in before.of("Pod") if node_of(pod)}
+    for pod in pods:
+        name = pod.spec.text(reference.field)
+        if not name or name in reference.built_in or after.get(reference.kind, name):
+            continue
+        # Only a workload's own pods show the overhead and the node selector of a RuntimeClass.
+        is_new = (pod.controller or pod).previous is None
+        if name not in in_use or (reference.kind == "RuntimeClass" and is_new):
+            after.report.add("absent-reference", f"{pod.title} ({reference.kind} {name})")
+
+
+def _is_ray_group(obj: ApiObject) -> bool:
+    """Return whether a Deployment stands for pods that KubeRay creates directly, with any restart policy."""
+    source_kind = obj.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
+    return obj.kind == "Deployment" and source_kind in ("RayCluster", "RayService", "RayJob")
+
+
+def refusal(obj: ApiObject) -> str:
+    """Return why the API server would not store an applied controller, or ""."""
+    if obj.kind not in CONTROLLER_KINDS or obj.kind == "ReplicationController":
+        return ""
+    if not obj.spec.inside("template", "spec").items("containers"):
+        return "its template has no containers"
+    if obj.kind != "Job" and not selects(_selector(obj), template_pod(obj).labels):
+        return "its selector does not match the labels of its template"
+    restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
+    if restart_policy and not _is_ray_group(obj) and (restart_policy == "Always") == (obj.kind == "Job"):
+        return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
+    if reason := _invalid_resources(obj.spec.inside("template", "spec")):
+        return reason
+    changed = [] if obj.previous is None else list(_changed_immutable_fields(obj.previous, obj))
+    return f"{joined(changed)} cannot be changed" if changed else ""
+
+
+def _invalid_resources(pod: Fields) -> str:
+    """Return why the API server refuses the requests and limits in a pod spec, or ""."""
+    for container in (*pod.items("initContainers"), *pod.items("containers")):
+        name = container.text("name")
+        requests = container.inside("resources").quantities("requests")
+        limits = container.inside("resources").quantities("limits")
+        if too_large := list(exceeded(requests, limits)):
+            return f"the {too_large[0]} request of container {name} exceeds its limit"
+        for resource, amount in {**limits, **requests}.items():
+            is_extended = "/" in resource and "kubernetes.io/" not in resource
+            if is_extended and amount.denominator != 1:
+                return f"the {resource} of container {name} must be an integer"
+            if (is_extended or resource.startswith("hugepages-")) and limits.get(resource) != amount:
+                return f"the {resource} request of container {name} needs an equal limit"
+    return ""
+
+
+def _selector(obj: ApiObject) -> Selector:
+    return parse_selector(obj.spec.get("selector"), obj.spec.where("selector")) or ()
+
+
+def _changed_immutable_fields(old: ApiObject, new: ApiObject) -> Iterator[str]:
+    for key, default in _IMMUTABLE.get(new.kind, {}).items():
+        if (old.spec.get(key) or default) != (new.spec.get(key) or default):
+            yield f"spec.{key}"
+    if _selector(old) and set(_selector(old)) != set(_selector(new)):
+        yield "spec.selector"
+    if new.kind == "StatefulSet" and _claim_sizes(old) != _claim_sizes(new):
+        yield "spec.volumeClaimTemplates"
+    is_fixed_job = new.kind == "Job" and new.spec.text("completionMode") != "Indexed"  # An indexed Job is elastic.
+    if is_fixed_job and new.spec.get("completions") not in (None, old.spec.get("completions") or 1):
+        yield "spec.completions"
+    if new.kind == "Job" and not old.spec.flag("suspend"):
+        # The API server adds labels to the template of a Job.
+        stored = template_pod(old)
+        if not same_template(with_metadata(template_pod(new), stored.labels), stored):
+            yield "spec.template"
+
+
+def _claim_sizes(stateful_set: ApiObject) -> list[object]:
+    return [
+        (claim.inside("metadata").text("name"), claim.inside("spec", "resources").quantities("requests"))
+        for claim in stateful_set.spec.items("volumeClaimTemplates")
+    ]

@@ -1,0 +1,482 @@
+"""Simulate a dump with and without a change, and build the answer from the two steady states."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from copy import copy
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.application.workloads.spec import Strategy
+from k8slab.datasets.kubernetes.admission import Admission
+from k8slab.datasets.kubernetes.claims.checks import report_claims
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.claims.subjects import claiming_pods
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError
+from k8slab.experiments import manifest
+from k8slab.experiments.kueue.gating import admitted_controllers, report_gated_pods
+from k8slab.experiments.progress import hidden_progress, progress_bar
+from k8slab.operations.what_if import caveats, descheduling
+from k8slab.operations.what_if.answers import ChangeAnswer, ReplicasAnswer
+from k8slab.operations.what_if.autoscaling import autoscaling_of
+from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
+from k8slab.operations.what_if.checks import verdict
+from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
+from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
+from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, lacking_volumes
+from k8slab.operations.what_if.headroom import add_replicas, find_workload
+from k8slab.operations.what_if.kueue import Decision, admit_applied, decisions_table
+from k8slab.operations.what_if.losses import LossAnswer, loss_answer
+from k8slab.operations.what_if.new_nodes import add_nodes
+from k8slab.operations.what_if.outcomes import (
+    ALREADY_PENDING,
+    BLOCKED,
+    MOVED,
+    NOT_CREATED,
+    PENDING,
+    SCHEDULED,
+    Comparison,
+    Outcome,
+    Pod,
+    given_up_pods,
+    outcome_table,
+)
+from k8slab.operations.what_if.rollouts import Rerun, rollout_table
+from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state
+from k8slab.operations.what_if.tables import node_table, workload_table
+from k8slab.policies import Policy
+from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.routing import scheduler_names
+from k8slab.policies.versions import version_notices, version_reason
+from k8slab.simulation.adoption.inputs import Adoption, adopt
+from k8slab.simulation.disruption.descheduling import Descheduler
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.simulation.workloads.imported import ImportedWorkload
+from k8slab.simulation.workloads.specs import Part, StatefulSet
+from k8slab.units import counted
+
+_NOT_SETTLED: Final = Notice("not-settled", "Pods are still being evicted or replaced when the simulation ends.")
+_DEPENDS_ON_ORDER: Final = Notice(
+    "depends-on-order", "It succeeds or fails depending on the order in which pods are placed, which is left to chance."
+)
+_ESTIMATED_PRICES: Final = ("estimated-price", "group-price")
+_MAX_ORDERS: Final = 12
+# Limits the time for further orders to that of one question about a cluster of this many pods.
+_PODS_IN_ALL_ORDERS: Final = 500
+
+
+def adopt_without_autoscalers(
+    dump: Dump, earlier: Adoption | None = None, progress: Callable[[float], None] = lambda share: None
+) -> Adoption:
+    """Convert a dump for a simulation in which no autoscaler or descheduler acts."""
+    return adopt_for_steady_state(dump, earlier, progress)
+
+
+def adopt_for_steady_state(
+    dump: Dump,
+    earlier: Adoption | None = None,
+    progress: Callable[[float], None] = lambda share: None,
+    *,
+    descheduler: bool = False,
+    node_autoscaler: bool = False,
+    catalogue: InstanceCatalogue | None = None,
+) -> Adoption:
+    """Convert a dump for a simulation in which no pod autoscaler acts and no Job ends.
+
+    descheduler : whether one cycle of the dump's descheduler policy runs at the start
+    node_autoscaler : whether the dump's Karpenter or cluster-autoscaler acts, with the types of `catalogue`
+    """
+    return adopt(
+        dump,
+        job_duration=FOREVER,
+        pod_autoscalers=False,
+        node_pools=node_autoscaler,
+        catalogue=catalogue,
+        job_deadlines=False,
+        descheduler=descheduler,
+        earlier=earlier,
+        progress=progress,
+    )
+
+
+@dataclass(frozen=True)
+class Baseline:
+    """The cluster without a change, and the settings of its simulations.
+
+    report        : the notices about the dump itself, which do not count against a change
+    steady_states : by order of placement, the runs so far. All questions share them
+    """
+
+    dump: Dump
+    adoption: Adoption
+    report: Report
+    policy: Policy
+    seed: int
+    progress: bool
+    steady_states: dict[int, SteadyState]
+
+    def steady_state(self, order: int = 0) -> SteadyState:
+        """Return the state in which the cluster comes to rest."""
+        if order not in self.steady_states:
+            self.steady_states[order] = self.settle(Change(), self.dump, self.adoption, order)
+        return self.steady_states[order]
+
+    def order_count(self, changed_pods: int) -> int:
+        """Return in how many orders of placement a change to so many pods is simulated."""
+        size = changed_pods + self.dump.count("Pod")
+        return max(min(_MAX_ORDERS, _PODS_IN_ALL_ORDERS // max(size, 1)), 1)
+
+    def settle(
+        self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
+    ) -> SteadyState:
+        """Simulate a dump that has the edits of a change, with the drains and outages of that change."""
+        nodes = select_nodes(change.drain, self.dump, dump)
+        drains = [[node] for node in nodes] if change.one_by_one or not nodes else [nodes]
+        unattached = {driver.name for driver in dump.of("CSIDriver") if driver.spec.get("attachRequired") is False}
+        label = "simulating the cluster as it is" if change.is_empty else "simulating the change"
+        with progress_bar(label, 2 + len(drains), show=self.progress, announce=False) as bar:
+            return run_to_steady_state(
+                adoption,
+                self.policy,
+                self.seed,
+                bar,
+                drains=() if change.is_empty else drains,
+                lost=change.lost_nodes(self.dump, dump),
+                uncordon=change.uncordon,
+                order=order,
+                unattached_drivers=unattached,
+                skip_blocked=skip_blocked,
+                lost_zones=change.lose_zone,
+                at_once=bool(_autoscaler_name(adoption)) and change.apply is None and not change.restart,
+            )
+
+    def inputs(self) -> dict[str, Any]:
+        """Return the `inputs` of an answer."""
+        cluster = self.adoption.cluster
+        inputs = {
+            "cluster": {"source": cluster.source, "sha256": cluster.content_hash()},
+            "policy": self.policy.name,
+            "seed": self.seed,
+            "versions": manifest.versions(),
+        }
+        if reason := version_reason(self.policy, cluster.objects):
+            inputs["policy_follows"] = reason
+        return inputs
+
+
+class Evaluation:
+    """One change to a baseline. Creating it edits a copy of the objects, and warns about what that skips."""
+
+    def __init__(self, baseline: Baseline, change: Change, fail_on: tuple[str, ...] = DEFAULT_FAILURES) -> None:
+        self._fail_on = fail_on
+        self._catalogue = None if change.catalogue is None else as_catalogue(change.catalogue, "catalogue")
+        self._baseline = baseline
+        self._change = change
+        self._schedulers = scheduler_names([baseline.policy])
+        self._dump = baseline.dump
+        self._adoption = baseline.adoption
+        self._decisions: list[Decision] = []
+        self._applies_policy = False
+        # At most one run, in a list that the copies of this evaluation share.
+        self._unchanged: list[SteadyState] = []
+        if change.edits_objects or change.with_autoscalers:
+            self._dump = change.edited(baseline.dump, self._schedulers)
+            self._decisions = admit_applied(baseline.dump, self._dump)
+            self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
+            self._adoption = self._adopt(self._dump)
+            emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
+
+    def as_baseline(self) -> Baseline:
+        """Return the cluster with the edited objects, as the start of further questions."""
+        return replace(self._baseline, dump=self._dump, adoption=self._adoption, steady_states={})
+
+    def change_answer(self) -> ChangeAnswer:
+        """Return what the change does. If it fails in some order of placement, the answer shows that order."""
+        answer = self._answer_in_order(0)
+        placed = answer.pods["outcome"].isin((MOVED, SCHEDULED, ALREADY_PENDING)).sum()
+        competitors = placed + len(answer.rollouts)  # A surge pod competes with the pod that it replaces.
+        if not answer.ok or competitors < 2:
+            return answer
+        orders = self._baseline.order_count(len(answer.pods))
+        if orders == 1:
+            return replace(answer, notices=(*answer.notices, caveats.ONE_ORDER))
+        interrupted: set[str] = set()
+        for order in range(1, orders):
+            other = self._answer_in_order(order)
+            if not other.ok:
+                return replace(other, unevaluated=(*other.unevaluated, _DEPENDS_ON_ORDER))
+            interrupted.update(other.outages)
+        if by_chance := sorted(interrupted - set(answer.outages)):
+            return replace(answer, notices=(*answer.notices, caveats.outage_by_chance(by_chance)))
+        return answer
+
+    def loss_answer(self, unit: str) -> LossAnswer:
+        """Return what the change does together with the loss of each "node" or "zone"."""
+        condition = "" if self._change.is_empty else f" if we {self._change}"
+        return loss_answer(f"Can any one {unit} be lost{condition}?", unit, self._each_loss(unit))
+
+    def _each_loss(self, unit: str) -> Iterator[tuple[str, ChangeAnswer]]:
+        if unit == "zone":
+            zones = sorted(set(zones_by_node(self._dump).values()))
+            changes = {zone: replace(self._change, lose_zone=zone) for zone in zones}
+        else:
+            changes = {node.name: replace(self._change, lose_node=node.name) for node in self._dump.of("Node")}
+        with progress_bar(f"losing each {unit}", len(changes), show=self._baseline.progress, announce=False) as bar:
+            for name, change in changes.items():
+                evaluation = copy(self)  # It shares the edited objects, so manifests are read once.
+                evaluation._change = change
+                with hidden_progress():
+                    answer = evaluation.change_answer()
+                yield name, answer
+                bar.advance()
+
+    def replicas_answer(self, workload: str) -> ReplicasAnswer:
+        """Return how many more replicas of a workload fit after the change."""
+        if self._change.with_autoscalers:
+            raise InputError("more_replicas counts the room on the present nodes, so it takes no with_autoscalers")
+        adoption = self._adoption
+        target = find_workload(self._dump, adoption.parts, workload, self._change.namespace)
+        if isinstance(target, StatefulSet):  # An existing pod that is not ready would hold back all new ones.
+            parallel = replace(target, parallel=True, startup=0)
+            adoption = replace(adoption, parts=tuple(parallel if part is target else part for part in adoption.parts))
+        after = self._baseline.settle(self._change, self._dump, adoption)
+        checks = self._pod_checks()
+        checks.check(target.name)
+        running = (pod for item in adoption.workloads if item.part.name == target.name for pod in item.pods)
+        example = next((pod.full_name for pod in running), "")
+        report_gated_pods([(example, target.name)], self._dump, checks.report)
+        if not self._change.is_empty:  # The pods that the change creates take up room too.
+            comparison = Comparison(self._baseline.steady_state(), after)
+            outcomes = comparison.outcomes()
+            checks.check_pods(comparison.created_pods(outcomes))
+            self._report_gated(outcomes, checks.report)
+        per_node, limit = add_replicas(after, target.name)
+        nodes = pd.DataFrame(per_node.most_common(), columns=["node", "new_pods"]).astype({"new_pods": np.int64})
+        condition = "" if self._change.is_empty else f" if we {self._change}"
+        return ReplicasAnswer(
+            question=f"How many more replicas of {target.name} fit{condition}?",
+            inputs=self._baseline.inputs(),
+            notices=self._notices(checks.report, lacks_room=True),
+            workload=target.name,
+            replicas=target.replicas,
+            count=per_node.total(),
+            limit=limit,
+            nodes=nodes,
+            unevaluated=self._unevaluated(after, checks.report),
+        )
+
+    def _answer_in_order(self, order: int) -> ChangeAnswer:
+        after = self._baseline.settle(self._change, self._dump, self._adoption, order)
+        answer = self._compare(after, order, partial(self._settle_again, order))
+        if name := _autoscaler_name(self._adoption):
+            answer = self._with_autoscaling(answer, name, after)
+        if after.descheduler is not None:
+            answer = self._with_evictions(answer, after, order)
+        return replace(answer, find_remedies=partial(self._find_remedies, order))
+
+    def _compare(self, after: SteadyState, order: int, rerun: Rerun | None) -> ChangeAnswer:
+        """Return the differences of a run from the baseline. Without `rerun`, stuck rollouts get no remedy."""
+        before = self._baseline.steady_state(order)
+        comparison = Comparison(before, after, "node lost" if self._change.lose_node else "zone lost")
+        outcomes = [*self._rejected_manifests(), *comparison.outcomes()]
+        pods = outcome_table(outcomes)
+        if self._change.only_adds_nodes:  # The purpose of this change is to schedule these pods.
+            pods.loc[pods["outcome"] == ALREADY_PENDING, "outcome"] = PENDING
+        rollouts = rollout_table(before, after, rerun)
+        created = comparison.created_pods(outcomes)
+        checks = self._pod_checks()
+        checks.check_pods(created)
+        self._report_gated(outcomes, checks.report)
+        _report_claims(after, created, checks.report)
+        lacks_room = (pods["outcome"] == PENDING).any() or rollouts["reason"].str.contains("Pending").any()
+        unevaluated = [*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(pods))]
+        if BLOCKED not in self._fail_on:  # Otherwise, a series that stops is unsafe.
+            unevaluated += caveats.undrained_nodes(self._undrained_nodes(after))
+        return ChangeAnswer(
+            question=f"What if we {self._change}?",
+            inputs=self._baseline.inputs(),
+            notices=self._notices(checks.report, lacks_room=bool(lacks_room)),
+            pods=pods,
+            workloads=workload_table(outcomes, comparison, before, after, rollouts),
+            nodes=node_table(before, after),
+            settled_s=after.settled_s,
+            stopped_at=after.stopped_at,
+            rollouts=rollouts,
+            admissions=decisions_table(self._decisions),
+            unevaluated=tuple(unevaluated),
+            fail_on=self._fail_on,
+            later_blockers=outcome_table(self._later_blockers(after, order)) if after.stopped_at else None,
+        )
+
+    def _undrained_nodes(self, after: SteadyState) -> list[str]:
+        """Return the nodes after the one at which a series of drains stops."""
+        if not after.stopped_at:
+            return []
+        nodes = select_nodes(self._change.drain, self._baseline.dump, self._dump)
+        return nodes[nodes.index(after.stopped_at) + 1 :]
+
+    def _later_blockers(self, after: SteadyState, order: int) -> list[Outcome]:
+        """Return the pods that block the drains after the one at which a series stops."""
+        if not self._undrained_nodes(after):
+            return []
+        continued = self._baseline.settle(self._change, self._dump, self._adoption, order, skip_blocked=True)
+        return [outcome for outcome in given_up_pods(continued) if outcome.from_node != after.stopped_at]
+
+    def _with_autoscaling(self, answer: ChangeAnswer, name: str, after: SteadyState) -> ChangeAnswer:
+        since_ns = after.start_ns if self._change.takes_nodes_away else 0
+        zones = dict(zip(answer.nodes["node"], answer.nodes["zone"], strict=True))
+        is_estimated = any(notice.code in _ESTIMATED_PRICES for notice in answer.notices)
+        autoscaling = autoscaling_of(name, after, self._unchanged_with_autoscaler(), since_ns, zones)
+        autoscaling = replace(autoscaling, is_estimated=is_estimated)
+        unevaluated = (*answer.unevaluated, *autoscaling.own_outage(answer.pods, answer.outages))
+        edits_pools = self._dump.of("NodePool") != self._baseline.dump.of("NodePool")
+        if edits_pools and autoscaling.still_drifted:
+            message = (
+                f"Karpenter does not replace {counted(len(autoscaling.still_drifted), 'drifted node')}, such as "
+                f"{autoscaling.still_drifted[0]}, in the simulated time. A budget or a pod that cannot move holds it."
+            )
+            unevaluated = (*unevaluated, Notice("still-drifted", message, len(autoscaling.still_drifted)))
+        return replace(answer, autoscaling=autoscaling, unevaluated=unevaluated)
+
+    def _unchanged_with_autoscaler(self) -> SteadyState:
+        """Return the state in which the node autoscaler leaves the cluster without the change."""
+        if not self._unchanged:
+            dump = self._baseline.dump.copy()
+            adoption = adopt_for_steady_state(
+                dump, self._baseline.adoption, node_autoscaler=True, catalogue=self._catalogue
+            )
+            self._unchanged.append(self._baseline.settle(Change(), dump, adoption))
+        return self._unchanged[0]
+
+    def _find_remedies(self, order: int, findings: list[Finding]) -> list[Finding]:
+        search = RemedySearch(findings, self._change, self._dump, self._adoption.workloads)
+        with progress_bar("testing remedies", len(search.rules), show=self._baseline.progress, announce=False) as bar:
+            return search.run(partial(self._try_remedies, order), bar)
+
+    def _try_remedies(self, order: int, remedies: Collection[Remedy]) -> list[Finding]:
+        trial = copy(self)
+        trial._dump = self._dump.copy()
+        for remedy in remedies:
+            remedy.edit(trial._dump)
+        trial._adoption = self._adopt(trial._dump)
+        with hidden_progress(), progress_bar("", 1) as bar:
+            after = self._baseline.settle(self._change, trial._dump, trial._adoption, order)
+            if any(remedy.force_deletes for remedy in remedies):
+                after = force_delete(after, bar)
+            return trial._compare(after, order, None).untested_findings
+
+    def _adopt(self, dump: Dump) -> Adoption:
+        return adopt_for_steady_state(
+            dump,
+            self._adoption,
+            descheduler=self._applies_policy,
+            node_autoscaler=self._change.with_autoscalers,
+            catalogue=self._catalogue,
+        )
+
+    def _with_evictions(self, answer: ChangeAnswer, after: SteadyState, order: int) -> ChangeAnswer:
+        """Add the cycles of the descheduler. This continues the run, so it must be the last use of `after`."""
+        evictions = descheduling.first_evictions(after.world)
+        # Further orders of placement test only the first cycle. If that has not settled, the answer says so, and each
+        # later cycle would simulate another day.
+        if order > 0 or not after.settled:
+            return replace(answer, evictions=evictions, later_cycles=descheduling.LaterCycles(cycles=0))
+        show = self._baseline.progress
+        with progress_bar("simulating later cycles", descheduling.MAX_CYCLES, show=show, announce=False) as bar:
+            later = descheduling.run_later_cycles(after, bar)
+        evictions["repeats"] = evictions["workload"].isin(later.repeating)
+        return replace(answer, evictions=evictions, later_cycles=later)
+
+    def _pod_checks(self) -> AffectedPodChecks:
+        return AffectedPodChecks(self._dump, self._adoption, self._schedulers)
+
+    def _report_gated(self, outcomes: Iterable[Outcome], report: Report) -> None:
+        """Report the new and the evicted pods that Kueue gates. A pod that was Pending before has passed its gate."""
+        changed = []
+        for outcome in outcomes:
+            is_new = outcome.replacement or not self._baseline.dump.get("Pod", outcome.pod)
+            if outcome.outcome != ALREADY_PENDING and (is_new or outcome.from_node):
+                changed.append((outcome.pod, outcome.workload))
+        admitted = admitted_controllers(self._baseline.dump, self._dump, loses_nodes=self._change.takes_nodes_away)
+        report_gated_pods(changed, self._dump, report, admitted)
+
+    def _is_news(self, notice: Notice) -> bool:
+        """Return whether a notice about the changed objects says more than the answer and the first notices."""
+        return notice.code not in verdict.IN_ANSWER and notice not in self._baseline.adoption.cluster.notices
+
+    def _notices(self, about_pods: Report, *, lacks_room: bool) -> tuple[Notice, ...]:
+        """Return the notices about the objects, followed by the caveats of this answer."""
+        found = [*self._adoption.cluster.notices, *caveats.among(about_pods.notices())]
+        found += version_notices(self._baseline.policy, self._adoption.cluster.objects)
+        if self._change.drain and not self._dump.of("PodDisruptionBudget"):
+            found.append(caveats.NO_BUDGETS)
+        if self._change.with_autoscalers:
+            if not _autoscaler_name(self._adoption):
+                found.append(caveats.NO_AUTOSCALER)
+        elif lacks_room:
+            found += caveats.node_autoscaler(self._dump)
+        found += caveats.applied_autoscalers(self._baseline.dump, self._dump)
+        return tuple(found)
+
+    def _unevaluated(self, after: SteadyState, about_pods: Report) -> tuple[Notice, ...]:
+        """Return the notices about the change, and about the pods that it creates, that rule out an ok answer."""
+        about_objects = self._dump.report.since(self._baseline.report)
+        by_code = {notice.code: notice for notice in (*about_pods.notices(), *about_objects.notices())}
+        found = verdict.unevaluated(by_code.values())
+        if not after.settled and self._baseline.steady_state().settled:
+            found.append(_NOT_SETTLED)
+        return tuple(found)
+
+    def _settle_again(self, order: int, strategies: Mapping[str, Strategy], more_nodes: int) -> SteadyState:
+        """Make the change again, with other update strategies for some workloads, and with more nodes."""
+        dump = self._dump
+        adoption = self._adoption
+        if more_nodes:
+            dump = dump.copy()
+            add_nodes(dump, more_nodes, self._change.like)
+            adoption = self._adopt(dump)
+        adoption = replace(adoption, parts=_with_strategies(adoption.parts, strategies))
+        return self._baseline.settle(self._change, dump, adoption, order)
+
+    def _rejected_manifests(self) -> list[Outcome]:
+        """Return the Pod manifests that admission rejects before the simulation starts."""
+        admission = Admission(self._dump)
+        rejected = []
+        for pod in self._dump.of("Pod"):
+            is_new = not pod.is_live and not self._baseline.dump.get("Pod", pod.full_name)
+            if is_new and (reason := admission.rejection(pod)):
+                rejected.append(Outcome(pod.full_name, "", NOT_CREATED, reason=reason))
+        return rejected
+
+
+def _autoscaler_name(adoption: Adoption) -> str:
+    """Return the name of the node autoscaler that acts, or ""."""
+    for item in adoption.autoscalers:
+        if not isinstance(item, Descheduler):
+            return "Karpenter" if isinstance(item, Karpenter) else "cluster-autoscaler"
+    return ""
+
+
+def _with_strategies(parts: Iterable[Part], strategies: Mapping[str, Strategy]) -> tuple[Part, ...]:
+    changed: list[Part] = []
+    for part in parts:
+        if isinstance(part, ImportedWorkload) and part.name in strategies:
+            changed.append(replace(part, strategy=strategies[part.name]))
+        else:
+            changed.append(part)
+    return tuple(changed)
+
+
+def _report_claims(after: SteadyState, pods: Sequence[Pod], report: Report) -> None:
+    """Report the volume and device objects that the pods with a node need and the dump lacks."""
+    state = after.world.state
+    rows = np.array([pod.row for pod in pods if pod.node], dtype=np.int64)
+    if claiming := claiming_pods(state.pod_columns(rows)):
+        report_claims(((pod, 1) for pod in claiming.values()), claim_ledger(state.node_columns()), report)

@@ -1,0 +1,90 @@
+"""Follow the number of ready pods of each workload through the journal of a run."""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from collections.abc import Collection, Iterable
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.columns import NEVER
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.operations.what_if.outcomes import Pod
+from k8slab.operations.what_if.steady_state import SteadyState
+
+_STARTS: Final = ("BOUND", "READY", "RESTARTED")
+_ENDS: Final = ("LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED")
+
+
+class Readiness:
+    """The ready pods of some workloads over a run. A terminating pod is not ready, because Services drop it.
+
+    final   : the ready pods at the end
+    lowest  : the fewest ready pods after the loss of one; absent if no pod was lost
+    outages : how often the last ready pod was lost
+    """
+
+    def __init__(self, steady: SteadyState, pods: Iterable[Pod], workloads: Collection[str]) -> None:
+        self.final: Counter[str] = Counter()
+        self.lowest: dict[str, int] = {}
+        self.outages: Counter[str] = Counter()
+        self._workload_of = _workloads_by_row(steady, pods, workloads)
+        self._ready: set[int] = set()
+        # The pods that are not ready yet: their time by row, and a heap that may also hold outdated times.
+        self._ready_ns: dict[int, int] = {}
+        self._starting: list[tuple[int, int]] = []
+        self._replay(steady)
+
+    def _replay(self, steady: SteadyState) -> None:
+        """Apply the events in their order, which also tells evictions from bindings within one time step."""
+        state = steady.world.state
+        journal = state.journal.columns()
+        codes = [EVENT_TYPES.index(event) for event in (*_STARTS, *_ENDS)]
+        selected = np.isin(journal["verb"], codes) & np.isin(journal["pod_row"], list(self._workload_of))
+        columns = (journal[name][selected].tolist() for name in ("time_ns", "verb", "pod_row", "value"))
+        leaving: set[int] = set()
+        for now_ns, code, row, value in zip(*columns, strict=True):
+            self._advance(now_ns)
+            event = EVENT_TYPES[code]
+            if event == "BOUND":
+                leaving.discard(row)
+                self._set(row, now_ns + state.pod_startup_ns.item(row), now_ns)
+            elif event in _ENDS:
+                leaving.add(row)
+                self._set(row, NEVER, now_ns)
+            elif row not in leaving:
+                self._set(row, value if event == "READY" else value + state.pod_startup_ns.item(row), now_ns)
+        self._advance(steady.world.clock.now())
+
+    def _advance(self, now_ns: int) -> None:
+        while self._starting and self._starting[0][0] <= now_ns:
+            ready_ns, row = heapq.heappop(self._starting)
+            if self._ready_ns.get(row) == ready_ns:
+                del self._ready_ns[row]
+                self._ready.add(row)
+                self.final[self._workload_of[row]] += 1
+
+    def _set(self, row: int, ready_ns: int, now_ns: int) -> None:
+        if row in self._ready:
+            if ready_ns <= now_ns:
+                return
+            self._ready.remove(row)
+            workload = self._workload_of[row]
+            self.final[workload] -= 1
+            left = self.final[workload]
+            self.lowest[workload] = min(self.lowest.get(workload, left), left)
+            if not left:
+                self.outages[workload] += 1
+        self._ready_ns[row] = ready_ns
+        heapq.heappush(self._starting, (ready_ns, row))
+
+
+def _workloads_by_row(steady: SteadyState, pods: Iterable[Pod], workloads: Collection[str]) -> dict[int, str]:
+    """Return the workload of each pod, also of those that are gone, if it is one of `workloads`."""
+    names = steady.world.workloads.names
+    owners = steady.world.state.pod_owner
+    rows = np.flatnonzero(np.isin(owners, [owner for owner, name in enumerate(names) if name in workloads]))
+    by_row = {row: names[owner] for row, owner in zip(rows.tolist(), owners[rows].tolist(), strict=True)}
+    return by_row | {pod.row: pod.workload for pod in pods if pod.workload in workloads}

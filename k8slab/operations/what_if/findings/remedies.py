@@ -1,0 +1,306 @@
+"""Search for further changes that resolve findings. Each remedy has been simulated together with the change.
+
+A rule proposes at most one remedy per finding. One simulation tests all that a rule proposes, and none of other rules.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from fractions import Fraction
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from k8slab.datasets.kubernetes.admission import limits_of
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import node_of
+from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.resources import unit_of
+from k8slab.experiments.progress import ProgressBar
+from k8slab.operations.what_if.change import Change
+from k8slab.operations.what_if.checks.components import scales
+from k8slab.operations.what_if.findings.table import OUTAGE, Finding
+from k8slab.operations.what_if.new_nodes import add_nodes, models_by_zone
+from k8slab.operations.what_if.outcomes import BLOCKED, NOT_CREATED, PENDING, TERMINATING
+from k8slab.simulation.adoption.workloads import AdoptedWorkload
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.units import counted, joined, parse_quantity
+
+_BUDGET: Final = re.compile(r"budget (\S+) (?:needs|allows)")
+_QUOTA: Final = re.compile(r"exceeded quota '([^']+)': (.+)")
+_SPREAD: Final = "topologySpreadConstraints"
+_MEBIBYTE: Final = 2**20
+# Limits the time of the search to that of one question about a cluster of this many pods.
+_PODS_IN_ALL_TRIALS: Final = 250_000
+
+
+class Remedy(NamedTuple):
+    """A further change. Findings whose remedies have the same `text` and `target` share one edit.
+
+    force_deletes : whether the pods that stay Terminating are deleted by force
+    """
+
+    text: str
+    target: str = ""
+    edit: Callable[[Dump], None] = lambda dump: None
+    force_deletes: bool = False
+
+
+# The workload and the kind of a finding.
+Key = tuple[str, str]
+# Simulates the change with these remedies, and returns the findings.
+Trial = Callable[[Collection[Remedy]], list[Finding]]
+
+
+class RemedySearch:
+    """The remedies for the findings of one change. `dump` and `workloads` include its edits."""
+
+    def __init__(
+        self, findings: Sequence[Finding], change: Change, dump: Dump, workloads: Sequence[AdoptedWorkload]
+    ) -> None:
+        self._findings = findings
+        self._change = change
+        self._dump = dump
+        self._workloads = {item.part.name: item for item in workloads}
+        self._pending = {item.workload: item for item in findings if item.finding == PENDING}
+        self._node_counts = self._estimate_nodes()
+        self._trials_left = max(1, _PODS_IN_ALL_TRIALS // (len(dump.of("Pod")) + 1))
+        # The least invasive come first.
+        self.rules: tuple[Callable[[Finding], Remedy | None], ...] = (
+            partial(self._spread_setting, "nodeTaintsPolicy", "Honor"),
+            partial(self._more_nodes, 0.25),  # Most of a pending gang may fit on the present nodes.
+            partial(self._more_nodes, 1),
+            self._higher_quota,
+            self._evict_unhealthy_pods,
+            self._one_more_replica,
+            self._prevent_outage,
+            self._out_of_service,
+            partial(self._more_nodes, 2),
+            partial(self._more_nodes, 4),
+            self._looser_budget,
+            partial(self._spread_setting, "whenUnsatisfiable", "ScheduleAnyway"),
+        )
+
+    def run(self, trial: Trial, bar: ProgressBar) -> list[Finding]:
+        """Return the findings, each with the first remedy that resolves it and causes no other failure."""
+        found = {item.key: item for item in self._findings}
+        tried: set[tuple[Key, str]] = set()
+        for rule in self.rules:
+            proposed = {key: remedy for key, item in found.items() if not item.remedy and (remedy := rule(item))}
+            proposed = {key: remedy for key, remedy in proposed.items() if (key, remedy.text) not in tried}
+            tried.update((key, remedy.text) for key, remedy in proposed.items())
+            for key, text in self._test(proposed, trial).items():
+                found[key] = found[key]._replace(remedy=text)
+            bar.advance()
+        return list(found.values())
+
+    def _test(self, proposed: dict[Key, Remedy], trial: Trial) -> dict[Key, str]:
+        """Return the texts of the remedies that work.
+
+        One that does harm can hide the findings of others, as by blocking a drain, so the rest is tested again.
+        """
+        known = {item.key for item in self._findings}
+        # If a series of drains gets further than before, it meets workloads that the remedy has not harmed.
+        is_stopped = self._change.one_by_one and any(item.finding == BLOCKED for item in self._findings)
+        while proposed and self._trials_left:
+            self._trials_left -= 1
+            distinct = {(remedy.text, remedy.target): remedy for remedy in proposed.values()}
+            remaining = {item.key for item in trial(distinct.values())}
+            new = remaining - known
+            harmed = {workload for workload, kind in new if kind != OUTAGE}
+            harmless = {key: remedy for key, remedy in proposed.items() if key[0] not in harmed}
+            if len(harmless) < len(proposed):
+                proposed = harmless
+                continue
+            if harmed and not is_stopped:
+                break
+            return {
+                key: remedy.text + (", at the price of an outage" if (key[0], OUTAGE) in new else "")
+                for key, remedy in proposed.items()
+                if key not in remaining
+            }
+        return {}
+
+    # -- Pending pods ----------------------------------------------------------------------
+
+    def _spread_setting(self, field: str, value: str, finding: Finding) -> Remedy | None:
+        pending = self._pending.get(finding.workload)
+        controller = self._controller(finding, "Deployment", "StatefulSet")
+        if pending is None or controller is None or "topology spread" not in pending.cause:
+            return None
+        if field == "nodeTaintsPolicy" and "taint" not in pending.cause and "unschedulable" not in pending.cause:
+            return None
+        constraints = [{**item.content, field: value} for item in template_pod(controller).spec.items(_SPREAD)]
+        patch = partial(_patch, controller, {"template": {"spec": {_SPREAD: constraints}}})
+        return Remedy(f"{field}: {value} in its {_SPREAD}", finding.workload, patch)
+
+    def _more_nodes(self, factor: float, finding: Finding) -> Remedy | None:
+        if finding.workload not in self._pending or self._controller(finding, "DaemonSet"):
+            return None
+        like = self._like(self._pending[finding.workload])
+        if not self._node_counts[like]:
+            return None
+        zones = models_by_zone(self._dump, like)
+        usable = len(zones.keys() - set(self._change.lose_zone))
+        if not usable:
+            return None
+        # New nodes go to each zone in turn, also to a lost one.
+        count = math.ceil(math.ceil(factor * math.ceil(self._node_counts[like])) * len(zones) / usable)
+        text = counted(count, "more node") + (f" like {like}" if like else "")
+        return Remedy(text, edit=partial(add_nodes, number=count, like=like))
+
+    def _estimate_nodes(self) -> dict[str | None, float]:
+        """Return how many nodes of each kind the pending pods fill. Pods that are too large for one do not count."""
+        counts: defaultdict[str | None, float] = defaultdict(float)
+        for finding in self._pending.values():
+            like = self._like(finding)
+            model = next(iter(models_by_zone(self._dump, like).values()))
+            allocatable = model.status.quantities("allocatable")
+            wanted = self._usage(finding)
+            fitting = [allocatable[name] // value for name, value in wanted.items() if value and name in allocatable]
+            if per_node := min(fitting, default=1):
+                counts[like] += finding.pods / per_node
+        return counts
+
+    def _like(self, finding: Finding) -> str | None:
+        """Return the kind of node that a workload uses, as the `like` of `add_nodes`."""
+        workload = self._workloads.get(finding.workload)
+        names = finding.nodes.split(", ")
+        if workload is not None:
+            for key, value in (template_pod(workload.controller).spec.pairs("nodeSelector") or {}).items():
+                if 0 < sum(node.labels.get(key) == value for node in self._nodes) < len(self._nodes):
+                    return f"{key}={value}"
+            names += [node_of(pod) for pod in workload.pods]
+        nodes = [node for name in names if name and (node := self._dump.get("Node", name))]
+        if nodes and TYPE_LABEL in nodes[0].labels:
+            return nodes[0].labels[TYPE_LABEL]
+        surviving = (node.name for node in nodes if node.labels.get(ZONE) not in self._change.lose_zone)
+        return next(surviving, self._change.like)
+
+    @property
+    def _nodes(self) -> list[ApiObject]:
+        return self._dump.of("Node")
+
+    # -- Quotas and budgets ----------------------------------------------------------------
+
+    def _higher_quota(self, finding: Finding) -> Remedy | None:
+        match = _QUOTA.search(finding.cause) if finding.finding == NOT_CREATED else None
+        quota = match and self._dump.get("ResourceQuota", f"{finding.workload.partition('/')[0]}/{match[1]}")
+        if not match or not quota:
+            return None
+        limits = quota.spec.quantities("hard")
+        exceeded: dict[str, Fraction] = {}
+        for other in self._findings:  # The workloads of a namespace share its quota.
+            shared = _QUOTA.search(other.cause) if other.finding == NOT_CREATED else None
+            if shared and shared[1] == match[1] and other.workload.startswith(f"{quota.namespace}/"):
+                usage = self._usage(other)
+                for name in shared[2].split(", "):
+                    exceeded[name] = exceeded.get(name, limits.get(name, Fraction())) + other.pods * usage.get(name, 0)
+        hard = {name: _quantity_text(value) for name, value in exceeded.items()}
+        text = f"{joined(f'{name}: {value}' for name, value in hard.items())} in ResourceQuota {quota.full_name}"
+        return Remedy(text, edit=partial(_patch, quota, {"hard": hard}))
+
+    def _budget(self, finding: Finding) -> ApiObject | None:
+        match = _BUDGET.search(finding.cause) if finding.finding == BLOCKED else None
+        return self._dump.get("PodDisruptionBudget", match[1]) if match else None
+
+    def _evict_unhealthy_pods(self, finding: Finding) -> Remedy | None:
+        if (budget := self._budget(finding)) is None or finding.workload in self._pending:
+            return None
+        text = f"unhealthyPodEvictionPolicy: AlwaysAllow in PodDisruptionBudget {budget.full_name}"
+        return Remedy(text, edit=partial(_patch, budget, {"unhealthyPodEvictionPolicy": "AlwaysAllow"}))
+
+    def _one_more_replica(self, finding: Finding) -> Remedy | None:
+        budget = self._budget(finding)
+        controller = self._controller(finding, "Deployment", "StatefulSet")
+        if budget is None or controller is None or not isinstance(budget.spec.get("minAvailable"), int):
+            return None
+        replicas = budget.spec.get("minAvailable") + 1
+        if replicas <= _replicas(controller):
+            return None
+        text = self._scale_text(controller, replicas)
+        return Remedy(text, finding.workload, partial(_patch, controller, {"replicas": replicas}))
+
+    def _looser_budget(self, finding: Finding) -> Remedy | None:
+        if (budget := self._budget(finding)) is None:
+            return None
+        spec = {key: value for key, value in budget.spec.content.items() if key != "minAvailable"}
+        loosened = replace(budget, content={**budget.content, "spec": {**spec, "maxUnavailable": 1}})
+        text = f"maxUnavailable: 1 as the limit of PodDisruptionBudget {budget.full_name}"
+        return Remedy(text, edit=lambda dump: dump.put(loosened))
+
+    # -- Outages and unreachable nodes -----------------------------------------------------
+
+    def _prevent_outage(self, finding: Finding) -> Remedy | None:
+        controller = self._controller(finding, "Deployment", "StatefulSet") if finding.finding == OUTAGE else None
+        if controller is None:
+            return None
+        if controller.kind == "Deployment" and "workload changed" in finding.cause:
+            strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+            text = "the strategy RollingUpdate with maxSurge: 1 and maxUnavailable: 0"
+            return Remedy(text, finding.workload, partial(_patch, controller, {"strategy": strategy}))
+        selector = controller.spec.get("selector") or {"matchLabels": dict(template_pod(controller).labels)}
+        spec: dict[str, Any] = {"replicas": max(2, _replicas(controller))}
+        more = f"{self._scale_text(controller, 2)} and " if _replicas(controller) < 2 else ""
+        if self._change.lose_zone or self._change.lose_node:
+            key = ZONE if self._change.lose_zone else HOSTNAME
+            existing = template_pod(controller).spec.items(_SPREAD)
+            constraints = [item.content for item in existing if item.text("topologyKey") != key]
+            constraint = {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "DoNotSchedule"}
+            constraints.append({**constraint, "labelSelector": selector, "nodeTaintsPolicy": "Honor"})
+            spec["template"] = {"spec": {_SPREAD: constraints}}
+            text = f"{more}a hard topology spread constraint on {key}, with nodeTaintsPolicy: Honor"
+            return Remedy(text, finding.workload, partial(_patch, controller, spec))
+        metadata = {"name": f"{controller.name}-remedy", "namespace": controller.namespace}
+        limit = {"selector": selector, "maxUnavailable": 1}
+
+        def edit(dump: Dump) -> None:
+            dump.add_source([{"kind": "PodDisruptionBudget", "metadata": metadata, "spec": limit}])
+            if more:
+                _patch(controller, spec, dump)
+
+        return Remedy(f"{more}a PodDisruptionBudget with maxUnavailable: 1", finding.workload, edit)
+
+    def _out_of_service(self, finding: Finding) -> Remedy | None:
+        if finding.finding != TERMINATING:
+            return None
+        return Remedy("the taint node.kubernetes.io/out-of-service:NoExecute on the lost nodes", force_deletes=True)
+
+    def _usage(self, finding: Finding) -> dict[str, Fraction]:
+        """Return what one pod takes of a node or a quota, under the names that a quota uses."""
+        usage = {"pods": Fraction(1), "count/pods": Fraction(1)}
+        if (workload := self._workloads.get(finding.workload)) is not None:
+            for name, value in workload.part.requests.items():
+                usage[name] = usage[f"requests.{name}"] = parse_quantity(value)
+            for name, limit in limits_of(template_pod(workload.controller)):
+                usage[f"limits.{name}"] = Fraction(limit, 1000 if unit_of(name) == "milli" else 1)
+        return usage
+
+    def _scale_text(self, controller: ApiObject, replicas: int) -> str:
+        scalers = (*self._dump.of("HorizontalPodAutoscaler"), *self._dump.scaled_objects)
+        if any(scales(scaler, controller) for scaler in scalers):
+            return f"a minimum of {replicas} replicas in its autoscaler"
+        return f"replicas: {replicas}"
+
+    def _controller(self, finding: Finding, *kinds: str) -> ApiObject | None:
+        workload = self._workloads.get(finding.workload)
+        return workload.controller if workload is not None and workload.controller.kind in kinds else None
+
+
+def _patch(obj: ApiObject, spec: Mapping[str, Any], dump: Dump) -> None:
+    dump.patch(obj, spec)
+
+
+def _replicas(controller: ApiObject) -> int:
+    return controller.spec.integer("replicas", 0, 2**31 - 1, 1)
+
+
+def _quantity_text(value: Fraction) -> str:
+    if value.denominator != 1:
+        return f"{math.ceil(1000 * value)}m"
+    return f"{value // _MEBIBYTE}Mi" if value and value % _MEBIBYTE == 0 else str(value)

@@ -1,0 +1,366 @@
+"""Compare the pods of two steady states, and say what happened to each pod that differs."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.runtime.descheduling_frames import moves_frame
+from k8slab.application.disruption.evictor import CORDONED
+from k8slab.application.node_autoscaling.running_pods import is_node_bound
+from k8slab.application.runtime.labels import WORKLOAD
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
+from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.ports.state import is_terminating
+from k8slab.operations.what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
+from k8slab.simulation.disruption.evictor import ensure_evictor
+
+# The values of the column "outcome". They are plain strings, because frames and JSON hold them.
+MOVED: Final = "moved"
+SCHEDULED: Final = "scheduled"
+DELETED: Final = "deleted"
+ALREADY_PENDING: Final = "already pending"
+PENDING: Final = "pending"
+BLOCKED: Final = "blocked"
+TERMINATING: Final = "terminating"
+UNREACHABLE: Final = "unreachable"
+NOT_CREATED: Final = "not created"
+FAILURES: Final = (PENDING, BLOCKED, TERMINATING, UNREACHABLE, NOT_CREATED)
+# The order of rows, most important first.
+OUTCOMES: Final = (*FAILURES, DELETED, MOVED, SCHEDULED, ALREADY_PENDING)
+RUNNING: Final = "running"
+
+_STUCK: Final = (
+    "its node is unreachable, and a StatefulSet replaces a pod only after the kubelet has confirmed its deletion"
+)
+_NO_KUBELET: Final = "its node is unreachable, and kubectl drain waits until the kubelet has confirmed its deletion"
+_JOB_WAITS: Final = "its node is unreachable, and its Job waits until it has ended (podReplacementPolicy Failed)"
+_CHANGED: Final = "workload changed"
+_BARE: Final = "no controller recreates it"
+
+
+class Outcome(NamedTuple):
+    """What a change does to one pod. `replacement` is the pod that takes its place, if that has another name."""
+
+    pod: str
+    workload: str
+    outcome: str
+    from_node: str = ""
+    to_node: str = ""
+    replacement: str = ""
+    reason: str = ""
+
+
+class Pod(NamedTuple):
+    """A pod in a steady state. `status` is RUNNING, PENDING, BLOCKED, TERMINATING or UNREACHABLE."""
+
+    row: int
+    name: str
+    workload: str
+    node: str
+    status: str
+    is_stateful: bool
+    is_node_bound: bool
+    is_batch: bool
+
+
+def pods_of(steady: SteadyState) -> dict[str, Pod]:
+    """Return the pods by name, without terminating pods whose controller does not wait for them."""
+    state = steady.world.state
+    workloads = steady.world.workloads
+    rows = np.flatnonzero(state.pod_alive)
+    specs = state.pod_columns(rows).specs
+    node_bound = is_node_bound(specs)
+    statuses = _statuses(steady, rows, node_bound)
+    nodes = state.pod_node[rows].tolist()
+    owners = state.pod_owner[rows].tolist()
+    node_names = state.node_names
+    workload_names = workloads.names
+    pods = {}
+    for index, row in enumerate(rows.tolist()):
+        name = state.pod_name(row)
+        spec = specs[index]
+        owner = owners[index]
+        is_stateful = spec is not None and spec.owner is not None and spec.owner.kind == "StatefulSet"
+        is_awaited = is_stateful or (owner >= 0 and workloads.spec(owner).job_rules.waits_for_failure)
+        if statuses[index] == TERMINATING and not is_awaited:
+            continue
+        pods[name] = Pod(
+            row=row,
+            name=name,
+            workload=workload_names[owner] if owner >= 0 else _controller_name(name, spec),
+            node=node_names[nodes[index]] if nodes[index] >= 0 else "",
+            status=statuses[index],
+            is_stateful=is_stateful,
+            is_node_bound=bool(node_bound[index]),
+            is_batch=spec is not None and spec.owner is not None and spec.owner.kind == "Job",
+        )
+    return pods
+
+
+def _statuses(steady: SteadyState, rows: Ints, node_bound: Mask) -> list[str]:
+    """Return the status of each pod. A later assignment takes precedence."""
+    world = steady.world
+    status = np.full(len(rows), RUNNING, dtype=object)
+    # kubectl waits only for the pods that were on a node when its drain began.
+    evictor, _ = ensure_evictor(world)
+    status[np.isin(rows, [row for drain in evictor.drains for row in drain.remaining])] = BLOCKED
+    status[world.kubelets.down(world.state.pod_node[rows]) & ~node_bound] = UNREACHABLE
+    status[steady.is_pending(rows)] = PENDING
+    status[is_terminating(world.state, rows)] = TERMINATING
+    return list(status)
+
+
+def given_up_pods(steady: SteadyState) -> list[Outcome]:
+    """Return the pods that have blocked the drains which a run gave up."""
+    state = steady.world.state
+    outcomes = []
+    for blocker in steady.blockers:
+        name = state.pod_name(blocker.row)
+        owner = int(state.pod_owner[blocker.row])
+        spec = state.pod_specs(np.array([blocker.row]))[0]
+        workload = steady.world.workloads.names[owner] if owner >= 0 else _controller_name(name, spec)
+        outcomes.append(Outcome(name, workload, BLOCKED, blocker.node, reason=blocker.reason))
+    return outcomes
+
+
+def outcome_table(outcomes: list[Outcome]) -> pd.DataFrame:
+    """Return outcomes as a frame."""
+    return pd.DataFrame(outcomes, columns=Outcome._fields, dtype=object)
+
+
+def _controller_name(pod: str, spec: PodSpec | None) -> str:
+    return "" if spec is None or spec.owner is None else f"{pod.partition('/')[0]}/{spec.owner.name}"
+
+
+class Comparison:
+    """The differences between a cluster without a change (`before`) and with it (`after`).
+
+    loss : the cause that is given for the pods of lost nodes
+    """
+
+    def __init__(self, before: SteadyState, after: SteadyState, loss: str = "zone lost") -> None:
+        self._loss = loss
+        self._before = before
+        self._after = after
+        self.pods_before = _with_new_workloads(pods_of(before), after)
+        self.pods_after = pods_of(after)
+        pending = [pod.row for pod in self.pods_after.values() if pod.status == PENDING]
+        self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
+        self._preempted = _removed_pods(after, "preempt")
+        self._evicted = _removed_pods(after, "evict")
+        moves = moves_frame(after.world)
+        # The replacement of each descheduled pod.
+        self._descheduled = dict(zip(moves["pod"], moves["replacement"].fillna(""), strict=True))
+        bound = before.world.cluster.bound
+        self._bound_in_dump = set(() if bound is None else bound.names)
+        self._drained = _node_names(after, after.drained)
+        self._lost = _node_names(after, after.lost)
+        self._tainted = _node_names(after, evicting_nodes(after.world))
+
+    def outcomes(self) -> list[Outcome]:
+        """Return one entry per pod that the change affects, or that is pending, in the order of OUTCOMES."""
+        before = self._without_daemons_of_autoscaled_nodes(self.pods_before)
+        after = self._without_daemons_of_autoscaled_nodes(self.pods_after)
+        predecessors, departed = _match_replacements(before, after, self._descheduled)
+        outcomes = []
+        for pod in after.values():
+            old = before.get(pod.name) or predecessors.get(pod.name)
+            if old is None or self._is_affected(old, pod):
+                outcomes.append(self._outcome(old, pod))
+        outcomes += [*self._without_replacement(departed), *self._rejected_pods(), *self._never_deleted()]
+        return sorted(outcomes, key=lambda item: (OUTCOMES.index(item.outcome), item.workload, item.pod))
+
+    def created_pods(self, outcomes: list[Outcome]) -> list[Pod]:
+        """Return the pods that the change creates or schedules, whether or not they get a node."""
+        names = {item.replacement or item.pod for item in outcomes if item.to_node or item.outcome == PENDING}
+        names |= self.pods_after.keys() - self.pods_before.keys()
+        return [pod for pod in self.pods_after.values() if pod.name in names]
+
+    def _without_daemons_of_autoscaled_nodes(self, pods: dict[str, Pod]) -> dict[str, Pod]:
+        """Leave out the DaemonSet pods that come and go with the nodes of an autoscaler."""
+        cloud = self._after.world.parts.cloud
+        if cloud is None:
+            return pods
+        rows = [lease.node_row for lease in cloud.leases if 0 < lease.joined_ns < NEVER or lease.end == "removed"]
+        nodes = _node_names(self._after, np.array(rows, dtype=np.int64))
+        return {name: pod for name, pod in pods.items() if not (pod.is_node_bound and pod.node in nodes)}
+
+    def _is_affected(self, old: Pod, new: Pod) -> bool:
+        if (old.status, new.status) != (RUNNING, RUNNING):
+            return new.status == PENDING or old.status != new.status
+        if old.name not in self._bound_in_dump and self._cause(old) == _CHANGED:
+            return False  # It is scheduled with or without the change, if not to the same node.
+        return (old.name, old.node) != (new.name, new.node) or (old.node in self._drained and not old.is_node_bound)
+
+    def _outcome(self, old: Pod | None, new: Pod) -> Outcome:
+        name = new.name if old is None else old.name
+        source = "" if old is None else old.node
+        row = Outcome(name, new.workload, new.status, source, replacement="" if name == new.name else new.name)
+        if new.status == PENDING:
+            outcome = ALREADY_PENDING if old is not None and old.status == PENDING else PENDING
+            cause = "preempted; " if name in self._preempted else ""
+            return row._replace(outcome=outcome, reason=cause + self._pending_reasons[new.row])
+        if new.status != RUNNING:
+            return row._replace(from_node=source or new.node, reason=self._obstacle(new))
+        if old is None or not source:
+            return row._replace(outcome=SCHEDULED, to_node=new.node, reason="was pending" if old else "new pod")
+        reasons = [self._cause(old)]
+        if self._has_local_data(old):
+            reasons.append("loses its local data")
+        if new.node in self._drained and self._after.world.state.node_state[self._node_row(new)] == CORDONED:
+            reasons.append("it tolerates the cordon, so it runs on a drained node again")
+        return row._replace(outcome=MOVED, to_node=new.node, reason="; ".join(reasons))
+
+    def _node_row(self, pod: Pod) -> int:
+        return self._after.world.state.node_row(pod.node)
+
+    def _obstacle(self, pod: Pod) -> str:
+        if pod.status == TERMINATING:
+            return _STUCK if pod.is_stateful else _JOB_WAITS
+        world = self._after.world
+        if pod.status == BLOCKED:
+            return eviction_refusal(world, pod.row)
+        if world.kubelets.down(np.flatnonzero(world.state.node_alive)).all():
+            return "Kubernetes evicts no pods when all nodes are unreachable"
+        return "it tolerates the unreachable taint, so it is not evicted"
+
+    def _cause(self, pod: Pod) -> str:
+        if pod.node in self._lost:
+            return self._loss
+        if pod.node in self._drained:
+            return "node drained"
+        if pod.name in self._preempted:
+            return "preempted"
+        if pod.name in self._descheduled:
+            return "descheduled"
+        if pod.node and self._after.world.state.node_row(pod.node) < 0:
+            return "node removed by the autoscaler"
+        return "node tainted" if pod.name in self._evicted and pod.node in self._tainted else _CHANGED
+
+    def _has_local_data(self, pod: Pod) -> bool:
+        labels = self._before.world.state.pod_columns(np.array([pod.row])).labels
+        return not pod.is_node_bound and LOCAL_STORAGE in labels and labels[LOCAL_STORAGE][0] == "true"
+
+    def _without_replacement(self, departed: dict[str, list[Pod]]) -> Iterator[Outcome]:
+        """Yield the pods that are gone, and the replicas that a controller cannot create."""
+        missing = _missing_replicas(self._after, self.pods_after) - _missing_replicas(self._before, self.pods_before)
+        for workload in dict.fromkeys([*departed, *missing]):
+            pods = departed.get(workload, [])
+            count = missing[workload]
+            reason = self._why_not_created(workload) if count else ""
+            for pod in pods[:count]:
+                yield Outcome(pod.name, workload, NOT_CREATED, pod.node, reason=reason)
+            for _ in range(count - len(pods)):  # These replicas have no predecessor.
+                yield Outcome("", workload, NOT_CREATED, reason=reason)
+            for pod in pods[count:]:
+                yield Outcome(pod.name, workload, DELETED, pod.node, reason=self._why_deleted(pod))
+
+    def _why_deleted(self, pod: Pod) -> str:
+        if pod.workload:
+            return self._cause(pod)
+        hint = " (kubectl drain needs --force)" if pod.node in self._drained else ""
+        return f"{self._cause(pod)}; {_BARE}{hint}"
+
+    def _why_not_created(self, workload: str) -> str:
+        workloads = self._after.world.workloads
+        owner = workloads.owner(workload)
+        if rejection := workloads.rejection(owner):
+            return rejection
+        if workloads.spec(owner).kind == "Job":
+            return workloads.jobs.failure(owner)
+        if workloads.spec(owner).kind == "Deployment":
+            return "the Deployment waits for its rollout"
+        return "the StatefulSet waits until its pods with lower ordinals are ready"
+
+    def _never_deleted(self) -> Iterator[Outcome]:
+        """Yield the evicted pods that kubectl waits for in vain, because their node was unreachable in the dump."""
+        state = self._after.world.state
+        names = self._after.world.workloads.names
+        rows = state.pods_on(np.setdiff1d(self._after.drained, self._after.lost))
+        rows = rows[is_terminating(state, rows) & ~is_node_bound(state.pod_specs(rows))]
+        for row, owner in zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True):
+            node = state.node_name(int(state.pod_node[row]))
+            yield Outcome(state.pod_name(row), names[owner] if owner >= 0 else "", BLOCKED, node, reason=_NO_KUBELET)
+
+    def _rejected_pods(self) -> Iterator[Outcome]:
+        """Yield the Pod manifests that a quota or a LimitRange rejects."""
+        world = self._after.world
+        events = world.sink.columns("events")
+        rejected = (events["event"] == "FailedCreate") & (events["pod_row"] >= 0)
+        for row, reason in zip(events["pod_row"][rejected].tolist(), events["detail"][rejected], strict=True):
+            yield Outcome(world.state.pod_name(row), "", NOT_CREATED, reason=reason)
+
+
+def _removed_pods(steady: SteadyState, action: str) -> set[str]:
+    """Return the names of the pods that an action of the healing log has removed."""
+    healing = steady.world.sink.columns("healing")
+    rows = healing["pod_row"][healing["action"] == action]
+    return {steady.world.state.pod_name(row) for row in rows.tolist()}
+
+
+def _node_names(steady: SteadyState, rows: Ints) -> set[str]:
+    names = steady.world.state.node_names
+    return {names[row] for row in rows.tolist()}
+
+
+def _with_new_workloads(pods: dict[str, Pod], after: SteadyState) -> dict[str, Pod]:
+    """Rename the workloads whose pods an applied controller takes over, such as a ReplicaSet without its Deployment."""
+    bound = after.world.cluster.bound
+    if bound is None or WORKLOAD not in bound.labels:
+        return pods
+    renamed = {}
+    for row, name in enumerate(bound.names):
+        owner = bound.labels[WORKLOAD][row]
+        if owner and name in pods and pods[name].workload not in ("", owner):
+            renamed[pods[name].workload] = owner
+    return {name: pod._replace(workload=renamed.get(pod.workload, pod.workload)) for name, pod in pods.items()}
+
+
+def _match_replacements(
+    before: dict[str, Pod], after: dict[str, Pod], known: dict[str, str]
+) -> tuple[dict[str, Pod], dict[str, list[Pod]]]:
+    """Pair new pods with pods of their workload that are gone, first those on the same node or on none.
+
+    `known` has the replacements that `answer.evictions` shows, which prevail so that both tables agree.
+    Returns the predecessor of each new pod that has one, and by workload the pods that are gone without a replacement.
+    """
+    gone = [pod for pod in before.values() if pod.name not in after]
+    new = [pod for pod in after.values() if pod.name not in before and pod.workload and not pod.is_stateful]
+    new_names = {pod.name for pod in new}
+    predecessors = {known[pod.name]: pod for pod in gone if known.get(pod.name) in new_names}
+    gone = [pod for pod in gone if known.get(pod.name) not in predecessors]
+    for key in (attrgetter("workload", "node"), attrgetter("workload")):
+        candidates: defaultdict[object, deque[Pod]] = defaultdict(deque)
+        for pod in gone:
+            candidates[key(pod)].append(pod)
+        for pod in new:
+            if pod.name not in predecessors and candidates[key(pod)]:
+                predecessors[pod.name] = candidates[key(pod)].popleft()
+        gone = [pod for pods in candidates.values() for pod in pods]
+    by_workload: defaultdict[str, list[Pod]] = defaultdict(list)
+    for pod in gone:
+        by_workload[pod.workload].append(pod)
+    return predecessors, by_workload
+
+
+def _missing_replicas(steady: SteadyState, pods: dict[str, Pod]) -> Counter[str]:
+    """Count the pods that each workload should have but has not created. A rejected DaemonSet counts once."""
+    workloads = steady.world.workloads
+    existing = Counter(pod.workload for pod in pods.values())
+    missing: Counter[str] = Counter()
+    for owner, name in enumerate(workloads.names):
+        if workloads.spec(owner).kind == "DaemonSet":
+            missing[name] = 1 if workloads.rejection(owner) else 0
+        else:
+            # A Job that has lost an index goes on with the next one, but it cannot succeed any more.
+            at_least = 1 if workloads.jobs.failure(owner) else 0
+            missing[name] = max(workloads.replicas(owner) - existing[name], at_least)
+    return +missing

@@ -1,0 +1,101 @@
+"""The node and workload tables of a change."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.application.workloads.rollouts import COMPLETE
+from k8slab.domain.models import NODE_STATES
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.what_if.findings.readiness import Readiness
+from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod
+from k8slab.operations.what_if.steady_state import SteadyState
+
+
+class WorkloadRow(NamedTuple):
+    """An affected workload. See `ChangeAnswer` for the fields."""
+
+    workload: str
+    running_before: int
+    running_after: int
+    rollout: str = COMPLETE
+    running_old: int = 0
+    ready_before: int = 0
+    min_ready: int = 0
+    ready_after: int = 0
+    outage: bool = False
+
+    @property
+    def remaining_share(self) -> float:
+        """The running pods after the change, as a share of those before it."""
+        return self.running_after / self.running_before if self.running_before else 1.0
+
+
+def workload_table(
+    outcomes: list[Outcome], comparison: Comparison, before: SteadyState, after: SteadyState, rollouts: pd.DataFrame
+) -> pd.DataFrame:
+    """Return the running and ready pods and the rollout of each affected workload, with the largest loss first."""
+    running_before = _running_pods(comparison.pods_before)
+    running_after = _running_pods(comparison.pods_after)
+    names = {*rollouts["workload"], *(item.workload for item in outcomes)} - {""}
+    old = Readiness(before, comparison.pods_before.values(), names)
+    new = Readiness(after, comparison.pods_after.values(), names)
+    # Jobs serve no requests, and a workload without pods has been scaled to zero on purpose.
+    services = {pod.workload for pod in comparison.pods_after.values()}
+    services |= {item.workload for item in outcomes if item.outcome in FAILURES}
+    services -= {pod.workload for pod in comparison.pods_before.values() if pod.is_batch}
+    rows = {}
+    for name in names:
+        is_interrupted = new.outages[name] > old.outages[name] or not new.final[name]
+        rows[name] = WorkloadRow(
+            workload=name,
+            running_before=running_before[name],
+            running_after=running_after[name],
+            ready_before=old.final[name],
+            min_ready=min(old.final[name], new.final[name], new.lowest.get(name, old.final[name])),
+            ready_after=new.final[name],
+            outage=name in services and old.final[name] > 0 and is_interrupted,
+        )
+    for name, ending, running_old in rollouts[["workload", "rollout", "running_old"]].to_numpy().tolist():
+        rows[name] = rows[name]._replace(rollout=ending, running_old=running_old)
+    ordered = sorted(rows.values(), key=lambda row: (row.remaining_share, row.workload))
+    counts = ("running_before", "running_after", "running_old", "ready_before", "min_ready", "ready_after")
+    types = {**dict.fromkeys(counts, np.int64), "outage": np.bool_}
+    return pd.DataFrame(ordered, columns=list(WorkloadRow._fields), dtype=object).astype(types)
+
+
+def _running_pods(pods: dict[str, Pod]) -> Counter[str]:
+    """Count the pods of each workload that run. A pod that blocks a drain still does."""
+    return Counter(pod.workload for pod in pods.values() if pod.status in (RUNNING, BLOCKED))
+
+
+def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
+    """Return each node's status after the change, and its allocatable and requested CPU and memory."""
+    old = before.world.state
+    new = after.world.state
+    names = list(new.node_names)
+    old_rows = np.array([old.node_row(name) for name in names], dtype=np.int64)
+    status = np.array([NODE_STATES[code].value.replace("_", " ") for code in new.node_state.tolist()], dtype=object)
+    drained = after.drained[status[after.drained] != "ready"]  # Others have been uncordoned.
+    status[old_rows < 0] = "added"
+    status[drained] = "drained"
+    status[after.lost] = "lost"
+    status[~new.node_alive & (status != "lost")] = "removed"
+    status[~new.node_alive & (old_rows < 0)] = "launched and removed"
+    zones = new.node_label(ZONE)
+    columns: dict[str, Any] = {
+        "node": np.array(names, dtype=object),
+        "zone": np.array([(zones and zones[row]) or "" for row in range(len(names))], dtype=object),
+        "status": status,
+    }
+    for resource, column in ((CPU, "cpu_milli"), (MEMORY, "memory_bytes")):
+        requested_before = old.requested[old.schema.index(resource), old_rows]
+        columns[f"allocatable_{column}"] = new.allocatable[new.schema.index(resource)].copy()
+        columns[f"before_{column}"] = np.where(old_rows >= 0, requested_before, 0)
+        columns[f"after_{column}"] = np.where(status == "lost", 0, new.requested[new.schema.index(resource)])
+    return pd.DataFrame(columns)
