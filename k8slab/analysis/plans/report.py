@@ -9,7 +9,7 @@ from k8slab.analysis.page import embed_plot, template
 from k8slab.analysis.what_if.report import page_content
 
 if TYPE_CHECKING:
-    from k8slab.experiments.plans.answers import Plan
+    from k8slab.operations.plans.answers import Plan
 
 
 def render(plan: Plan) -> str:

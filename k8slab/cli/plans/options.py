@@ -13,7 +13,7 @@ from k8slab.errors import InputError
 from k8slab.units import joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.plans.answers import Plan
+    from k8slab.operations.plans.answers import Plan
     from k8slab.operations.what_if.questions import ClusterWhatIf
 
 # By question: the options that it takes.

@@ -1,7 +1,7 @@
 """Pods on open and closed nodes, with the rules that a move must respect.
 
 Shapes: P pods in C classes, N nodes, R resources, K counters. A counter holds the number of some pods in each domain of
-a layout. `experiments.plans.model` reads the masks, counters and rules from a policy's plugins, and a plan is verified
+a layout. `operations.plans.model` reads the masks, counters and rules from a policy's plugins, and a plan is verified
 with those plugins afterward, so a rule that is missing here makes a plan worse but never invalid.
 """
 

@@ -14,7 +14,7 @@ from k8slab.domain.claims.subjects import label_keys
 from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.experiments.plans.settled import Settled
+from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
 from k8slab.operations.what_if.new_nodes import attached_copy, attached_objects, lasting_taints, node_copy
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue

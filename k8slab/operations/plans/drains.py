@@ -13,12 +13,12 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice
-from k8slab.experiments.plans.drain_estimate import DrainEstimate
-from k8slab.experiments.plans.effort import TOLERANCE, Effort
-from k8slab.experiments.plans.model import Problem
-from k8slab.experiments.plans.settled import Settled
 from k8slab.experiments.progress import progress_bar
 from k8slab.kernels.plans.drains import Orders
+from k8slab.operations.plans.drain_estimate import DrainEstimate
+from k8slab.operations.plans.effort import TOLERANCE, Effort
+from k8slab.operations.plans.model import Problem
+from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.answers import ChangeAnswer
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Evaluation

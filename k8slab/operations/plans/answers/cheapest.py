@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.experiments.plans.answers.plan import DRAIN, Plan, money, some
+from k8slab.operations.plans.answers.plan import DRAIN, Plan, money, some
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 

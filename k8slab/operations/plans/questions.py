@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
-from k8slab.experiments.plans.right_sizing import Requests, overcommitted, resized
-from k8slab.experiments.plans.settled import Settled
+from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
+from k8slab.operations.plans.right_sizing import Requests, overcommitted, resized
+from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_number
 
 if TYPE_CHECKING:
-    from k8slab.experiments.plans.effort import Effort
+    from k8slab.operations.plans.effort import Effort
 
 Catalogue = InstanceCatalogue | str | PathLike[str]
 P = TypeVar("P", bound=Plan)
@@ -62,7 +62,7 @@ class PlanQuestions(ABC):
         InputError
             If `catalogue` lacks the type of a node that may go, or `requests` applies to no workload.
         """
-        from k8slab.experiments.plans.consolidation import Consolidation
+        from k8slab.operations.plans.consolidation import Consolidation
 
         prices = None if catalogue is None else as_catalogue(catalogue, "consolidate")
         limits = self._effort(effort)
@@ -109,7 +109,7 @@ class PlanQuestions(ABC):
         InputError
             If an argument is invalid, or no instance type has room for the DaemonSet pods.
         """
-        from k8slab.experiments.plans.cheapest import CheapestNodes, Survive
+        from k8slab.operations.plans.cheapest import CheapestNodes, Survive
 
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
@@ -154,7 +154,7 @@ class PlanQuestions(ABC):
         InputError
             If the name is unknown or ambiguous, or the manifests add no pod.
         """
-        from k8slab.experiments.plans.make_room import make_room
+        from k8slab.operations.plans.make_room import make_room
 
         return make_room(self._baseline(), workload, namespace, self._effort(effort), move_local_data=move_local_data)
 
@@ -163,7 +163,7 @@ class PlanQuestions(ABC):
         """Return the cluster without a change."""
 
     def _effort(self, factor: float) -> Effort:
-        from k8slab.experiments.plans.effort import Effort
+        from k8slab.operations.plans.effort import Effort
 
         baseline = self._baseline()
         return Effort(factor, baseline.seed, progress=baseline.progress)

@@ -9,7 +9,7 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError
-from k8slab.experiments.plans import bounds, effort
+from k8slab.operations.plans import bounds, effort
 from tests.support.kubernetes.packed import (
     HOST,
     RECORDED,

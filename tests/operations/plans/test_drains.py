@@ -7,10 +7,10 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.experiments.plans.answers.plan import DRAIN
-from k8slab.experiments.plans.drain_estimate import DrainEstimate
-from k8slab.experiments.plans.model import read_problem
-from k8slab.experiments.plans.settled import Settled
+from k8slab.operations.plans.answers.plan import DRAIN
+from k8slab.operations.plans.drain_estimate import DrainEstimate
+from k8slab.operations.plans.model import read_problem
+from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.change import Change
 from k8slab.policies import plugins
 from tests.support.kubernetes.packed import RECORDED, app, case_of, what_if

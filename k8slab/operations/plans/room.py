@@ -9,10 +9,10 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.experiments.plans.effort import Effort
-from k8slab.experiments.plans.model import Problem
 from k8slab.experiments.progress import progress_bar
 from k8slab.kernels.plans.packing import EFFORT, admitting_nodes, fewest_victims, move, select_victims
+from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.model import Problem
 
 # By the depth of the chain, the nodes and the sets of victims on each that are tried. At depth 1, the victims
 # themselves displace others.

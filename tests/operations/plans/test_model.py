@@ -6,10 +6,10 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from k8slab.experiments.plans.model import read_problem
-from k8slab.experiments.plans.settled import Settled
-from k8slab.experiments.plans.verification import Verifier
 from k8slab.kernels.plans.packing import admitting_nodes, fewest_victims, move, next_node
+from k8slab.operations.plans.model import read_problem
+from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.verification import Verifier
 from tests.support.kubernetes.packed import HOST, ZONE, app, case_of, pod_spec, what_if
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks

@@ -10,11 +10,11 @@ from k8slab.application.disruption.evictor import RETRY_NS
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.experiments.plans.model import Problem
-from k8slab.experiments.plans.settled import Settled
 from k8slab.kernels.plans import drains as kernels
 from k8slab.kernels.plans.drains import Drain, Orders, Scoring
 from k8slab.kernels.plans.packing import EFFORT
+from k8slab.operations.plans.model import Problem
+from k8slab.operations.plans.settled import Settled
 from k8slab.policies import Policy, plugins
 from k8slab.policies.engine.compiled import score_strategies
 

@@ -15,13 +15,13 @@ from k8slab.domain.columns import Taint
 from k8slab.domain.job_columns import GANG
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.plans.answers import PLAN_TAINT, RoomPlan
-from k8slab.experiments.plans.effort import Effort
-from k8slab.experiments.plans.limits import Cause, limits_frame
-from k8slab.experiments.plans.model import Problem, read_problem
-from k8slab.experiments.plans.room import Move, RoomSearch
-from k8slab.experiments.plans.settled import Settled
-from k8slab.experiments.plans.verification import Verifier
+from k8slab.operations.plans.answers import PLAN_TAINT, RoomPlan
+from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.limits import Cause, limits_frame
+from k8slab.operations.plans.model import Problem, read_problem
+from k8slab.operations.plans.room import Move, RoomSearch
+from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation
 from k8slab.operations.what_if.outcomes import ALREADY_PENDING, NOT_CREATED

@@ -17,16 +17,16 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.experiments.plans.answers import CheapestNodesPlan
-from k8slab.experiments.plans.bounds import Cover, Demand, cheapest_cover, demands, supply_matrix
-from k8slab.experiments.plans.effort import TOLERANCE, Effort
-from k8slab.experiments.plans.limits import Cause, limits_frame, why_open
-from k8slab.experiments.plans.model import Problem, read_problem
-from k8slab.experiments.plans.offers import ARCH, Offers
-from k8slab.experiments.plans.settled import JOB_FAILS, Settled, usage, with_pods
-from k8slab.experiments.plans.verification import Verifier
 from k8slab.kernels.plans.packing import SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
+from k8slab.operations.plans.answers import CheapestNodesPlan
+from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, demands, supply_matrix
+from k8slab.operations.plans.effort import TOLERANCE, Effort
+from k8slab.operations.plans.limits import Cause, limits_frame, why_open
+from k8slab.operations.plans.model import Problem, read_problem
+from k8slab.operations.plans.offers import ARCH, Offers
+from k8slab.operations.plans.settled import JOB_FAILS, Settled, usage, with_pods
+from k8slab.operations.plans.verification import Verifier
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import joined

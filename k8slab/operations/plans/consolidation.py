@@ -10,15 +10,15 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.experiments.plans.answers import ConsolidationPlan
-from k8slab.experiments.plans.bounds import Solution, cheapest_cover, demands, exact_removal, supply_matrix
-from k8slab.experiments.plans.drains import DrainSearch
-from k8slab.experiments.plans.effort import TOLERANCE, Effort
-from k8slab.experiments.plans.limits import Cause, limits_frame, why_open
-from k8slab.experiments.plans.model import read_problem
-from k8slab.experiments.plans.settled import JOB_FAILS, Settled
-from k8slab.experiments.plans.verification import Verifier
 from k8slab.kernels.plans.search import Fleet, new_search
+from k8slab.operations.plans.answers import ConsolidationPlan
+from k8slab.operations.plans.bounds import Solution, cheapest_cover, demands, exact_removal, supply_matrix
+from k8slab.operations.plans.drains import DrainSearch
+from k8slab.operations.plans.effort import TOLERANCE, Effort
+from k8slab.operations.plans.limits import Cause, limits_frame, why_open
+from k8slab.operations.plans.model import read_problem
+from k8slab.operations.plans.settled import JOB_FAILS, Settled
+from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.what_if import caveats
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab.experiments.plans.model import Problem
 from k8slab.kernels.plans.packing import Model, Packing
 from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
+from k8slab.operations.plans.model import Problem
 
 _APART: Final = "its pods need a node each"
 _TIED: Final = "its selectors, tolerations or volumes allow none of the other nodes that stay"

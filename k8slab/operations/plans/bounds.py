@@ -18,7 +18,7 @@ from scipy import sparse
 from scipy.optimize import Bounds, LinearConstraint, milp
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.experiments.plans.model import Problem
+from k8slab.operations.plans.model import Problem
 
 # The most node sets and the most pod classes that get a demand of their own.
 _MAX_SETS: Final = 24
