@@ -1,1 +1,1 @@
-"""Kueue in replays and in what-if questions."""
+"""Kueue in replays."""

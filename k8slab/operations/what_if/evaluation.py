@@ -20,8 +20,8 @@ from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.experiments import manifest
-from k8slab.experiments.kueue.gating import admitted_controllers, report_gated_pods
 from k8slab.experiments.progress import hidden_progress, progress_bar
+from k8slab.operations.kueue.gating import admitted_controllers, report_gated_pods
 from k8slab.operations.what_if import caveats, descheduling
 from k8slab.operations.what_if.answers import ChangeAnswer, ReplicasAnswer
 from k8slab.operations.what_if.autoscaling import autoscaling_of

@@ -26,12 +26,12 @@ from k8slab.domain.kueue.quota import Flavors, Workload
 from k8slab.domain.kueue.scheduler import Event, EventKind
 from k8slab.domain.kueue.topology import uneven_slices, why_invalid
 from k8slab.errors import UnknownName
-from k8slab.experiments.kueue.applied_jobs import AppliedJob, Part, queued_controllers, source_title, workloads_of
-from k8slab.experiments.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
-from k8slab.experiments.kueue.gating import MANAGED_LABEL
-from k8slab.experiments.kueue.job_pods import Admitted, resume, stop_pods, suspend
-from k8slab.experiments.kueue.queues import DumpQueues
-from k8slab.experiments.kueue.workloads import condition_of, holds_quota, is_active, job_title, owners_of
+from k8slab.operations.kueue.applied_jobs import AppliedJob, Part, queued_controllers, source_title, workloads_of
+from k8slab.operations.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
+from k8slab.operations.kueue.gating import MANAGED_LABEL
+from k8slab.operations.kueue.job_pods import Admitted, resume, stop_pods, suspend
+from k8slab.operations.kueue.queues import DumpQueues
+from k8slab.operations.kueue.workloads import condition_of, holds_quota, is_active, job_title, owners_of
 from k8slab.units import counted, format_amount, joined
 
 ADMITTED, NOT_ADMITTED, PREEMPTED, EVICTED = "admitted", "not admitted", "preempted", "evicted"

@@ -16,8 +16,8 @@ from k8slab.datasets.kubernetes.sources import Item, Source, name_of, read_sourc
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.kueue.applied_jobs import source_title
-from k8slab.experiments.kueue.gating import report_gated_manifests
+from k8slab.operations.kueue.applied_jobs import source_title
+from k8slab.operations.kueue.gating import report_gated_manifests
 from k8slab.operations.what_if import argo
 from k8slab.operations.what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.operations.what_if.checks.components import check_components, check_reloads

@@ -14,7 +14,7 @@ from k8slab.datasets.kubernetes.requests import effective_requests, pod_request
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.admission.resource_lists import exceeded
 from k8slab.domain.notices import Notice
-from k8slab.experiments.kueue.gating import report_gated_pods
+from k8slab.operations.kueue.gating import report_gated_pods
 from k8slab.operations.what_if.checks import verdict
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.simulation.adoption.inputs import Adoption

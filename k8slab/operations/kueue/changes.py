@@ -15,8 +15,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.field_checks import check_fields
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kueue.manifests import stop_policy
-from k8slab.experiments.kueue.gating import DEFAULT_QUEUE
-from k8slab.experiments.kueue.workloads import holds_quota, is_active, local_queue_of
+from k8slab.operations.kueue.gating import DEFAULT_QUEUE
+from k8slab.operations.kueue.workloads import holds_quota, is_active, local_queue_of
 
 # The fields of the Configuration that decide which existing jobs Kueue manages, or that may evict them later.
 _UNSIMULATED_SETTINGS: Final = (

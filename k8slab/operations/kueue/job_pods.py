@@ -9,7 +9,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.templates import ASSIGNED_NODES
 from k8slab.domain.kueue.nodes import NodeSelector
-from k8slab.experiments.kueue.workloads import job_title, owned_objects, pod_counts
+from k8slab.operations.kueue.workloads import job_title, owned_objects, pod_counts
 
 
 class Admitted(NamedTuple):

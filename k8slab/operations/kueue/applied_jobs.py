@@ -12,7 +12,7 @@ from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.replicas import desired_job_pods
 from k8slab.domain.kueue.config import QUEUE_LABEL
-from k8slab.experiments.kueue.gating import DEFAULT_QUEUE, Scope
+from k8slab.operations.kueue.gating import DEFAULT_QUEUE, Scope
 
 _INT32: Final = 2**31 - 1
 # The order of the pod sets of Kubeflow's kinds, whose manifests have them in a mapping.

@@ -19,8 +19,8 @@ from k8slab.domain.kueue.quota import PodSet, Workload
 from k8slab.domain.kueue.scheduler import KueueScheduler
 from k8slab.domain.kueue.topology import why_invalid
 from k8slab.domain.resources import PODS
-from k8slab.experiments.kueue.dump_nodes import held_nodes, read_nodes
-from k8slab.experiments.kueue.workloads import (
+from k8slab.operations.kueue.dump_nodes import held_nodes, read_nodes
+from k8slab.operations.kueue.workloads import (
     condition_of,
     holds_quota,
     is_active,

@@ -16,7 +16,7 @@ from k8slab.datasets.kueue.topology import assigned_domains
 from k8slab.domain.kueue.config import KueueConfig
 from k8slab.domain.kueue.nodes import Assigned, Nodes, NodeUsage, Placement
 from k8slab.domain.kueue.quota import Workload
-from k8slab.experiments.kueue.workloads import holds_quota, owned_objects
+from k8slab.operations.kueue.workloads import holds_quota, owned_objects
 
 # The annotation of a pod that names its Workload.
 _WORKLOAD: Final = "kueue.x-k8s.io/workload"
