@@ -51,7 +51,6 @@ if TYPE_CHECKING:
     from k8slab.experiments.jobs.replay import replay as replay
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
     from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
-    from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes as removable_nodes
     from k8slab.experiments.runtime.simulation import Simulation as Simulation
     from k8slab.experiments.saved.loading import load as load
     from k8slab.experiments.scheduling.compare import compare as compare
@@ -65,6 +64,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.sweeps.sweep import sweep as sweep
     from k8slab.facade import KubernetesOrchestrator as KubernetesOrchestrator
     from k8slab.facade import get_kubernetes_orchestrator as get_kubernetes_orchestrator
+    from k8slab.operations.removal.removable_nodes import removable_nodes as removable_nodes
     from k8slab.operations.what_if.questions import ClusterWhatIf as ClusterWhatIf
     from k8slab.policies import DefaultPreemption as DefaultPreemption
     from k8slab.policies import Policy as Policy
@@ -108,7 +108,7 @@ _EXPORTS = {
     "k8slab.domain.resources": ["ResourceSchema"],
     "k8slab.experiments.jobs.replay": ["QueueComparison", "replay"],
     "k8slab.experiments.node_autoscaling.backtest": ["Backtest", "backtest"],
-    "k8slab.experiments.node_autoscaling.removable_nodes": ["removable_nodes"],
+    "k8slab.operations.removal.removable_nodes": ["removable_nodes"],
     "k8slab.experiments.bin_packing.pack": ["pack"],
     "k8slab.experiments.bin_packing.placement_bounds": ["Bound", "placement_bound"],
     "k8slab.experiments.bin_packing.result": ["Packing"],

@@ -1,1 +1,1 @@
-"""Autoscaler backtests and the analysis of removable nodes."""
+"""Autoscaler backtests."""

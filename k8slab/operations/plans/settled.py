@@ -28,7 +28,7 @@ from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.experiments.node_autoscaling.drain_blockers import BUDGET, CONTROL_PLANE, POD, Blocker, DrainBlockers
+from k8slab.operations.removal.drain_blockers import BUDGET, CONTROL_PLANE, POD, Blocker, DrainBlockers
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.removals import unevaluated_moves

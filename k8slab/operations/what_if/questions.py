@@ -13,9 +13,9 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.streams import Streams
 from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.node_autoscaling.removable_nodes import removable_nodes
 from k8slab.experiments.progress import progress_bar
 from k8slab.operations.plans.questions import PlanQuestions
+from k8slab.operations.removal.removable_nodes import removable_nodes
 from k8slab.operations.what_if.answers import ChangeAnswer, RemovalAnswer, ReplicasAnswer
 from k8slab.operations.what_if.change import Change, Names, as_names
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers

@@ -25,8 +25,8 @@ from k8slab.domain.claims.subjects import claiming_pods, has_claims
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import PODS
 from k8slab.errors import InputError
-from k8slab.experiments.node_autoscaling.drain_blockers import DrainBlockers
 from k8slab.experiments.progress import progress_bar
+from k8slab.operations.removal.drain_blockers import DrainBlockers
 from k8slab.policies import Policy, as_policy
 from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
 from k8slab.policies.claims.view import claim_ledger
