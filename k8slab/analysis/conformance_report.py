@@ -12,7 +12,7 @@ from k8slab.analysis.page import template
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
-    from k8slab.experiments.conformance.runner import Conformance, Difference
+    from k8slab.conformance.runner import Conformance, Difference
 
 _MAX_DIFFERENCES: Final = 50
 _MAX_VALUE_LENGTH: Final = 600  # maximum length of a value in the table of differences

@@ -18,11 +18,11 @@ from k8slab.files.inputs import record_input
 from k8slab.files.output import check_output_file, is_stream, write_text
 
 if TYPE_CHECKING:
-    from k8slab.experiments.conformance.runner import Case, Conformance, Outcome
+    from k8slab.conformance.runner import Case, Conformance, Outcome
 
 
 def _complete_suite(incomplete: str) -> list[str]:
-    from k8slab.experiments.conformance.runner import suite_names
+    from k8slab.conformance.runner import suite_names
 
     return [name for name in suite_names() if name.startswith(incomplete)]
 
@@ -87,7 +87,7 @@ def conform_command(
       1   a case failed, or no cases were found
       2   an error, such as an unreadable file, or Ctrl-C
     """
-    from k8slab.experiments.conformance import runner
+    from k8slab.conformance import runner
 
     chosen = runner.suite(suite)
     _check_outputs(runner.case_files(files), actual, report)

@@ -14,8 +14,8 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
+from k8slab.conformance.kube_scheduler import run_scenario
 from k8slab.datasets import Cluster, Workload
-from k8slab.experiments.conformance.kube_scheduler import run_scenario
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.policy import Policy
 from k8slab.policies.profile import policy_from_configuration

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from k8slab import Cluster, Workload
+from k8slab.conformance import kube_scheduler as suite
 from k8slab.errors import InputError
-from k8slab.experiments.conformance import kube_scheduler as suite
 from k8slab.experiments.scheduling.placement import build_columns
 from k8slab.policies.profile import policy_from_configuration
 from tests.support.scheduling.recorded_scenarios import CATEGORIES, RECORDED

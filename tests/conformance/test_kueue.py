@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from k8slab.cli import app
-from k8slab.experiments.conformance.runner import conform
+from k8slab.conformance.runner import conform
 from tests.support.paths import ROOT
 
 RECORDED = ROOT / "tests" / "recorded" / "kueue"

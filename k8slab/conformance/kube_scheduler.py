@@ -15,10 +15,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.domain.api_parsing import UNVALIDATED
-from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.conformance.compiled_choices import CompiledChoices
-from k8slab.experiments.conformance.runner import (
+from k8slab.conformance.compiled_choices import CompiledChoices
+from k8slab.conformance.runner import (
     COMPILED_CHOICES,
     Case,
     Difference,
@@ -26,6 +24,8 @@ from k8slab.experiments.conformance.runner import (
     exception_difference,
     records,
 )
+from k8slab.domain.api_parsing import UNVALIDATED
+from k8slab.errors import InputError, InputWarning
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload

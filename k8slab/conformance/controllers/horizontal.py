@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns
 from k8slab.domain.pod_autoscaling.horizontal.pod_groups import group_pods, request_of
 from k8slab.domain.pod_autoscaling.horizontal.proposals import (
     Proposal,
@@ -54,7 +55,6 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
     Tolerance,
     with_defaults,
 )
-from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 # A condition without a last transition has the zero time.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns
 from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import (
     AtomicGroup,
@@ -45,7 +46,6 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
     node_utilization,
 )
 from k8slab.errors import InputError
-from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 _ZONE = "topology.kubernetes.io/zone"

@@ -10,8 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from k8slab.errors import InputError, UnknownName
-from k8slab.experiments.conformance.controllers import (
+from k8slab.conformance.controllers import (
     admission,
     cluster_autoscaler,
     disruption,
@@ -21,9 +20,10 @@ from k8slab.experiments.conformance.controllers import (
     nodes,
     vertical,
 )
-from k8slab.experiments.conformance.controllers.compare import differences
-from k8slab.experiments.conformance.controllers.defaults import fill_defaults
-from k8slab.experiments.conformance.runner import Case, Outcome, records
+from k8slab.conformance.controllers.compare import differences
+from k8slab.conformance.controllers.defaults import fill_defaults
+from k8slab.conformance.runner import Case, Outcome, records
+from k8slab.errors import InputError, UnknownName
 
 Json = dict[str, Any]
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from k8slab.conformance.raft import cluster, components, member, paper, statistical
+from k8slab.conformance.raft.outcome import CaseResult as CheckResult
+from k8slab.conformance.raft.outcome import Tier
+from k8slab.conformance.runner import Case, Difference, Outcome, records
 from k8slab.errors import InputError
-from k8slab.experiments.conformance.raft import cluster, components, member, paper, statistical
-from k8slab.experiments.conformance.raft.outcome import CaseResult as CheckResult
-from k8slab.experiments.conformance.raft.outcome import Tier
-from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
 
 _CHECKS: Final[dict[str, Callable[[dict[str, Any]], CheckResult]]] = {
     "quorum": components.check_quorum_case,

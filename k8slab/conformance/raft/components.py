@@ -5,15 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from k8slab.domain.raft import Log, Membership, RaftConfig, Snapshot
-from k8slab.domain.raft.errors import LogConflict, MembershipError
-from k8slab.domain.raft.membership import MembershipChange
-from k8slab.domain.raft.progress import Inflights, Progress
-from k8slab.domain.raft.quorum import UNBOUNDED, joint_committed_index, joint_vote_result
-from k8slab.domain.raft.store import MemoryLogStore
-from k8slab.domain.raft.tracker import ProgressTracker
-from k8slab.errors import InputError
-from k8slab.experiments.conformance.raft.codec import (
+from k8slab.conformance.raft.codec import (
     Json,
     decode_change,
     decode_entries,
@@ -23,7 +15,15 @@ from k8slab.experiments.conformance.raft.codec import (
     name,
     number,
 )
-from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, compare_exactly
+from k8slab.conformance.raft.outcome import Case, CaseResult, compare_exactly
+from k8slab.domain.raft import Log, Membership, RaftConfig, Snapshot
+from k8slab.domain.raft.errors import LogConflict, MembershipError
+from k8slab.domain.raft.membership import MembershipChange
+from k8slab.domain.raft.progress import Inflights, Progress
+from k8slab.domain.raft.quorum import UNBOUNDED, joint_committed_index, joint_vote_result
+from k8slab.domain.raft.store import MemoryLogStore
+from k8slab.domain.raft.tracker import ProgressTracker
+from k8slab.errors import InputError
 
 # -- quorum.json -----------------------------------------------------------------
 

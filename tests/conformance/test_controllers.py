@@ -6,11 +6,11 @@ import json
 
 import pytest
 
+from k8slab.conformance.controllers import KINDS, ControllersSuite
+from k8slab.conformance.controllers.compare import differences
+from k8slab.conformance.controllers.defaults import fill_defaults
+from k8slab.conformance.runner import Case, conform
 from k8slab.errors import InputError
-from k8slab.experiments.conformance.controllers import KINDS, ControllersSuite
-from k8slab.experiments.conformance.controllers.compare import differences
-from k8slab.experiments.conformance.controllers.defaults import fill_defaults
-from k8slab.experiments.conformance.runner import Case, conform
 from tests.support.paths import SHARED
 
 RECORDED = SHARED / "conformance" / "controllers"

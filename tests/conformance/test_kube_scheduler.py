@@ -19,9 +19,8 @@ from typer.testing import CliRunner, Result
 from k8slab.analysis.conformance_report import render
 from k8slab.analysis.frames import check_frame
 from k8slab.cli import app
-from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
-from k8slab.experiments.conformance.kube_scheduler import KubeScheduler, run_scenario
-from k8slab.experiments.conformance.runner import (
+from k8slab.conformance.kube_scheduler import KubeScheduler, run_scenario
+from k8slab.conformance.runner import (
     Case,
     Conformance,
     Difference,
@@ -32,6 +31,7 @@ from k8slab.experiments.conformance.runner import (
     suite,
     suite_names,
 )
+from k8slab.errors import InputError, Interrupted, OutputError, UnknownName
 from tests.reference.kube.scenario import differences, expectation
 from tests.support.scheduling.recorded_scenarios import CATEGORIES, RECORDED
 
@@ -649,8 +649,8 @@ def test_help_fits_80_columns() -> None:
 
 def test_runner_imports_no_suite_or_heavy_dependency() -> None:
     code = (
-        "import sys, k8slab.experiments.conformance.runner\n"
-        "loaded = {'numba', 'pandas', 'matplotlib', 'scipy', 'k8slab.experiments.conformance.kube_scheduler'}\n"
+        "import sys, k8slab.conformance.runner\n"
+        "loaded = {'numba', 'pandas', 'matplotlib', 'scipy', 'k8slab.conformance.kube_scheduler'}\n"
         "assert not loaded & set(sys.modules), loaded & set(sys.modules)"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=240)

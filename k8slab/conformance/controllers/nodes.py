@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns, seconds
 from k8slab.domain.columns import Taint, Toleration
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue
 from k8slab.domain.health.node_lifecycle.heartbeats import HealthChange, NodeHealth, NodeMonitor, NodeObservation
@@ -31,7 +32,6 @@ from k8slab.domain.health.node_lifecycle.zones import (
     zone_state,
 )
 from k8slab.errors import UnknownName
-from k8slab.experiments.conformance.controllers.times import ns, seconds
 
 Json = dict[str, Any]
 _SHORT = {"not-ready": NOT_READY, "unreachable": UNREACHABLE}

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping
 from math import isfinite
 from typing import Any, Final
 
+from k8slab.conformance.raft.codec import Json, name
+from k8slab.conformance.raft.outcome import Case, CaseResult
 from k8slab.domain.raft import Raft, RaftConfig
 from k8slab.errors import InputError
-from k8slab.experiments.conformance.raft.codec import Json, name
-from k8slab.experiments.conformance.raft.outcome import Case, CaseResult
 from k8slab.simulation.raft.elections import Elections, after_crash, split_share, split_votes, wide_area
 
 _SEED: Final = 7

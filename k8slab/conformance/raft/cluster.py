@@ -7,9 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple
 
-from k8slab.domain.raft import Entry, Membership, MembershipChange, Message, Raft, RaftConfig, Ready, Snapshot
-from k8slab.domain.raft.store import MemoryLogStore
-from k8slab.experiments.conformance.raft.codec import (
+from k8slab.conformance.raft.codec import (
     CORE_FIELDS,
     Json,
     MembershipChangeV1,
@@ -25,7 +23,9 @@ from k8slab.experiments.conformance.raft.codec import (
     number,
     payload_bytes,
 )
-from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, changed_fields, differences
+from k8slab.conformance.raft.outcome import Case, CaseResult, changed_fields, differences
+from k8slab.domain.raft import Entry, Membership, MembershipChange, Message, Raft, RaftConfig, Ready, Snapshot
+from k8slab.domain.raft.store import MemoryLogStore
 
 DROPPED: Final = "raft proposal dropped"
 # The final proposal of a schedule was recorded without checking whether it was dropped.

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from k8slab.conformance.raft.codec import Json, decode_entries, encode_entries, name, number
+from k8slab.conformance.raft.member import drain_messages
+from k8slab.conformance.raft.outcome import Case, CaseResult, compare_exactly
 from k8slab.domain.raft import Log, Membership, Message, Raft, RaftConfig, Snapshot, follower, replication
 from k8slab.domain.raft.messages import Entry
-from k8slab.experiments.conformance.raft.codec import Json, decode_entries, encode_entries, name, number
-from k8slab.experiments.conformance.raft.member import drain_messages
-from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, compare_exactly
 
 _SUBJECT_ID: Final = 1
 

@@ -29,10 +29,10 @@ if TYPE_CHECKING:
 
 # Suites are imported on demand.
 _SUITES: Final = {
-    "kube-scheduler": "k8slab.experiments.conformance.kube_scheduler:KubeScheduler",
-    "controllers": "k8slab.experiments.conformance.controllers:ControllersSuite",
-    "raft": "k8slab.experiments.conformance.raft.suite:RaftSuite",
-    "kueue": "k8slab.experiments.conformance.kueue:KueueSuite",
+    "kube-scheduler": "k8slab.conformance.kube_scheduler:KubeScheduler",
+    "controllers": "k8slab.conformance.controllers:ControllersSuite",
+    "raft": "k8slab.conformance.raft.suite:RaftSuite",
+    "kueue": "k8slab.conformance.kueue:KueueSuite",
 }
 _SUFFIXES: Final = (".jsonl.gz", ".jsonl", ".json.gz", ".json")
 # The kind of comparison under which a suite counts the choices of compiled placement paths.

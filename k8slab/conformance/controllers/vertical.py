@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns
 from k8slab.domain.pod_autoscaling.vertical.estimates import (
     Amounts,
     SampleHistory,
@@ -19,7 +20,6 @@ from k8slab.domain.pod_autoscaling.vertical.histogram import (
     ExponentialBuckets,
     LinearBuckets,
 )
-from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 

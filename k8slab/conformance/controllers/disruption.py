@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns
 from k8slab.domain.disruption.budgets import (
     NO_STATUS,
     BudgetPod,
@@ -15,7 +16,6 @@ from k8slab.domain.disruption.budgets import (
     scaled_value,
 )
 from k8slab.errors import InputError
-from k8slab.experiments.conformance.controllers.times import ns
 
 Json = dict[str, Any]
 

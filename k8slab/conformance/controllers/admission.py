@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from fractions import Fraction
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns
 from k8slab.domain.admission import resource_lists
 from k8slab.domain.admission.limit_range import (
     LimitRangeItem,
@@ -32,7 +33,6 @@ from k8slab.domain.admission.usage import (
     pod_usage,
     total_usage,
 )
-from k8slab.experiments.conformance.controllers.times import ns
 from k8slab.units import parse_quantity
 
 Json = dict[str, Any]

@@ -7,8 +7,8 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from k8slab.conformance.runner import Difference
 from k8slab.errors import QuantityError
-from k8slab.experiments.conformance.runner import Difference
 from k8slab.units import parse_quantity
 
 # Relative tolerances, because recorded values were printed with few digits.

@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.conformance.runner import Case, Difference, Outcome, records
 from k8slab.datasets import Cluster, Workload
 from k8slab.domain.columns import Codes
 from k8slab.domain.instants import SECOND_NS
@@ -19,7 +20,6 @@ from k8slab.domain.kueue.config import POD_SET_LABEL, QUEUE_LABEL
 from k8slab.domain.kueue.scheduler import EventKind
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, InputWarning
-from k8slab.experiments.conformance.runner import Case, Difference, Outcome, records
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.units import amount

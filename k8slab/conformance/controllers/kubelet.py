@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+from k8slab.conformance.controllers.times import ns, seconds
 from k8slab.domain.health.probes import (
     Probe,
     ProbedContainer,
@@ -16,7 +17,6 @@ from k8slab.domain.health.probes import (
 )
 from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, ContainerState, should_restart
 from k8slab.errors import UnknownName
-from k8slab.experiments.conformance.controllers.times import ns, seconds
 
 Json = dict[str, Any]
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.conformance.runner import COMPILED_CHOICES, Difference
 from k8slab.errors import InputError
-from k8slab.experiments.conformance.runner import COMPILED_CHOICES, Difference
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload

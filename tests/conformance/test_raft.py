@@ -8,10 +8,8 @@ import random
 
 import pytest
 
-from k8slab.domain.raft import Raft
-from k8slab.errors import InputError
-from k8slab.experiments.conformance import runner
-from k8slab.experiments.conformance.raft.codec import (
+from k8slab.conformance import runner
+from k8slab.conformance.raft.codec import (
     decode_message,
     decode_state,
     encode_message,
@@ -20,9 +18,11 @@ from k8slab.experiments.conformance.raft.codec import (
     name,
     override_state,
 )
-from k8slab.experiments.conformance.raft.member import deliver
-from k8slab.experiments.conformance.raft.suite import RaftSuite
-from k8slab.experiments.conformance.runner import Case, conform, suite
+from k8slab.conformance.raft.member import deliver
+from k8slab.conformance.raft.suite import RaftSuite
+from k8slab.conformance.runner import Case, conform, suite
+from k8slab.domain.raft import Raft
+from k8slab.errors import InputError
 from tests.support.paths import SHARED
 
 RECORDED = SHARED / "conformance" / "raft"

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any
 
-from k8slab.domain.raft import Raft, Snapshot, follower, replication
-from k8slab.domain.raft.messages import NO_MEMBER, Message
-from k8slab.experiments.conformance.raft.codec import (
+from k8slab.conformance.raft.codec import (
     CORE_FIELDS,
     Json,
     decode_change,
@@ -21,7 +19,9 @@ from k8slab.experiments.conformance.raft.codec import (
     name,
     override_state,
 )
-from k8slab.experiments.conformance.raft.outcome import Case, CaseResult, changed_fields, compare_exactly, differences
+from k8slab.conformance.raft.outcome import Case, CaseResult, changed_fields, compare_exactly, differences
+from k8slab.domain.raft import Raft, Snapshot, follower, replication
+from k8slab.domain.raft.messages import NO_MEMBER, Message
 
 DROPPED = "raft proposal dropped"
 NO_SUCH_PEER = "raft: cannot step as peer not found"
