@@ -17,7 +17,7 @@ from k8slab.kernels._numba import interpreter
 from k8slab.kernels._numba.dispatcher import Kernel
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.utilization import usage
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
 from tests.support.paths import ROOT
 from tests.support.scheduling.changing_cluster import ChangingCluster

@@ -36,7 +36,7 @@ from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import NO_DEFERRED_SCANS, NO_SCANS, DeferredScans, ScanSchedule
 from k8slab.policies.policy import Policy
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.units import counted
 

@@ -35,7 +35,7 @@ from k8slab.operations.what_if.removals import unevaluated_moves
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import GpuConstraints, with_required_filters
 from k8slab.policies.routing import scheduler_names
-from k8slab.policies.trial_placement import filters_only, without_pods
+from k8slab.policies.trials.inputs import filters_only, without_pods
 from k8slab.policies.versions import version_notices
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL

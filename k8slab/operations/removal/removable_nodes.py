@@ -32,7 +32,7 @@ from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import NO_GPUS, GpuConstraints, GpuModel, check_gpu_model, with_required_filters
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import Trial

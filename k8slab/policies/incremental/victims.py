@@ -37,7 +37,7 @@ from k8slab.policies.policy import Policy
 from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.ties import draw01
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 
 if TYPE_CHECKING:
     from k8slab.kernels.scheduling.preemption import DeviceSearch, DryRunCache, NodeRecords, SearchScratch

@@ -27,7 +27,7 @@ class TrialPlacement:
     policy : a result of `trial_placement.filters_only`
 
     >>> from k8slab.policies import policy
-    >>> from k8slab.policies.trial_placement import filters_only
+    >>> from k8slab.policies.trials.inputs import filters_only
     >>> from k8slab.state import ClusterState
     >>> state = ClusterState()
     >>> nodes = state.add_nodes(["n0", "n1"], [[1000, 4000], [4000, 4000], [5, 5]])

@@ -16,7 +16,7 @@ from k8slab.policies.plugins.pod_topology_spread import SKEWED
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.policies.trial_placement import without_nodes, without_pods
+from k8slab.policies.trials.inputs import without_nodes, without_pods
 from k8slab.policies.trials.trial import Trial
 
 

@@ -20,7 +20,7 @@ from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolic
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort, NodeTerm, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.policies import policy
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.state import ClusterState
 from tests.reference.naive_karpenter import MOVING, PENDING, PlacementConstraint, Problem, simulate_scheduling
 from tests.support.strategies import examples

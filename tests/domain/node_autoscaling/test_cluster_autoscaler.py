@@ -63,7 +63,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.utilization import (
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import PodSpec, SpreadConstraint
 from k8slab.errors import InputError
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.packing import EquivalentPods, pack_on_new_nodes
 from k8slab.policies.trials.placement import TrialPlacement
 

@@ -10,7 +10,7 @@ from k8slab.operations.what_if import evaluation
 from k8slab.policies.feasibility import with_required_filters
 from k8slab.policies.incremental import indexed_placer, resident_scan
 from k8slab.policies.resident import topology
-from k8slab.policies.trial_placement import filters_only, without_nodes
+from k8slab.policies.trials.inputs import filters_only, without_nodes
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.simulation.adoption import workloads
 

@@ -11,7 +11,7 @@ from k8slab.policies import policy
 from k8slab.policies.engine.compiled import tie_break_args
 from k8slab.policies.resident import topology
 from k8slab.policies.resident.cache import TableCache
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import DRAINED, OVER_BUDGET

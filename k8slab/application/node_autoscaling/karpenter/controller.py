@@ -40,7 +40,7 @@ from k8slab.domain.resources import PODS
 from k8slab.domain.runtime.fast_paths import SCANS
 from k8slab.kernels.runtime.fast_forward_columns import NO_BATCH_WINDOW, NO_SCANS, BatchingWindow, ScanSchedule
 from k8slab.policies.policy import Policy
-from k8slab.policies.trial_placement import filters_only
+from k8slab.policies.trials.inputs import filters_only
 from k8slab.units import counted
 
 DEFAULT_START: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday

@@ -43,7 +43,7 @@ from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Filter, GpuDeviceFit, NodeResourcesFit
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.policy import Policy
-from k8slab.policies.trial_placement import without_nodes
+from k8slab.policies.trials.inputs import without_nodes
 
 if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch

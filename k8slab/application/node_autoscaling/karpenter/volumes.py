@@ -20,7 +20,7 @@ from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Filter
 from k8slab.policies.plugins.base import Decision
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.policies.trial_placement import without_nodes
+from k8slab.policies.trials.inputs import without_nodes
 
 
 def has_only_bound_volumes(ledger: ClaimLedger, pod: ClaimingPod) -> bool:
