@@ -63,6 +63,8 @@ class _ReleasedModule(ModuleType):
         if name == "__all__":
             successor = import_module(aliases()[self.__name__])
             return getattr(successor, name, [one for one in dir(self) if not one.startswith("_")])
+        if f"{self.__name__}.{name}" in aliases():
+            return import_module(f"{self.__name__}.{name}")
         return released_attribute(self.__name__, name)
 
     def __setattr__(self, name: str, value: Any) -> None:

@@ -196,7 +196,7 @@ class SchedulingSnapshot:
         It shares the selector classes, so its cost does not depend on the number of pods. This snapshot must be
         unchanged, and have neither nominated pods nor `devices`.
 
-        remaining : the same nodes, of which fewer are alive; see `trial_placement.without_nodes`
+        remaining : the same nodes, of which fewer are alive; see `trials.inputs.without_nodes`
         """
         other = copy(self)
         for name in ("allowed", "counters", "incoming_classes", "search_order"):

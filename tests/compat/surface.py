@@ -233,7 +233,9 @@ def record(checkout, release):
         ways = {path: value, **{prefix + name: getattr(value, name, None) for name in names[path].get("members", ())}}
         for way, member in ways.items():
             kind = returned_class(member)
-            is_result = kind and kind.__module__.startswith(("k8slab.experiments", "k8slab.analysis"))
+            is_result = kind and kind.__module__.startswith(
+                ("k8slab.experiments", "k8slab.operations", "k8slab.analysis")
+            )
             if is_result and id(kind) not in seen:
                 seen.add(id(kind))
                 queue.append(way + RETURNS)

@@ -38,6 +38,7 @@ def test_every_released_path_resolves_to_its_successor():
         "import k8slab; k8slab.simulation.drains.Drain",
         "from k8slab.simulation.health import Health",
         "from k8slab.kernels import course",
+        "import k8slab; k8slab.experiments.conformance.runner.Conformance; k8slab.experiments.kueue.gating.Scope",
     ],
 )
 def test_released_import_works_first_in_a_new_process(code):

@@ -41,16 +41,20 @@ LAYERS["facade"] = {*LAYERS["coordination"], "coordination"}
 LAYERS["simulation"] = {*LAYERS["coordination"]}
 LAYERS["analysis"] = {*LAYERS["simulation"], "simulation", "__init__"}
 LAYERS["experiments"] = {*LAYERS["analysis"], "analysis"}
+LAYERS["operations"] = {*LAYERS["experiments"], "experiments"}
+LAYERS["conformance"] = {*LAYERS["experiments"], "experiments"}
 UNRESTRICTED_LAYERS = {"cli", "raft", "envs", "__init__", "__main__"}
 SHARED_LAYERS = {"_aliases", "_compat", "_lazy", "validation", "errors", "extras", "units", "limits", "files"}
 # Results may import their plotting code inside a function, and plots may import result types for annotations.
 WHEN_CALLED = {("simulation", "analysis")}
-FOR_TYPES = {("analysis", "experiments")}
+FOR_TYPES = {("analysis", "experiments"), ("analysis", "operations"), ("analysis", "conformance")}
 
 # Layer -> the third-party packages that it may import at module level. NumPy is always allowed.
 THIRD_PARTY: dict[str, set[str]] = {
     "kernels": {"numba", "llvmlite"},  # numba's backend, for explicit SIMD where LLVM does not vectorize
     "experiments": {"pandas", "scipy", "matplotlib", "rich", "loky", "cloudpickle"},
+    "operations": {"pandas", "scipy"},
+    "conformance": {"pandas", "scipy"},
     "analysis": {"pandas", "scipy", "matplotlib", "jinja2", "cloudpickle"},
     "cli": {"typer", "rich"},
     "files": {"yaml", "filelock"},

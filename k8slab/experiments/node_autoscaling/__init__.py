@@ -1,1 +1,5 @@
 """Autoscaler backtests."""
+
+from k8slab._lazy import lazy_getattr
+
+__getattr__ = lazy_getattr(__name__)

@@ -1,4 +1,4 @@
-"""The policy and the node columns for a trial placement. The trials themselves are in `policies.trials`."""
+"""The policy and the node columns for a trial placement."""
 
 from __future__ import annotations
 

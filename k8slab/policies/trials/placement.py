@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 class TrialPlacement:
     """Opens trials on the current state. Keep it, because its tables follow the journal from one trial to the next.
 
-    policy : a result of `trial_placement.filters_only`
+    policy : a result of `trials.inputs.filters_only`
 
     >>> from k8slab.policies import policy
     >>> from k8slab.policies.trials.inputs import filters_only
