@@ -10,6 +10,7 @@ FILES = {
     "f2a8bf1": surface.FILE,
     "b49626d": surface.FILE.with_name("b49626d") / "surface.json",
     "3e35c30f": surface.FILE.with_name("3e35c30f") / "surface.json",
+    "67d890e7": surface.FILE.with_name("67d890e7") / "surface.json",
 }
 
 
