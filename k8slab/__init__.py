@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from k8slab import _compat
-from k8slab._lazy import exported_names, lazy_getattr
+from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 
 __version__ = "0.4.0"
 
@@ -146,8 +146,5 @@ _SUBPACKAGES = ["analysis", "datasets", "errors", "infrastructure", "raft", "sim
 
 __all__ = ["__version__", *sorted([*exported_names(_EXPORTS), *_SUBPACKAGES])]
 __getattr__ = lazy_getattr(__name__, _EXPORTS)
+__dir__ = lazy_dir(__name__)
 _compat.install()
-
-
-def __dir__() -> list[str]:
-    return __all__

@@ -6,6 +6,7 @@ documentation uses only the standard name.
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from functools import wraps
 from typing import Any, TypeVar, cast
@@ -24,6 +25,19 @@ class alias_of:
 
     def __set__(self, instance: object, value: Any) -> None:
         setattr(instance, self.released, value)
+
+
+class TextFromAnswer(ABC):
+    """A result whose `text` is what its released method `answer` returns."""
+
+    @abstractmethod
+    def answer(self) -> str:
+        """Summarize the result in a few sentences."""
+
+    @property
+    def text(self) -> str:
+        """The result in a few sentences."""
+        return self.answer()
 
 
 def keyword_alias(standard: str, released: str) -> Callable[[Function], Function]:

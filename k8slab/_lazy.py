@@ -31,6 +31,11 @@ def lazy_getattr(module: str, exports: Mapping[str, Iterable[str]] | None = None
     return find
 
 
+def lazy_dir(module: str) -> Callable[[], list[str]]:
+    """Return a `__dir__` for `module` that lists its `__all__`, so that Tab completes names that are not yet loaded."""
+    return lambda: list(sys.modules[module].__all__)
+
+
 def exported_names(exports: Mapping[str, Iterable[str]]) -> list[str]:
     """Return the sorted names in `exports`, for `__all__`."""
     return sorted(name for names in exports.values() for name in names)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from importlib.util import find_spec
 from typing import Any
 
-from k8slab._lazy import exported_names, lazy_getattr
+from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 from k8slab.extras import require
 
 _PACKAGE = "k8slab.experiments.environments"
@@ -26,16 +26,13 @@ _EXPORTS = {
 # Without the extra, the module has no names, so that tools which import every module of the package still work.
 __all__ = exported_names(_EXPORTS) if find_spec("gymnasium") else []
 _find = lazy_getattr(__name__, _EXPORTS)
+__dir__ = lazy_dir(__name__)
 
 
 def __getattr__(name: str) -> Any:
     if name.endswith("Env"):
         require("gymnasium", "envs", f"k8slab.envs.{name}")
     return _find(name)
-
-
-def __dir__() -> list[str]:
-    return __all__
 
 
 def _register() -> None:

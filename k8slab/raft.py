@@ -11,7 +11,7 @@ Monte Carlo models. Names are imported on first use. For example::
 
 from __future__ import annotations
 
-from k8slab._lazy import exported_names, lazy_getattr
+from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 
 _EXPORTS = {
     "k8slab.analysis.raft.plots": ["animate", "distribution_plot", "log_picture", "timeline"],
@@ -61,7 +61,4 @@ _EXPORTS = {
 
 __all__ = exported_names(_EXPORTS)
 __getattr__ = lazy_getattr(__name__, _EXPORTS)
-
-
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = lazy_dir(__name__)

@@ -233,6 +233,13 @@ class Conformance:
 
         return write_text(Path(path), render(self))
 
+    @property
+    def text(self) -> str:
+        """The numbers of cases that passed and failed, and the categories with failures, in words."""
+        failing = [name for name, (passed, count) in self.categories().items() if passed < count]
+        failures = f" Categories with failures: {', '.join(failing)}." if failing else ""
+        return f"{self.suite.name}: {self.lines()[-1]}.{failures}"
+
     def __repr__(self) -> str:
         return f"Conformance({self.suite.name}: {self.lines()[-1]})"
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Iterable
 from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from k8slab._aliases import TextFromAnswer
 from k8slab.analysis.latex import TextTable, latex_table
 from k8slab.files.output import OutputFolder, write_text
 
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.trials import Trials
 
 
-class TrialResult(ABC):
+class TrialResult(TextFromAnswer):
     """The metrics of several variants over the same seeds, with statistics, tables, plots and a report."""
 
     @property
@@ -30,10 +31,6 @@ class TrialResult(ABC):
     @abstractmethod
     def main_metrics(self) -> list[str]:
         """The metrics that tables and plots show by default."""
-
-    @abstractmethod
-    def answer(self) -> str:
-        """Summarize the result in a few sentences."""
 
     @abstractmethod
     def methods(self) -> str:

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from k8slab._lazy import lazy_getattr
+from k8slab._lazy import lazy_dir, lazy_getattr
 from k8slab.infrastructure.clocks import VirtualClock, WallClock
 from k8slab.infrastructure.health import FaultModel, ReportedHealth
 from k8slab.infrastructure.in_memory_node_repository import InMemoryNodeRepository
@@ -45,3 +45,4 @@ __all__ = [
     "ZmqNetwork",
 ]
 __getattr__ = lazy_getattr(__name__, _EXPORTS)
+__dir__ = lazy_dir(__name__)

@@ -7,7 +7,7 @@ import statement takes longer than such a kernel.
 
 from typing import TYPE_CHECKING
 
-from k8slab._lazy import exported_names, lazy_getattr
+from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 
 if TYPE_CHECKING:
     from k8slab.kernels.jobs import capacity as capacity
@@ -32,3 +32,4 @@ _EXPORTS = {
 
 __all__ = exported_names(_EXPORTS)
 __getattr__ = lazy_getattr(__name__, _EXPORTS)
+__dir__ = lazy_dir(__name__)

@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from k8slab._lazy import exported_names, lazy_getattr
+from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 
 if TYPE_CHECKING:
     from k8slab.application.custom_controllers.actions import ClusterActions as ClusterActions
@@ -158,3 +158,4 @@ _EXPORTS = {
 
 __all__ = exported_names(_EXPORTS)
 __getattr__ = lazy_getattr(__name__, _EXPORTS)
+__dir__ = lazy_dir(__name__)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab._aliases import TextFromAnswer
 from k8slab.analysis.jobs.outcomes import JobOutcomes
 from k8slab.analysis.runtime import reporter as reporting
 from k8slab.analysis.runtime.input_summary import InputSummary, summarize_inputs
@@ -176,7 +177,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         return f"<frames of a run: .{' .'.join(self)}>"
 
 
-class RunRecord:
+class RunRecord(TextFromAnswer):
     """The part of a `Run` that reporters, plots and reports read. Each value is computed on first access.
 
     Parameters

@@ -54,6 +54,12 @@ class Bound:
     sense: Literal["lower", "upper"]
     method: str
 
+    @property
+    def text(self) -> str:
+        """The bound and its method in words."""
+        value = f"{self.value:,.2f}".removesuffix(".00")
+        return f"The {self.sense} bound of {self.metric} is {value}. Method: {self.method.removesuffix('.')}."
+
     def distance(self, achieved: float) -> float:
         """Return how far a result is from the bound, in the unit of the metric.
 

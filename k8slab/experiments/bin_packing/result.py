@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from k8slab._aliases import TextFromAnswer
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Names
 from k8slab.domain.notices import Notice
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class Packing:
+class Packing(TextFromAnswer):
     """An assignment of items to identical bins, as returned by `pack`.
 
     Attributes

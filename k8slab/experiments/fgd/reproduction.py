@@ -13,6 +13,7 @@ from typing import Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab._aliases import TextFromAnswer
 from k8slab.errors import InputError
 from k8slab.experiments.fgd.run import POLICIES
 from k8slab.experiments.manifest import versions
@@ -33,7 +34,7 @@ _EMBEDDED_NOTE: Final = (
 
 
 @dataclass(frozen=True, eq=False)
-class Reproduction:
+class Reproduction(TextFromAnswer):
     """The results of `reproduce_fgd`.
 
     Parameters

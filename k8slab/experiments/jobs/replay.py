@@ -49,6 +49,8 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.run import Metrics, Run
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
+Jobs = Trace | Workload | str | PathLike[str]
+
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
 _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
@@ -68,8 +70,8 @@ class Repeat(NamedTuple):
 
 
 def replay(
-    trace: Trace | Workload | str | PathLike[str] | None = None,
-    cluster: Cluster | None = None,
+    trace: Jobs | Cluster | None = None,
+    cluster: Cluster | Jobs | None = None,
     queues: QueueLike | Sequence[QueueLike] = DEFAULT_QUEUES,
     *,
     kueue: KueueLike | Sequence[KueueLike] = (),
@@ -92,7 +94,8 @@ def replay(
     trace : Trace, Workload or path, optional
         The jobs. A path is read with `load_trace`. By default, a generated example.
     cluster : Cluster, optional
-        The nodes. By default the trace runs on one pool of processors; see `Trace.pool`.
+        The nodes. By default the trace runs on one pool of processors; see `Trace.pool`. The trace and the cluster may
+        be given in either order, so `replay(cluster, trace)` reads like `Simulation(cluster, trace)`.
     queues : str, QueuePolicy or callable, or a sequence of these, default ("fcfs", "easy")
         The queue policies; see `Simulation`. Different policies with the same name are numbered.
     kueue : Kueue or path, or a sequence of these, default ()
@@ -141,6 +144,7 @@ def replay(
     >>> bool(waits["easy"] < waits["fcfs"])
     True
     """
+    trace, cluster = _trace_and_cluster(trace, cluster)
     check_workers(workers)
     duration_ns(warmup, "warmup")
     settings["autoscalers"] = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
@@ -209,6 +213,26 @@ def replay(
     return result
 
 
+def _trace_and_cluster(
+    first: Jobs | Cluster | None, second: Jobs | Cluster | None
+) -> tuple[Jobs | None, Cluster | None]:
+    """Return the first two arguments of `replay` as the trace and the cluster, whichever order they have."""
+    if isinstance(first, Cluster):
+        if isinstance(second, Cluster):
+            raise InputError("replay got two clusters; expected a trace and a cluster. Call it once for each cluster")
+        return second, first
+    if second is None or isinstance(second, Cluster):
+        return first, second
+    if isinstance(second, Trace | Workload):
+        if first is not None:
+            raise InputError("replay got two traces; expected a trace and a cluster. Call it once for each trace")
+        return second, None
+    raise InputError(
+        f"cluster has type {type(second).__name__}; expected a k8slab.Cluster. "
+        "Read a file of nodes with Cluster.load, and name queue policies with queues="
+    )
+
+
 def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> list[QueuePolicy]:
     """Return the policies, followed by kube-scheduler's under the name of each Kueue configuration."""
     given = [as_queue(queue) for queue in queues]
@@ -230,8 +254,6 @@ def _inputs(
     gpus: int | None,
     groups: Sequence[NodeGroup],
 ) -> tuple[Cluster, Workload]:
-    if cluster is not None and not isinstance(cluster, Cluster):
-        raise InputError(f"cluster has type {type(cluster).__name__}; expected a k8slab.Cluster")
     if cluster is not None and (processors, gpus) != (None, None):
         raise InputError("the numbers of processors and GPUs are the size of a pool. Pass either them or a cluster")
     if cores_per_pod is not None and (cluster is None or isinstance(trace, Workload) or not trace.counts_processors):

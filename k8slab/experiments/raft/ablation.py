@@ -152,6 +152,14 @@ class Ablation:
 
         return ablation_plot(self, metric, ax=ax)
 
+    @property
+    def text(self) -> str:
+        """The time without a usable leader under each configuration, at the highest level, in words."""
+        level = self.frame["level_percent"].max()
+        rows = self.frame[(self.frame["metric"] == METRICS[0]) & (self.frame["level_percent"] == level)]
+        shares = "; ".join(f"{name}: {mean:.2f} %" for name, mean in zip(rows["switches"], rows["mean"], strict=True))
+        return f"Time without a usable leader, with {self.condition} at {level:g} %. {shares}."
+
     def _repr_html_(self) -> str:
         table = self.frame[self.frame["metric"] == METRICS[0]].pivot_table(
             index="level_percent", columns="switches", values="mean", sort=False

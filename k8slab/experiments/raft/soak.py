@@ -79,6 +79,12 @@ class Soak:
         sums: dict[str, Any] = {name: getattr(self, name) + getattr(other, name) for name in _SUMMED_FIELDS}
         return Soak(first_seed=min(self.first_seed, other.first_seed), **sums)
 
+    @property
+    def text(self) -> str:
+        """The totals, and one line per violation."""
+        violations = [f"Seed {failure.seed} violated {failure.rule}: {failure.text}" for failure in self.broken]
+        return "\n".join([f"{self}.", *violations])
+
     def __str__(self) -> str:
         return (
             f"{self.schedules:,} schedules, {len(self.broken):,} violations: {self.events:,} events, "

@@ -306,14 +306,21 @@ class SteppedRun:
         emit_warnings(run.end_notices)
         return run
 
+    @property
+    def text(self) -> str:
+        """The current time, and the numbers of nodes and pods, in words."""
+        progress = "The run ended at" if self.is_done else "The run is at"
+        return f"{progress} {format_duration(self._world.clock.now())}: {self._counts_text()}."
+
     def __repr__(self) -> str:
-        state, now = self._world.state, format_duration(self._world.clock.now())
+        now = format_duration(self._world.clock.now())
         end = "completion" if self._to_completion else format_duration(self._world.until_ns)
-        return (
-            f"<SteppedRun at {now}, {'done' if self.is_done else f'until {end}'}: "
-            f"{counted(int(state.node_alive.sum()), 'node')}, {counted(int((state.pod_node >= 0).sum()), 'pod')} "
-            f"bound, {len(state.pending_rows()):,} pending>"
-        )
+        return f"<SteppedRun at {now}, {'done' if self.is_done else f'until {end}'}: {self._counts_text()}>"
+
+    def _counts_text(self) -> str:
+        state = self._world.state
+        nodes, pods = counted(int(state.node_alive.sum()), "node"), counted(int((state.pod_node >= 0).sum()), "pod")
+        return f"{nodes}, {pods} bound, {len(state.pending_rows()):,} pending"
 
     def __reduce__(self) -> Never:
         raise TypeError("a SteppedRun cannot be pickled or copied, because it holds live controllers. Use fork()")

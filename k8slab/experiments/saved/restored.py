@@ -24,6 +24,7 @@ from k8slab.experiments.saved.inputs import decode_notices
 from k8slab.experiments.scheduling.placement import Placement
 from k8slab.files.output import write_text
 from k8slab.policies import Policy
+from k8slab.units import counted
 
 _NOT_SAVED = "a loaded run has its frames, metrics, plots and report, but not the simulation. Run that again"
 
@@ -199,6 +200,12 @@ class SavedTables:
         if not report.is_file():
             raise InputError(f"{str(self._folder)!r} has no report.html, and its tables are not enough to make one")
         return write_text(path, report.read_text(encoding="utf-8"))
+
+    @property
+    def text(self) -> str:
+        """The kind of result, and the size of each table, in words."""
+        tables = ", ".join(f"{name} ({counted(len(frame), 'row')})" for name, frame in self.frames.items())
+        return f"The saved tables of a {self.kind}: {tables}."
 
     def __repr__(self) -> str:
         return f"<Saved tables of a {self.kind}: {', '.join(self.frames)}>"

@@ -703,6 +703,18 @@ class Placement(PlacementOutput):
             if name != PODS and allocatable[row] > 0
         }
 
+    @property
+    def text(self) -> str:
+        """The numbers of placed pods and used nodes, and the allocated share of each resource, in words."""
+        used = len(np.unique(self.node_rows[self.node_rows >= 0]))
+        pods, nodes = counted(len(self), "pod"), counted(len(self.cluster), "node")
+        sentences = [f"{self.policy.name} placed {self.placed:,} of {pods} on {used:,} of {nodes}."]
+        if self.departures is not None:
+            sentences.append(f"Running at the end: {counted(int((self.rows_at_end >= 0).sum()), 'pod')}.")
+        if shares := [f"{name} {percent:.1f} %" for name, percent in self.allocated_percent().items()]:
+            sentences.append(f"Allocated: {', '.join(shares)}.")
+        return " ".join(sentences)
+
     def __repr__(self) -> str:
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
         pods, nodes = counted(len(self), "pod"), counted(used, "node")

@@ -142,6 +142,15 @@ class WhatIf:
             "variants": entries,
         }
 
+    @property
+    def text(self) -> str:
+        """One line per variant, with its placement and the number of pods that moved."""
+        lines = [f"{name}: {placement.text}" for name, placement in self.placements.items()]
+        first = next(iter(self.placements))
+        for row, moved in enumerate(self.frame["moved"].iloc[1:], start=1):
+            lines[row] += f" Compared with {first}, {counted(int(moved), 'pod')} moved."
+        return "\n".join(lines)
+
     def __repr__(self) -> str:
         names = list(self.placements)
         return f"<WhatIf {len(self)} variants: {', '.join(names[:4])}{', ...' if len(names) > 4 else ''}>"

@@ -136,6 +136,13 @@ class RemovableNodes:
         counts = self.frame["held_by"].value_counts()
         return pd.DataFrame({"held_by": counts.index.to_numpy(dtype=object), "nodes": counts.to_numpy(np.int64)})
 
+    def _count_text(self) -> str:
+        return f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes are removable"
+
+    def _blockers_text(self) -> str:
+        blockers = [f"{kind} {int(nodes):,}" for kind, nodes in self.summary.itertuples(index=False) if kind]
+        return f"; blocked by: {', '.join(blockers)}" if blockers else ""
+
     def _hint(self) -> str:
         """Return advice about bare pods, which block every node of a workload that has no controllers."""
         bare = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
@@ -144,14 +151,15 @@ class RemovableNodes:
         advice = "pass bare_pods_move=True to move them"
         return f"; {counted(bare, 'node')} blocked by pods without a built-in controller ({advice})"
 
+    @property
+    def text(self) -> str:
+        """The number of removable nodes, and what blocks the others, in words."""
+        return f"{self._count_text()}, each considered separately{self._blockers_text()}{self._hint()}."
+
     def __repr__(self) -> str:
-        text = f"{int(self.frame['removable'].sum()):,} of {len(self.frame):,} nodes are removable"
-        return f"<RemovableNodes: {text}{self._hint()}>"
+        return f"<RemovableNodes: {self._count_text()}{self._hint()}>"
 
     def _repr_html_(self) -> str:
-        removable = int(self.frame["removable"].sum())
-        held = [(str(kind), int(nodes)) for kind, nodes in self.summary.itertuples(index=False) if kind]
-        blockers = ", ".join(f"{escape(kind)} {nodes:,}" for kind, nodes in held)
         names = self.frame.loc[self.frame["removable"], "node"].tolist()
         more = f" and {len(names) - _MAX_NAMED:,} more" if len(names) > _MAX_NAMED else ""
         listed = f"<p>Removable: {escape(', '.join(names[:_MAX_NAMED]))}{more}</p>" if names else ""
@@ -160,8 +168,8 @@ class RemovableNodes:
         with pd.option_context("display.max_colwidth", None):
             table = rows.to_html(index=False, na_rep="", float_format=lambda value: f"{value:.0f}")
         return (
-            f"<p><b>{removable:,} of {len(self.frame):,} nodes are removable</b>, each considered separately"
-            f"{'; blocked by: ' + blockers if blockers else ''}{self._hint()}.</p>{listed}"
+            f"<p><b>{self._count_text()}</b>, each considered separately"
+            f"{escape(self._blockers_text())}{self._hint()}.</p>{listed}"
             f"<details><summary>Nodes ({len(rows):,} of {len(self.frame):,})</summary>{table}</details>"
         )
 

@@ -17,6 +17,7 @@ from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
 from k8slab.kernels.raft import elections as kernels
 from k8slab.limits import TRIALS
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -189,6 +190,18 @@ class Elections:
     def mean(self) -> float:
         """The mean election time. Infinite if any trial reached the horizon."""
         return float(self.time.mean())
+
+    @property
+    def text(self) -> str:
+        """The median and p99 election time, and the trials that did not finish, in words."""
+        trials = f"{counted(len(self.time), 'trial')} with {counted(self.setup.members, 'member')}"
+        times = {"median": self.quantile(0.5), "p99": self.quantile(0.99)}
+        shown = [
+            f"{name} {time:,.4g}" if np.isfinite(time) else f"{name} past the horizon" for name, time in times.items()
+        ]
+        unfinished = int(np.isinf(self.time).sum())
+        horizon = f" {counted(unfinished, 'trial')} reached the horizon." if unfinished else ""
+        return f"Election time in {trials}, in the unit of the setup: {', '.join(shown)}.{horizon}"
 
     def __repr__(self) -> str:
         trials, median = len(self.time), self.quantile(0.5)

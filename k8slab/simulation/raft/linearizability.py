@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from k8slab.errors import InputError
+from k8slab.units import counted
 
 
 class Operation(NamedTuple):
@@ -67,6 +68,14 @@ class Verdict:
     key: str | None
     order: dict[str, list[int]]
     explained: int
+
+    @property
+    def text(self) -> str:
+        """The verdict in words."""
+        operations = counted(self.explained, "operation")
+        if self.linearizable:
+            return f"The history is linearizable, with {operations} in a valid order."
+        return f"The history is not linearizable: the longest valid order for key {self.key!r} has {operations}."
 
     def __bool__(self) -> bool:
         return self.linearizable

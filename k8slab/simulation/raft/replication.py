@@ -14,6 +14,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
 from k8slab.kernels.raft import replication as kernels
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -160,6 +161,15 @@ class Replication:
             The latency, in ms, that this fraction does not exceed.
         """
         return float(np.quantile(self.latency, share, method="inverted_cdf"))
+
+    @property
+    def text(self) -> str:
+        """The throughput and the write latency in words."""
+        size = f"{counted(self.setup.members, 'member')} and {counted(self.setup.clients, 'client')}"
+        return (
+            f"{size} completed {counted(len(self.latency), 'write')} at {self.throughput:,.0f} writes/s. "
+            f"The median latency was {self.quantile(0.5):,.2f} ms, and the p99 was {self.quantile(0.99):,.2f} ms."
+        )
 
     def __repr__(self) -> str:
         setup = self.setup

@@ -14,6 +14,7 @@ from k8slab.domain.raft import RaftConfig
 from k8slab.simulation.raft.faults import MS, Request, Schedule
 from k8slab.simulation.raft.linearizability import Operation, Verdict, check_linearizable
 from k8slab.simulation.raft.world import Record, SimulatedCluster
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -268,6 +269,19 @@ class LabRun:
         return np.asarray(self.commit_latency()["latency_ns"], dtype=np.int64)
 
     # -- display ---------------------------------------------------------------
+
+    @property
+    def text(self) -> str:
+        """The violation, if any, and the availability of a leader, in words."""
+        verdict = "No rule was violated."
+        if (violation := self.violation) is not None:
+            verdict = (
+                f"Violated {violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text.removesuffix('.')}."
+            )
+        return (
+            f"{verdict} {counted(len(self.members), 'member')} ran for {self.ended_ns / MS:,.0f} ms with "
+            f"{counted(len(self.history), 'request')}. A leader existed {100 * self.availability():.1f} % of the time."
+        )
 
     def __repr__(self) -> str:
         verdict = "no violation" if self.violation is None else f"violated {self.violation.rule}"

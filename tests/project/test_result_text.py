@@ -1,0 +1,111 @@
+"""Every result of a public function can be read in one way: as `.text`."""
+
+import inspect
+import re
+import sys
+from importlib import import_module
+
+import pytest
+
+import k8slab
+from k8slab import raft
+from k8slab.errors import InputError
+
+ENTRY_MODULES = (
+    "k8slab",
+    "k8slab.raft",
+    "k8slab.conformance.runner",
+    "k8slab.experiments.fgd.reproduce",
+    "k8slab.experiments.saved.restored",
+)
+# The classes of the other layers are inputs, or parts of the model.
+RESULT_LAYERS = ("k8slab.experiments.", "k8slab.operations.", "k8slab.conformance.", "k8slab.simulation.raft.")
+NOT_RESULTS = {
+    "Simulation": "an input",
+    "Schedule": "an input",
+    "Suite": "an input",
+    "Case": "an input",
+    "Outcome": "a part of Conformance",
+    "k8slab.conformance.runner.Difference": "a part of Conformance",
+}
+
+
+def returned_classes(function):
+    """Yield the classes that a function's return annotation names, also if only type checkers import them."""
+    module = sys.modules[function.__module__]
+    for name in re.findall(r"\b[A-Z]\w+", str(function.__annotations__.get("return"))):
+        if name in vars(module):
+            yield vars(module)[name]
+        elif found := re.search(rf"from (k8slab\S+) import (?:[^\n]*|\([^)]*)\b{name}\b", inspect.getsource(module)):
+            yield getattr(import_module(found[1]), name)
+
+
+def result_classes():
+    """Follow the return annotations of the public functions, and of the public methods of what they return."""
+    pending = []
+    for module in map(import_module, ENTRY_MODULES):
+        own = [name for name, value in vars(module).items() if getattr(value, "__module__", "") == module.__name__]
+        pending += [getattr(module, name) for name in getattr(module, "__all__", own) if not name.startswith("_")]
+    visited, results = set(), set()
+    while pending:
+        item = pending.pop()
+        if inspect.isclass(item) and item not in visited and item.__module__.startswith(RESULT_LAYERS):
+            visited.add(item)
+            pending += [getattr(item, name, None) for name in dir(item) if not name.startswith("_")]
+        elif inspect.isfunction(item) or inspect.ismethod(item):
+            found = [one for one in returned_classes(item) if getattr(one, "__module__", "").startswith(RESULT_LAYERS)]
+            results.update(found)
+            pending += found
+    results |= {one for one in visited if one.__name__.startswith("Saved")}  # `load` is annotated with Any
+    return {one for one in results if not {one.__name__, f"{one.__module__}.{one.__name__}"} & NOT_RESULTS.keys()}
+
+
+def test_every_result_class_has_text():
+    results = result_classes()
+    names = {result.__name__ for result in results}
+    assert names >= {"Placement", "Run", "Counterfactual", "RoomPlan", "LabRun", "Conformance", "SavedTables"}
+    with_property = {result for result in results if isinstance(getattr(result, "text", None), property)}
+    with_field = {result for result in results if "text" in getattr(result, "__dataclass_fields__", ())}
+    assert results - with_property - with_field == set()
+
+
+@pytest.fixture
+def inputs():
+    cluster = k8slab.Cluster.from_frame({"node": ["a", "b"], "cpu": [4, 4], "memory": ["8Gi", "8Gi"]})
+    pods = {"pod": ["p", "q", "r"], "cpu": [3, 3, 3], "memory": ["2Gi"] * 3, "duration_s": [60] * 3}
+    return cluster, k8slab.Workload.from_frame(pods)
+
+
+def test_text_of_placement_survives_saving(inputs, tmp_path):
+    placement = k8slab.schedule(*inputs, policy="first-fit")
+    assert placement.text.startswith(
+        "first-fit placed 2 of 3 pods on 2 of 2 nodes. Allocated: cpu 75.0 %, memory 25.0 %"
+    )
+    placement.save(tmp_path)
+    assert k8slab.load(tmp_path).text == placement.text
+
+
+def test_text_of_stepped_and_finished_run(inputs):
+    stepped = k8slab.Simulation(*inputs).start("5m")
+    stepped.advance("30s")
+    assert stepped.text == "The run is at 30s: 2 nodes, 2 pods bound, 1 pending."
+    run = stepped.finish()
+    assert run.text == run.answer()
+    assert run.text.startswith("3 pods arrived in 5m;")
+
+
+def test_text_of_raft_run():
+    text = raft.RaftLab(members=3, seed=1).run().text
+    assert re.fullmatch(r"No rule was violated\. 3 members ran for [\d,]+ ms with \d+ requests?\. A leader .*", text)
+
+
+def test_replay_takes_trace_and_cluster_in_either_order(inputs):
+    cluster, jobs = inputs
+    expected = k8slab.replay(trace=jobs, cluster=cluster, queues="fcfs")
+    for result in (k8slab.replay(jobs, cluster, "fcfs"), k8slab.replay(cluster, jobs, "fcfs")):
+        assert result.jobs.equals(expected.jobs)
+        assert result.text == expected.answer()
+    with pytest.raises(InputError, match="two clusters"):
+        k8slab.replay(cluster, cluster)
+    with pytest.raises(InputError, match="two traces"):
+        k8slab.replay(jobs, jobs)
