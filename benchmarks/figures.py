@@ -30,6 +30,8 @@ class Figure(NamedTuple):
     peer: str = ""
 
 
+# A limit should be about twice the measured ratio. The page flags one that is more than this many times the ratio.
+LOOSE: Final = 3
 # The figures that this process has measured.
 FIGURES: Final[list[Figure]] = []
 
@@ -88,7 +90,9 @@ def _cells(figure: Figure) -> dict[str, str]:
         cells = {"Study": figure.case, "Time": base, "Ten times as large": seconds, "Ratio": ratio}
     else:
         cells = {"Task": figure.case, "k8slab": seconds, "Peer": figure.peer, "Peer's time": base}
-    return cells | {"Fails above": _seconds(figure.limit * figure.base_s)}
+    limit_s = figure.limit * figure.base_s
+    flag = f" (loose: {limit_s / figure.seconds:.1f} times the time)" if limit_s > LOOSE * figure.seconds else ""
+    return cells | {"Fails above": _seconds(limit_s) + flag}
 
 
 def _seconds(value: float) -> str:

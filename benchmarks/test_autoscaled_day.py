@@ -72,5 +72,5 @@ def test_day_with_hpas_and_cluster_autoscaler():
     assert large.metrics["nodes_removed"] > small.metrics["nodes_removed"] > 0
     report("a day of 2,400 nodes", f"{large.peak_bytes / 10**9:.2f} GB, digest {large.digest}")
     case = "Simulate a day of 240 services with HPAs, half with affinity or spread, on 240 nodes of cluster-autoscaler"
-    publish_growth(case, small.seconds, large.seconds, limit=15)
+    publish_growth(case, small.seconds, large.seconds, limit=13)
     assert large.peak_bytes < MAX_BYTES

@@ -89,4 +89,4 @@ def test_scheduler_binds_as_fast_as_kube_scheduler(tmp_path):
     theirs, mine = ([statistics.mean(column) for column in zip(*turns, strict=True)] for turns in rates.values())
     report("Rate until the last Event is stored, against kube-scheduler", f"{mine[1] / theirs[1]:.2f} times")
     case = f"Bind {PODS:,} pods to {NODES:,} nodes with `k8slab scheduler`, without client limits (wall time)"
-    publish_against("kube-scheduler", case, PODS / mine[0], PODS / theirs[0], limit=1.4)
+    publish_against("kube-scheduler", case, PODS / mine[0], PODS / theirs[0], limit=1.0)

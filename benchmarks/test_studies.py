@@ -32,7 +32,6 @@ from k8slab import simulation as sim
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a trace lacks
 SMALL = 24
 LARGE = 240
-GROWTH_LIMIT = 18
 UNTIL = {"services": "6h", "jobs": "completion"}
 PLAIN = {"services": "services-fixed", "jobs": "jobs-easy"}
 
@@ -55,11 +54,15 @@ def with_kueue(nodes, node_labels=None):
 
 
 class Study(NamedTuple):
-    """`build` takes the number of nodes. `limit` is the highest ratio to the plain study."""
+    """`build` takes the number of nodes. `limit` bounds the ratio to the plain study, and `growth_limit` the growth.
+
+    Each is about twice its usual ratio, but no growth may exceed 18.
+    """
 
     description: str
     build: Callable[[int], k8slab.Simulation]
     limit: float
+    growth_limit: float
 
 
 STUDIES = {
@@ -67,47 +70,70 @@ STUDIES = {
         "Simulate six hours of 24 services with HPAs, half with affinity or spread, and batch pods",
         lambda nodes: with_services(nodes, nodes * 3 // 2),
         limit=1,
+        growth_limit=6,
     ),
     "services-autoscaler": Study(
-        "The same services under cluster-autoscaler",
+        "Simulate six hours of 24 services with HPAs under cluster-autoscaler",
         lambda nodes: with_services(nodes, nodes, sim.ClusterAutoscaler(groups=node_groups(nodes, nodes))),
-        limit=12,
+        limit=8,
+        growth_limit=12,
     ),
     "services-karpenter": Study(
-        "The same services under Karpenter",
+        "Simulate six hours of 24 services with HPAs under Karpenter",
         lambda nodes: with_services(nodes, 3, sim.Karpenter(node_pools=[{"zones": list(ZONES)}])),
         limit=40,
+        growth_limit=6,
     ),
     "services-preemption": Study(
-        "The same services on half the nodes, where they preempt the batch pods",
+        "Simulate six hours of 24 services with HPAs on half the nodes, where they preempt the batch pods",
         lambda nodes: with_services(nodes, nodes * 3 // 4, batch_priority=-5),
-        limit=12,
+        limit=2.5,
+        growth_limit=6,
     ),
     "services-descheduler": Study(
-        "The same services with the descheduler",
+        "Simulate six hours of 24 services with HPAs and the descheduler",
         lambda nodes: with_services(nodes, nodes * 3 // 2, sim.Descheduler()),
-        limit=12,
+        limit=3.5,
+        growth_limit=5,
     ),
-    "jobs-easy": Study("Replay 960 GPU jobs under `easy`, on 24 nodes at 85 % load", with_jobs, limit=1),
-    "jobs-fgd": Study("The same jobs with the policy `fgd`", partial(with_jobs, policy="fgd"), limit=18),
+    "jobs-easy": Study(
+        "Replay 960 GPU jobs under `easy`, on 24 nodes at 85 % load", with_jobs, limit=1, growth_limit=11
+    ),
+    "jobs-fgd": Study(
+        "Replay 960 GPU jobs on 24 nodes under `easy`, with the policy `fgd`",
+        partial(with_jobs, policy="fgd"),
+        limit=13,
+        growth_limit=10,
+    ),
     "jobs-least-stranded": Study(
-        "The same jobs with the policy `least-stranded`", partial(with_jobs, policy="least-stranded"), limit=18
+        "Replay 960 GPU jobs on 24 nodes under `easy`, with the policy `least-stranded`",
+        partial(with_jobs, policy="least-stranded"),
+        limit=13,
+        growth_limit=10,
     ),
     "jobs-checkpoints": Study(
-        "The same jobs with checkpoints and node failures",
+        "Replay 960 GPU jobs on 24 nodes under `easy`, with checkpoints and node failures",
         partial(with_jobs, checkpoints=k8slab.Checkpoints("10m", restart_cost=30), faults=FAULTS),
-        limit=20,
+        limit=15,
+        growth_limit=18,
     ),
     "jobs-tiresias-locality": Study(
-        "The same jobs under `tiresias`, with a speed model",
+        "Replay 960 GPU jobs on 24 nodes under `tiresias`, with a speed model",
         partial(with_jobs, queue="tiresias", speed=sim.LocalitySpeed(across_nodes=0.8)),
-        limit=70,
+        limit=13,
+        growth_limit=18,
     ),
-    "jobs-kueue": Study("The same jobs under Kueue, with eight queues that reclaim their quota", with_kueue, limit=70),
+    "jobs-kueue": Study(
+        "Replay 960 GPU jobs on 24 nodes under Kueue, with eight queues that reclaim their quota",
+        with_kueue,
+        limit=40,
+        growth_limit=18,
+    ),
     "jobs-kueue-labels": Study(
-        "The same jobs under Kueue, with a flavor that has node labels",
+        "Replay 960 GPU jobs on 24 nodes under Kueue, with a flavor that has node labels",
         partial(with_kueue, node_labels={"pool": "a100"}),
         limit=70,
+        growth_limit=18,
     ),
 }
 # The digest of each study on SMALL nodes.
@@ -157,5 +183,5 @@ def test_study(name):
     large = measure(name, LARGE)
     ratio = large.seconds / measure(PLAIN[name.partition("-")[0]], LARGE).seconds
     report(name, f"{ratio:.1f} times the plain study, limit {study.limit:g}")
-    publish_growth(study.description, small.seconds, large.seconds, limit=GROWTH_LIMIT)
+    publish_growth(study.description, small.seconds, large.seconds, limit=study.growth_limit)
     assert ratio <= study.limit

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from benchmarks import figures, table
+from benchmarks.__main__ import merged
 from benchmarks.figures import Figure, Question
 
 MACHINE = {"python_version": "3.11.7", "machine": "x86_64", "cpu": {"brand_raw": "CPU X", "count": 2}, "numpy": "2.4"}
@@ -115,6 +116,17 @@ def test_figure_above_its_limit_fails_and_is_still_recorded(monkeypatch: pytest.
     with pytest.raises(AssertionError, match="Drain: the ratio 11 is above the limit of 10"):
         figures.publish_growth("Drain", 1.0, 11.0, limit=10)
     assert [figure.seconds for figure in figures.FIGURES] == [10.0, 11.0]
+
+
+def test_limit_far_above_the_time_is_flagged() -> None:
+    assert "| 1 s | 7 s (loose: 7.0 times the time) |" in figures.tables([Figure(Question.DURATION, "A day", 1, 1, 7)])
+
+
+def test_resumed_run_replaces_only_the_repeated_measurements() -> None:
+    day = DURATION._replace(case="A day")
+    repeated = DURATION._replace(seconds=30.0)
+    earlier = {"machine_info": MACHINE, "benchmarks": [{"fullname": "week"}], "figures": [list(DURATION), list(day)]}
+    assert merged(earlier, {"figures": [repeated]}) == earlier | {"figures": [repeated, day]}
 
 
 def test_plot_without_sweeps_raises() -> None:
