@@ -18,6 +18,7 @@ from scipy import sparse
 from scipy.optimize import Bounds, LinearConstraint, milp
 
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.errors import K8slabError
 from k8slab.operations.plans.model import Problem
 
 # The most node sets and the most pod classes that get a demand of their own.
@@ -29,6 +30,8 @@ _MAX_EXACT_VARIABLES: Final = 400
 _MAX_BRANCHES: Final = 300
 # With more new nodes than this, the relaxation is only rounded. The integer program is slow, and gains little.
 _MAX_WHOLE_NODES: Final = 50
+# The share of a cost by which a bound may exceed it. HiGHS accepts errors of 1e-6 in its constraints.
+_ROUNDING_ERROR: Final = 1e-5
 _OPTIMAL: Final = 0
 _STDOUT: Final = 1
 
@@ -146,6 +149,16 @@ def exact_removal(problem: Problem, cost: Floats, is_optional: Mask) -> tuple[fl
     for number, arrivals in enumerate(values[nodes:].reshape(classes, nodes)):
         node_of[(model.class_of == number) & ~is_open[model.home]] = np.repeat(np.arange(nodes), arrivals)
     return float(result.mip_dual_bound), Solution(node_of, is_open)
+
+
+def checked_bound(bound: float, cost: float) -> float:
+    """Return a lower bound without its rounding error. Raises K8slabError if a plan of this cost disproves it."""
+    if not bound <= cost + _ROUNDING_ERROR * max(cost, 1):
+        raise K8slabError(
+            f"the plan's nodes cost {cost:g}, which is less than the lower bound of {bound:g}. "
+            "This is a fault in k8slab; please report it"
+        )
+    return min(bound, cost)
 
 
 def _spare_room(problem: Problem) -> Ints:

@@ -20,7 +20,7 @@ from k8slab.errors import InputError
 from k8slab.kernels.plans.packing import SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
 from k8slab.operations.plans.answers import CheapestNodesPlan
-from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, demands, supply_matrix
+from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import Problem, read_problem
@@ -337,7 +337,7 @@ class CheapestNodes:
             interrupted=self._effort.interrupted,
             nodes=self._node_frame(kinds, verified.names),
             cost_per_hour=cost,
-            bound=min(bound, cost),
+            bound=checked_bound(bound, cost),
             current_cost_per_hour=None if np.isnan(current) else current,
             replaced=[self._original.nodes.names[node] for node in np.flatnonzero(offers.replaced).tolist()],
             kept=sorted(self._kept),

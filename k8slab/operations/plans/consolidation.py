@@ -12,7 +12,14 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.kernels.plans.search import Fleet, new_search
 from k8slab.operations.plans.answers import ConsolidationPlan
-from k8slab.operations.plans.bounds import Solution, cheapest_cover, demands, exact_removal, supply_matrix
+from k8slab.operations.plans.bounds import (
+    Solution,
+    cheapest_cover,
+    checked_bound,
+    demands,
+    exact_removal,
+    supply_matrix,
+)
 from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
@@ -64,7 +71,8 @@ class Consolidation:
         names = cluster.nodes.names
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
-        bound = max(float(self._cost.sum()) - lowest_cost, saving)
+        cost = float(self._cost[~closed].sum())
+        bound = saving + (cost - checked_bound(lowest_cost, cost))
         drain_saving = float(self._cost[drain.nodes].sum())
         return ConsolidationPlan(
             question="Which nodes can go together?",
