@@ -9,7 +9,15 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Mask
-from k8slab.policies.plugins.base import UNRESOLVABLE, UNSCHEDULABLE, Decision, Filter, Rejection, call_optional
+from k8slab.policies.plugins.base import (
+    UNRESOLVABLE,
+    UNSCHEDULABLE,
+    Decision,
+    Filter,
+    Rejection,
+    RejectionKind,
+    call_optional,
+)
 
 Rejections = tuple[tuple[int, Rejection], ...]
 
@@ -22,12 +30,14 @@ class PreFilter:
     names   : the remaining node names, whether or not they exist; () if the pod was rejected outright
     reason  : why no node can be feasible, or ""
     outside : bool[N]  the excluded nodes
+    kind    : `reason` as a value
     """
 
     plugin: str
     names: tuple[str, ...]
     reason: str
     outside: Mask
+    kind: RejectionKind = RejectionKind.OTHER
 
     @property
     def message(self) -> str:
@@ -161,7 +171,7 @@ def _run_prefilters(filters: Sequence[Filter], decision: Decision) -> PreFilter 
         if narrowing and (result is None or narrowing.reason):
             outside = np.ones(len(decision.nodes), dtype=np.bool_)
             outside[[row for row in map(decision.nodes.names.row, narrowing.names) if row >= 0]] = False
-            result = PreFilter(item.name, narrowing.names, narrowing.reason, outside)
+            result = PreFilter(item.name, narrowing.names, narrowing.reason, outside, narrowing.kind)
             if result.reason:
                 break
     return result

@@ -14,7 +14,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.policies.claims.score import PreferredDevices
 from k8slab.policies.plugins import BalancedAllocation, BalanceImprovement, ImageLocality, NodeDeclaredFeatures, Score
-from k8slab.policies.plugins.base import Rejection
+from k8slab.policies.plugins.base import Rejection, RejectionKind
 from k8slab.policies.results import Evaluation
 
 if TYPE_CHECKING:
@@ -25,7 +25,6 @@ _MINORS: Final = range(34, 38)
 _NEWEST_PATCH: Final = 999
 _NEW_EVENT_TEXT: Final = (34, 2)  # kubernetes/kubernetes#134740 and #135023
 _CLAIMS_PLUGIN: Final = "DynamicResources"
-_NAMED_TAINT: Final = "node(s) had untolerated taint {"
 _FIRST_WITH_DEVICE_SCORE: Final = 35  # kubernetes/kubernetes#134711
 _FIRST_WITH_FEATURES: Final = 36  # kubernetes/kubernetes#136042
 _SUMMARY_VERSION: Final = re.compile(r"kube-scheduler 1\.[\d.]+,")
@@ -82,7 +81,7 @@ class KubernetesVersion(NamedTuple):
 
     def rejection(self, rejection: Rejection) -> Rejection:
         """Return a rejection with this release's wording."""
-        if self >= _NEW_EVENT_TEXT and rejection.reason.startswith(_NAMED_TAINT):
+        if self >= _NEW_EVENT_TEXT and rejection.kind is RejectionKind.TAINT:
             return replace(rejection, reason="node(s) had untolerated taint(s)")
         return rejection
 

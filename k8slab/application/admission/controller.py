@@ -14,7 +14,7 @@ from k8slab.application.disruption.evictor import GRACE_NS, own_grace_ns
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.admission.limit_range import LimitRangeItem, admit_pod, request_bounds
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_requests
-from k8slab.domain.admission.quota import AdmissionRequest, ResourceQuota, admit
+from k8slab.domain.admission.quota import AdmissionRequest, ExceededQuota, ResourceQuota, admit
 from k8slab.domain.admission.resource_lists import Amount, add, subtract_floor_zero
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.admission.usage import pod_usage
@@ -52,12 +52,14 @@ class AdmissionResult:
     request  : int64[R], the request with defaults applied
     message  : the reason for a rejection
     detail   : the usage of the quota that would be exceeded
+    exceeded : that quota
     """
 
     admitted: int
     request: Ints
     message: str = ""
     detail: str = ""
+    exceeded: ExceededQuota | None = None
 
 
 class AdmissionController:
@@ -92,6 +94,8 @@ class AdmissionController:
     ) -> None:
         self._state = state
         self._sink = sink
+        # By row, the pods that `screen` has rejected because a quota had no room.
+        self.exceeded_quotas: dict[int, ExceededQuota] = {}
         self._limits_of = limits_of if limits_of is not None else self._limits_from_spec
         self._rules = {entry.namespace: entry for entry in rules}
         self._quotas = {entry.namespace: entry.quotas for entry in rules}
@@ -131,7 +135,7 @@ class AdmissionController:
         for number in range(count):
             result = admit(AdmissionRequest("Create", pod), quotas, ())
             if not result.admitted:
-                return AdmissionResult(number, self._request(pod), result.message, result.detail)
+                return AdmissionResult(number, self._request(pod), result.message, result.detail, result.exceeded)
             quotas = result.quotas
         return AdmissionResult(count, self._request(pod))
 
@@ -153,7 +157,7 @@ class AdmissionController:
             return self.check_create(namespace, request, priority, 1, limits)
         pod = self._resized(charge[1], request, priority, limits)
         result = admit(AdmissionRequest("Update", pod, charge[1], "resize"), self._quotas[namespace], ())
-        return AdmissionResult(int(result.admitted), request, result.message, result.detail)
+        return AdmissionResult(int(result.admitted), request, result.message, result.detail, result.exceeded)
 
     def request_range(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
         """Return the minimum and maximum, each int64[R], to which limit ranges let this request change."""
@@ -253,6 +257,8 @@ class AdmissionController:
                 self.charge_pods(pod_rows[index : index + 1])
             else:
                 self.emit_rejection(result.message, now_ns, row)
+                if result.exceeded is not None:
+                    self.exceeded_quotas[row] = result.exceeded
         return admitted
 
     def apply_defaults(self, pod_rows: Ints) -> None:

@@ -10,11 +10,12 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.admission.controller import AdmissionController
+from k8slab.application.admission.controller import AdmissionController, AdmissionResult
 from k8slab.application.runtime.labels import REVISION
 from k8slab.application.workloads.imported import ImportedSpec
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.application.workloads.spec import WorkloadSpec
+from k8slab.domain.admission.quota import ExceededQuota
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Codes32
 from k8slab.domain.instants import SECOND_NS
@@ -62,7 +63,7 @@ class WorkloadPods:
         self._made: list[int] = []
         self._members: tuple[Ints, Codes32] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int32)
         self._removed: list[Ints] = []
-        self._rejections: dict[int, str] = {}
+        self._rejections: dict[int, AdmissionResult] = {}
         # Requests set by a vertical autoscaler. The spec keeps the original requests.
         self._request_overrides: dict[int, Ints] = {}
         self._rollouts: dict[int, Rollout] = {}
@@ -126,7 +127,13 @@ class WorkloadPods:
     def rejection(self, owner: int) -> str:
         """Return why admission rejected the workload's latest pod, or ""."""
         spec = self._specs[owner]
-        return (spec.rejection if isinstance(spec, ImportedSpec) else "") or self._rejections.get(owner, "")
+        if isinstance(spec, ImportedSpec) and spec.rejection:
+            return spec.rejection
+        return self._rejections[owner].message if owner in self._rejections else ""
+
+    def exceeded_quota(self, owner: int) -> ExceededQuota | None:
+        """Return the quota that rejected the workload's latest pod, if one did."""
+        return self._rejections[owner].exceeded if owner in self._rejections else None
 
     def rollout(self, owner: int) -> Rollout | None:
         """Return the latest rollout of a workload, or None if its template has never changed."""
@@ -238,9 +245,11 @@ class WorkloadPods:
             self._was_rejected = True
         if verdict.admitted == count:
             self._rejections.pop(owner, None)
-        elif self._rejections.get(owner) != verdict.message:
-            self._rejections[owner] = verdict.message
-            self.gate.emit_rejection(verdict.message, now_ns, subject=spec.name)
+        else:
+            earlier = self._rejections.get(owner)
+            self._rejections[owner] = verdict
+            if earlier is None or earlier.message != verdict.message:
+                self.gate.emit_rejection(verdict.message, now_ns, subject=spec.name)
         return verdict.admitted
 
     def apply_defaults(self, owner: int) -> WorkloadSpec:

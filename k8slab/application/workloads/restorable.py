@@ -128,7 +128,7 @@ class RestorableWorkloads(WorkloadController):
         self._pods = [*self._pods[:count], *([] for _ in range(len(self._pods), count))]
         self._revisions.clear()
         self._starts = []
-        self._rejections = {owner: text for owner, text in self._rejections.items() if owner < count}
+        self._rejections = {owner: result for owner, result in self._rejections.items() if owner < count}
         self._dirty = set(range(count))
         self._restore_derived()
 

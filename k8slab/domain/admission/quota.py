@@ -73,18 +73,28 @@ class AdmissionRequest:
 
 
 @dataclass(frozen=True)
+class ExceededQuota:
+    """The name of a quota, and the resources of which a request needs more than it has left."""
+
+    name: str
+    resources: tuple[str, ...]
+
+
+@dataclass(frozen=True)
 class QuotaResult:
     """The outcome of quota admission.
 
     quotas  : the quotas after the request
     message : the reason for a rejection
     detail  : the requested, used and hard amounts of each exceeded resource
+    exceeded : the quota that rejects the request, if it does so for lack of room
     """
 
     admitted: bool
     quotas: tuple[ResourceQuota, ...]
     message: str = ""
     detail: str = ""
+    exceeded: ExceededQuota | None = None
 
 
 def handles(operation: str, subresource: str = "", deadline_toggled: bool = False, *, resize: bool = True) -> bool:
@@ -142,6 +152,7 @@ def _charge(
                 quotas,
                 f"exceeded quota {quota.name!r}: {', '.join(over)}",
                 "; ".join(_describe_excess(name, requested[name], quota) for name in over),
+                ExceededQuota(quota.name, tuple(over)),
             )
         charged[quota.name] = replace(quota, used=used)
     if request.dry_run:

@@ -25,8 +25,9 @@ from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.offers import ARCH, Offers
-from k8slab.operations.plans.settled import JOB_FAILS, Settled, usage, with_pods
+from k8slab.operations.plans.settled import Settled, usage, with_pods
 from k8slab.operations.plans.verification import Verifier
+from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import joined
@@ -384,10 +385,10 @@ class CheapestNodes:
         pods: defaultdict[str, list[int]] = defaultdict(list)
         for item in cluster.blockers:
             if self._offers.replaced[item.node] and item.pod in cluster.pods and cluster.pods[item.pod].workload:
-                pods[item.reason.partition(" (--")[0]].append(item.pod)
+                pods[item.text].append(item.pod)
         moving = cluster.relocating[self._offers.replaced[cluster.state.pod_node[cluster.relocating]]]
         if failing := moving[cluster.beyond_retries(moving)].tolist():
-            pods[JOB_FAILS] = failing
+            pods[WORDING[BlockCause.JOB_FAILS].text] = failing
         return [
             Notice("drain-blocker", f"The drain would wait for, or harm, {cluster.listed(rows)}: {reason}.", len(rows))
             for reason, rows in pods.items()

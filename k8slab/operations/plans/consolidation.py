@@ -24,8 +24,9 @@ from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import read_problem
-from k8slab.operations.plans.settled import JOB_FAILS, Settled
+from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.verification import Verifier
+from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.operations.what_if import caveats
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
@@ -161,7 +162,7 @@ class Consolidation:
             moved = np.flatnonzero(~is_open[home])
             rows = self._rows[moved]
             if rejected := cluster.beyond_retries(rows):
-                reasons = dict.fromkeys(rejected, JOB_FAILS)
+                reasons = dict.fromkeys(rejected, WORDING[BlockCause.JOB_FAILS].text)
             else:
                 verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
                 rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
@@ -184,7 +185,9 @@ class Consolidation:
         for node in np.flatnonzero(unexplained).tolist():
             causes.setdefault(node, self._rejections.get(node, Cause("the search found no verified plan without it")))
         for item in reversed(cluster.blockers):
-            causes[item.node] = Cause(item.reason, cluster.subject(item.pod) if item.pod in cluster.pods else "")
+            causes[item.node] = Cause(
+                item.text_with_hint, cluster.subject(item.pod) if item.pod in cluster.pods else ""
+            )
         return causes
 
     def _caveats(self) -> list[Notice]:

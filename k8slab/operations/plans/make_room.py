@@ -173,7 +173,7 @@ class _Planner:
             pods=len(targets),
             placements=cluster.moves(placed, [names[node] for node in nodes.tolist()])[["pod", "to_node"]],
             bound=None if math.isinf(bound) else int(bound),
-            reason=cluster.baseline.steady_state().pending_reasons(pending[:1])[0] if pending else "",
+            reason=cluster.baseline.steady_state().pending_reasons(pending[:1])[0].text if pending else "",
         )
 
     def _verified(self, found: list[Move]) -> tuple[list[Move], Ints, bool]:
@@ -232,7 +232,7 @@ class _Planner:
             causes[node] = Cause(f"the node has too little {problem.resources[lacking[node].argmax()]}, whatever moves")
         for item in reversed(cluster.blockers):
             if item.pod in cluster.pods and item.node in causes and allowed[item.node] and is_large_enough[item.node]:
-                causes[item.node] = Cause(item.reason, cluster.subject(item.pod))
+                causes[item.node] = Cause(item.text_with_hint, cluster.subject(item.pod))
         return causes
 
     def _gates(self) -> list[Notice]:

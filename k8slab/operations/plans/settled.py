@@ -12,14 +12,7 @@ from typing import Final
 import numpy as np
 import pandas as pd
 
-from k8slab.application.node_autoscaling.running_pods import (
-    BARE,
-    BLOCK_REASONS,
-    LOCAL,
-    SYSTEM_POD,
-    UNSAFE,
-    is_node_bound,
-)
+from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.columns import NodeColumns
@@ -28,7 +21,7 @@ from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.operations.removal.drain_blockers import BUDGET, CONTROL_PLANE, POD, Blocker, DrainBlockers
+from k8slab.operations.removal.drain_blockers import BUDGET, BlockCause, Blocker, DrainBlockers
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.removals import unevaluated_moves
@@ -41,15 +34,6 @@ from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalo
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import counted, joined
 
-NO_CONTROLLER: Final = "no controller recreates it"
-JOB_FAILS: Final = "the eviction makes its Job fail"
-# cluster-autoscaler's names for blocking pods, in words.
-_REASONS: Final = {
-    BLOCK_REASONS[BARE]: "no built-in controller recreates it",
-    BLOCK_REASONS[LOCAL]: "it has local storage (--move-local-data lets it move)",
-    BLOCK_REASONS[UNSAFE]: "it has the annotation safe-to-evict: false",
-    BLOCK_REASONS[SYSTEM_POD]: "it is a kube-system pod without a budget, and is less than an hour old",
-}
 _MAX_NAMED: Final = 3
 
 
@@ -85,22 +69,26 @@ class Settled:
         taken_ns = self.baseline.dump.taken_ns
         now = None if taken_ns is None else datetime.fromtimestamp(taken_ns / SECOND_NS, UTC)
         rules = DrainBlockers(self.state, now, storage_block=not self._move_local_data)
-        found = [item._replace(reason=_REASONS.get(item.reason, item.reason)) for item in rules]
         rows = self.relocating
-        reasons = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), (BUDGET, "it has several budgets"))
-        found = [item for item in found if item.held_by != BUDGET or item.pod not in reasons]
-        reasons |= {row: (POD, NO_CONTROLLER) for row in rows.tolist() if not self.pods[row].workload}
-        reasons |= {row: (POD, f"the dump has no {kind}") for row, kind in self.missing_objects(rows).items()}
-        reasons |= dict.fromkeys(self.in_one_domain(rows).tolist(), (POD, "its gang must stay in one topology domain"))
-        reasons |= dict.fromkeys(rows[self.tolerated_evictions(rows) == 0].tolist(), (POD, JOB_FAILS))
-        reasons |= dict.fromkeys(self._pinned(rows), (POD, "its template names a node"))
-        return found + [Blocker(int(self.state.pod_node[row]), *reason, row) for row, reason in reasons.items()]
+        causes = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), BlockCause.SEVERAL_BUDGETS)
+        found = [item for item in rules if item.held_by != BUDGET or item.pod not in causes]
+        missing = self.missing_objects(rows)
+        # A later cause replaces an earlier one of the same pod.
+        causes |= {row: BlockCause.NO_CONTROLLER for row in rows.tolist() if not self.pods[row].workload}
+        causes |= dict.fromkeys(missing, BlockCause.MISSING_OBJECT)
+        causes |= dict.fromkeys(self.in_one_domain(rows).tolist(), BlockCause.GANG_TOPOLOGY)
+        causes |= dict.fromkeys(rows[self.tolerated_evictions(rows) == 0].tolist(), BlockCause.JOB_FAILS)
+        causes |= dict.fromkeys(self._pinned(rows), BlockCause.PINNED_TEMPLATE)
+        for row, cause in causes.items():
+            subject = missing[row] if cause is BlockCause.MISSING_OBJECT else ""
+            found.append(Blocker(int(self.state.pod_node[row]), cause, row, subject))
+        return found
 
     @cached_property
     def control_plane(self) -> Mask:
         """bool[N]: the control-plane nodes."""
         return np.isin(
-            np.arange(len(self.nodes)), [item.node for item in self.blockers if item.reason == CONTROL_PLANE]
+            np.arange(len(self.nodes)), [item.node for item in self.blockers if item.cause is BlockCause.CONTROL_PLANE]
         )
 
     def missing_objects(self, rows: Ints) -> dict[int, str]:

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 import numpy as np
 
 from k8slab.application.node_autoscaling.running_pods import (
+    BARE,
     BLOCK_REASONS,
     LOCAL,
     MOVES,
+    RUNS_TO_COMPLETION,
     STAYS,
     SYSTEM_NAMESPACE,
+    SYSTEM_POD,
+    UNSAFE,
     RunningPods,
 )
 from k8slab.domain.columns import NEVER, NOT_STARTED
@@ -26,16 +31,103 @@ from k8slab.errors import InputError
 
 # The kinds of blockers.
 NODE, POD, BUDGET, STORAGE = "node", "pod", "budget", "local storage"
-CONTROL_PLANE: Final = "it is a control-plane node"
+
+
+class BlockCause(Enum):
+    """Why a node may not go, or a pod may not move."""
+
+    CONTROL_PLANE = auto()
+    SCALE_DOWN_DISABLED = auto()
+    NODE_DO_NOT_DISRUPT = auto()
+    POD_DO_NOT_DISRUPT = auto()
+    NO_BUILT_IN_CONTROLLER = auto()
+    LOCAL_STORAGE = auto()
+    NOT_SAFE_TO_EVICT = auto()
+    SYSTEM_POD = auto()
+    RUNS_TO_COMPLETION = auto()
+    SEVERAL_BUDGETS = auto()
+    BUDGET_EXHAUSTED = auto()
+    # Only plans have these.
+    NO_CONTROLLER = auto()
+    MISSING_OBJECT = auto()
+    GANG_TOPOLOGY = auto()
+    JOB_FAILS = auto()
+    PINNED_TEMPLATE = auto()
+
+
+class Wording(NamedTuple):
+    """How a cause is reported. `{subject}` stands for the blocker's subject.
+
+    text       : in plans, and in `removable_nodes` unless there is a `removal_text`, which may be upstream's name
+    hint       : follows `text` where the user can lift the rule
+    """
+
+    held_by: str
+    text: str
+    removal_text: str = ""
+    hint: str = ""
+
+
+WORDING: Final = {
+    BlockCause.CONTROL_PLANE: Wording(NODE, "it is a control-plane node"),
+    BlockCause.SCALE_DOWN_DISABLED: Wording(NODE, "ScaleDownDisabledAnnotation"),
+    BlockCause.NODE_DO_NOT_DISRUPT: Wording(NODE, f"node has {DO_NOT_DISRUPT}"),
+    BlockCause.POD_DO_NOT_DISRUPT: Wording(POD, f"pod has {DO_NOT_DISRUPT}"),
+    BlockCause.NO_BUILT_IN_CONTROLLER: Wording(POD, "no built-in controller recreates it", BLOCK_REASONS[BARE]),
+    BlockCause.LOCAL_STORAGE: Wording(
+        STORAGE, "it has local storage", BLOCK_REASONS[LOCAL], hint=" (--move-local-data lets it move)"
+    ),
+    BlockCause.NOT_SAFE_TO_EVICT: Wording(POD, "it has the annotation safe-to-evict: false", BLOCK_REASONS[UNSAFE]),
+    BlockCause.SYSTEM_POD: Wording(
+        POD, "it is a kube-system pod without a budget, and is less than an hour old", BLOCK_REASONS[SYSTEM_POD]
+    ),
+    BlockCause.RUNS_TO_COMPLETION: Wording(POD, BLOCK_REASONS[RUNS_TO_COMPLETION]),
+    BlockCause.SEVERAL_BUDGETS: Wording(
+        BUDGET, "it has several budgets", "more than one budget selects the pod, so it cannot be evicted"
+    ),
+    BlockCause.BUDGET_EXHAUSTED: Wording(BUDGET, "budget {subject} allows no disruption"),
+    BlockCause.NO_CONTROLLER: Wording(POD, "no controller recreates it"),
+    BlockCause.MISSING_OBJECT: Wording(POD, "the dump has no {subject}"),
+    BlockCause.GANG_TOPOLOGY: Wording(POD, "its gang must stay in one topology domain"),
+    BlockCause.JOB_FAILS: Wording(POD, "the eviction makes its Job fail"),
+    BlockCause.PINNED_TEMPLATE: Wording(POD, "its template names a node"),
+}
+_CAUSE_BY_STATUS: Final = {
+    BARE: BlockCause.NO_BUILT_IN_CONTROLLER,
+    LOCAL: BlockCause.LOCAL_STORAGE,
+    UNSAFE: BlockCause.NOT_SAFE_TO_EVICT,
+    SYSTEM_POD: BlockCause.SYSTEM_POD,
+    RUNS_TO_COMPLETION: BlockCause.RUNS_TO_COMPLETION,
+}
 
 
 class Blocker(NamedTuple):
-    """Why a node is kept: the kind of blocker, the reason, and the row of the blocking pod or -1."""
+    """Why a node is kept: the cause, the row of the blocking pod or -1, and the object that the cause is about."""
 
     node: int
-    held_by: str
-    reason: str
+    cause: BlockCause
     pod: int = -1
+    subject: str = ""
+
+    @property
+    def held_by(self) -> str:
+        """The kind of blocker."""
+        return WORDING[self.cause].held_by
+
+    @property
+    def text(self) -> str:
+        """The cause in words."""
+        return WORDING[self.cause].text.format(subject=self.subject)
+
+    @property
+    def text_with_hint(self) -> str:
+        """The cause in words, and how a plan can lift the rule."""
+        return self.text + WORDING[self.cause].hint
+
+    @property
+    def removal_text(self) -> str:
+        """The cause as `removable_nodes` reports it."""
+        return WORDING[self.cause].removal_text or self.text
 
 
 class DrainBlockers:
@@ -79,12 +171,12 @@ class DrainBlockers:
             row = int(self.rows[index])
             status = int(self.statuses[index])
             if status > STAYS:
-                yield Blocker(node, STORAGE if status == LOCAL else POD, BLOCK_REASONS[status], row)
+                yield Blocker(node, _CAUSE_BY_STATUS[status], row)
             elif self.budget_counts[row] > 1:
-                yield Blocker(node, BUDGET, "more than one budget selects the pod, so it cannot be evicted", row)
+                yield Blocker(node, BlockCause.SEVERAL_BUDGETS, row)
             else:
                 budget = budgets[int(pod_budgets[index])]
-                yield Blocker(node, BUDGET, f"budget {budget.namespace}/{budget.name} allows no disruption", row)
+                yield Blocker(node, BlockCause.BUDGET_EXHAUSTED, row, f"{budget.namespace}/{budget.name}")
 
     def _read_budgets(self) -> None:
         """Find the strictest disruption budget of each pod, or -1 if it has none, and count its budgets."""
@@ -109,21 +201,24 @@ class DrainBlockers:
         for node in np.flatnonzero(state.node_alive).tolist():
             is_tainted = any(taint.key in CONTROL_PLANE_ROLES for taint in state.node_taints(node))
             if is_tainted or any(column[node] not in (None, "false") for column in roles):
-                yield Blocker(node, NODE, CONTROL_PLANE)
+                yield Blocker(node, BlockCause.CONTROL_PLANE)
         if (component := pods.labels.get("component")) is not None:
             is_server = component.equals("kube-apiserver") & pods.namespaces.equals(SYSTEM_NAMESPACE)
             for node in self.nodes[is_server].tolist():
-                yield Blocker(node, NODE, CONTROL_PLANE)
-        annotations = {SCALE_DOWN_DISABLED: "ScaleDownDisabledAnnotation", DO_NOT_DISRUPT: f"node has {DO_NOT_DISRUPT}"}
-        for key, reason in annotations.items():
+                yield Blocker(node, BlockCause.CONTROL_PLANE)
+        annotations = {
+            SCALE_DOWN_DISABLED: BlockCause.SCALE_DOWN_DISABLED,
+            DO_NOT_DISRUPT: BlockCause.NODE_DO_NOT_DISRUPT,
+        }
+        for key, cause in annotations.items():
             if (column := state.node_label(key)) is not None:
                 for node in np.flatnonzero(column.equals("true")).tolist():
-                    yield Blocker(node, NODE, reason)
+                    yield Blocker(node, cause)
         if (column := pods.labels.get(DO_NOT_DISRUPT)) is not None:
             for k in np.flatnonzero((column.codes >= 0) & (pods.leaving == 0)).tolist():
                 span_ns, started_ns = protection_ns(column[k] or ""), int(state.pod_started[self.rows[k]])
                 if span_ns and (span_ns == NEVER or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns):
-                    yield Blocker(int(self.nodes[k]), POD, f"pod has {DO_NOT_DISRUPT}", int(self.rows[k]))
+                    yield Blocker(int(self.nodes[k]), BlockCause.POD_DO_NOT_DISRUPT, int(self.rows[k]))
 
 
 def _now_ns(state: ClusterStatePort, now: datetime | None) -> int:

@@ -222,9 +222,12 @@ class _DrainSimulator:
         index_of = np.full(self._state.node_count, -1, dtype=np.int64)
         index_of[nodes] = np.arange(len(nodes))
         held_by, reasons, blocking = [EMPTY] * len(nodes), [""] * len(nodes), [-1] * len(nodes)
-        for node, kind_of_blocker, reason, row in self._blockers:
-            if (index := int(index_of[node])) >= 0 and not held_by[index]:
-                held_by[index], reasons[index], blocking[index] = kind_of_blocker, reason, row
+        for blocker in self._blockers:
+            index = int(index_of[blocker.node])
+            if index >= 0 and not held_by[index]:
+                held_by[index] = blocker.held_by
+                reasons[index] = blocker.removal_text
+                blocking[index] = blocker.pod
         return held_by, reasons, blocking
 
     def _block_undecidable(self, nodes: Ints, held_by: list[str], reasons: list[str], blocking: list[int]) -> None:

@@ -26,8 +26,10 @@ from k8slab.operations.what_if.findings.table import (
     Finding,
     as_frame,
     findings_of,
+    outcomes_of,
 )
 from k8slab.operations.what_if.kueue import decisions_table, describe_decisions
+from k8slab.operations.what_if.reasons import Cause
 from k8slab.operations.what_if.rollouts import as_table, describe_rollouts
 from k8slab.units import counted, format_duration, joined
 
@@ -52,11 +54,11 @@ PREDICATES: Final = {
     outcomes.SCHEDULED: ("is newly scheduled", "are newly scheduled"),
     outcomes.ALREADY_PENDING: ("is Pending with or without the change", "are Pending with or without the change"),
 }
-# Words in the reason of a moved pod -> what is worth a note about such pods.
+# A cause in the reason of a moved pod -> what is worth a note about such pods.
 _SIDE_EFFECTS: Final = {
-    "preempted": "Preempted, and scheduled again",
-    "loses its local data": "Local data is lost",
-    "tolerates the cordon": "Back on a drained node, because it tolerates the cordon",
+    Cause.PREEMPTED: "Preempted, and scheduled again",
+    Cause.LOSES_LOCAL_DATA: "Local data is lost",
+    Cause.TOLERATES_CORDON: "Back on a drained node, because it tolerates the cordon",
 }
 
 
@@ -251,6 +253,8 @@ class ChangeAnswer(Answer):
         With `stopped_at`, the pods that would block the drains of later nodes, with the columns of `pods`.
     find_remedies : callable, optional
         Adds tested remedies to findings. `findings` calls it on first use.
+    pod_outcomes : tuple, optional
+        The rows of `pods` and `later_blockers` with their reasons as values, from which the findings follow.
     """
 
     pods: pd.DataFrame
@@ -266,6 +270,7 @@ class ChangeAnswer(Answer):
     autoscaling: Autoscaling | None = None
     later_blockers: pd.DataFrame | None = None
     find_remedies: Callable[[list[Finding]], list[Finding]] | None = None
+    pod_outcomes: tuple[outcomes.Outcome, ...] | None = field(default=None, repr=False)
 
     @property
     def verdict(self) -> str:
@@ -274,7 +279,7 @@ class ChangeAnswer(Answer):
     @cached_property
     def untested_findings(self) -> list[Finding]:
         """The rows of `findings` without the remedies that take further simulations."""
-        return findings_of(self)
+        return list(findings_of(self))
 
     @cached_property
     def findings(self) -> pd.DataFrame:
@@ -389,10 +394,10 @@ class ChangeAnswer(Answer):
         if self.later_cycles is not None:
             sentences += descheduling.describe(self.evictions, self.later_cycles)
         sentences += describe_rollouts(self.rollouts.drop(self.stuck.index))
-        for words, what in _SIDE_EFFECTS.items():
-            pods = self.moved[self.moved["reason"].str.contains(words, regex=False)]
-            if len(pods):
-                names = pods["workload"].where(pods["workload"] != "", pods["pod"]).unique().tolist()
+        moved = [item for item in outcomes_of(self) if item.outcome == outcomes.MOVED]
+        for cause, what in _SIDE_EFFECTS.items():
+            if pods := [item for item in moved if cause in item.reason.causes]:
+                names = list(dict.fromkeys(item.workload or item.pod for item in pods))
                 sentences.append(f"{what}: {counted(len(pods), 'pod')} of {_listed(names)}.")
         return [*sentences, *self._describe_time_and_nodes()]
 

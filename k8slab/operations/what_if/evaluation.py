@@ -29,7 +29,7 @@ from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
 from k8slab.operations.what_if.checks import verdict
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
-from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, lacking_volumes
+from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, findings_of, lacking_volumes
 from k8slab.operations.what_if.headroom import add_replicas, find_workload
 from k8slab.operations.what_if.kueue import Decision, admit_applied, decisions_table
 from k8slab.operations.what_if.losses import LossAnswer, loss_answer
@@ -47,7 +47,8 @@ from k8slab.operations.what_if.outcomes import (
     given_up_pods,
     outcome_table,
 )
-from k8slab.operations.what_if.rollouts import Rerun, rollout_table
+from k8slab.operations.what_if.reasons import Cause, Reason
+from k8slab.operations.what_if.rollouts import Rerun, rollout_table, waits_for_pending_pod
 from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state
 from k8slab.operations.what_if.tables import node_table, workload_table
 from k8slab.policies import Policy
@@ -279,31 +280,34 @@ class Evaluation:
             answer = self._with_autoscaling(answer, name, after)
         if after.descheduler is not None:
             answer = self._with_evictions(answer, after, order)
-        return replace(answer, find_remedies=partial(self._find_remedies, order))
+        return replace(answer, find_remedies=partial(self._find_remedies, order, answer))
 
     def _compare(self, after: SteadyState, order: int, rerun: Rerun | None) -> ChangeAnswer:
         """Return the differences of a run from the baseline. Without `rerun`, stuck rollouts get no remedy."""
         before = self._baseline.steady_state(order)
-        comparison = Comparison(before, after, "node lost" if self._change.lose_node else "zone lost")
+        comparison = Comparison(before, after, Cause.NODE_LOST if self._change.lose_node else Cause.ZONE_LOST)
         outcomes = [*self._rejected_manifests(), *comparison.outcomes()]
-        pods = outcome_table(outcomes)
+        reported = outcomes
         if self._change.only_adds_nodes:  # The purpose of this change is to schedule these pods.
-            pods.loc[pods["outcome"] == ALREADY_PENDING, "outcome"] = PENDING
+            reported = [
+                item._replace(outcome=PENDING) if item.outcome == ALREADY_PENDING else item for item in outcomes
+            ]
         rollouts = rollout_table(before, after, rerun)
         created = comparison.created_pods(outcomes)
         checks = self._pod_checks()
         checks.check_pods(created)
         self._report_gated(outcomes, checks.report)
         _report_claims(after, created, checks.report)
-        lacks_room = (pods["outcome"] == PENDING).any() or rollouts["reason"].str.contains("Pending").any()
-        unevaluated = [*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(pods))]
+        lacks_room = any(item.outcome == PENDING for item in reported) or waits_for_pending_pod(after, rollouts)
+        unevaluated = [*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(reported))]
         if BLOCKED not in self._fail_on:  # Otherwise, a series that stops is unsafe.
             unevaluated += caveats.undrained_nodes(self._undrained_nodes(after))
+        later = self._later_blockers(after, order)
         return ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
-            notices=self._notices(checks.report, lacks_room=bool(lacks_room)),
-            pods=pods,
+            notices=self._notices(checks.report, lacks_room=lacks_room),
+            pods=outcome_table(reported),
             workloads=workload_table(outcomes, comparison, before, after, rollouts),
             nodes=node_table(before, after),
             settled_s=after.settled_s,
@@ -312,7 +316,8 @@ class Evaluation:
             admissions=decisions_table(self._decisions),
             unevaluated=tuple(unevaluated),
             fail_on=self._fail_on,
-            later_blockers=outcome_table(self._later_blockers(after, order)) if after.stopped_at else None,
+            later_blockers=outcome_table(later) if after.stopped_at else None,
+            pod_outcomes=(*reported, *later),
         )
 
     def _undrained_nodes(self, after: SteadyState) -> list[str]:
@@ -355,8 +360,9 @@ class Evaluation:
             self._unchanged.append(self._baseline.settle(Change(), dump, adoption))
         return self._unchanged[0]
 
-    def _find_remedies(self, order: int, findings: list[Finding]) -> list[Finding]:
-        search = RemedySearch(findings, self._change, self._dump, self._adoption.workloads)
+    def _find_remedies(self, order: int, answer: ChangeAnswer, findings: list[Finding]) -> list[Finding]:
+        reasons = {item.key: reason for item, reason in findings_of(answer).items()}
+        search = RemedySearch(findings, reasons, self._change, self._dump, self._adoption.workloads)
         with progress_bar("testing remedies", len(search.rules), show=self._baseline.progress, announce=False) as bar:
             return search.run(partial(self._try_remedies, order), bar)
 
@@ -451,7 +457,8 @@ class Evaluation:
         rejected = []
         for pod in self._dump.of("Pod"):
             is_new = not pod.is_live and not self._baseline.dump.get("Pod", pod.full_name)
-            if is_new and (reason := admission.rejection(pod)):
+            if is_new and (text := admission.rejection(pod)):
+                reason = Reason(text, (Cause.ADMISSION_REFUSED,))
                 rejected.append(Outcome(pod.full_name, "", NOT_CREATED, reason=reason))
         return rejected
 

@@ -47,7 +47,7 @@ def add_replicas(steady: SteadyState, workload: str) -> tuple[Counter[str], str]
             break
         step *= 2
     pending = rows[steady.is_pending(rows)].tolist()
-    reason = steady.pending_reasons(pending[:1])[0] if pending else workloads.rejection(owner)
+    reason = steady.pending_reasons(pending[:1])[0].text if pending else workloads.rejection(owner)
     # The count ends at the first pod that waits for a volume, even if a later one landed on the volume's node.
     first_unattached = min(steady.unattached.keys() & rows.tolist(), default=state.pod_count)
     nodes = state.pod_node[rows[rows < first_unattached]]

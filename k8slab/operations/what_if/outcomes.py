@@ -19,6 +19,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
+from k8slab.operations.what_if.reasons import Cause, Reason, released_reason
 from k8slab.operations.what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
 from k8slab.simulation.disruption.evictor import ensure_evictor
 
@@ -37,14 +38,6 @@ FAILURES: Final = (PENDING, BLOCKED, TERMINATING, UNREACHABLE, NOT_CREATED)
 OUTCOMES: Final = (*FAILURES, DELETED, MOVED, SCHEDULED, ALREADY_PENDING)
 RUNNING: Final = "running"
 
-_STUCK: Final = (
-    "its node is unreachable, and a StatefulSet replaces a pod only after the kubelet has confirmed its deletion"
-)
-_NO_KUBELET: Final = "its node is unreachable, and kubectl drain waits until the kubelet has confirmed its deletion"
-_JOB_WAITS: Final = "its node is unreachable, and its Job waits until it has ended (podReplacementPolicy Failed)"
-_CHANGED: Final = "workload changed"
-_BARE: Final = "no controller recreates it"
-
 
 class Outcome(NamedTuple):
     """What a change does to one pod. `replacement` is the pod that takes its place, if that has another name."""
@@ -55,7 +48,7 @@ class Outcome(NamedTuple):
     from_node: str = ""
     to_node: str = ""
     replacement: str = ""
-    reason: str = ""
+    reason: Reason = Reason()
 
 
 class Pod(NamedTuple):
@@ -132,8 +125,14 @@ def given_up_pods(steady: SteadyState) -> list[Outcome]:
 
 
 def outcome_table(outcomes: list[Outcome]) -> pd.DataFrame:
-    """Return outcomes as a frame."""
-    return pd.DataFrame(outcomes, columns=Outcome._fields, dtype=object)
+    """Return outcomes as a frame, with the text of each reason."""
+    rows = [{**item._asdict(), "reason": item.reason.text} for item in outcomes]
+    return pd.DataFrame(rows, columns=Outcome._fields, dtype=object)
+
+
+def released_outcomes(table: pd.DataFrame) -> list[Outcome]:
+    """Return the outcomes in a frame of an answer that does not hold them as values."""
+    return [Outcome._make([*cells, released_reason(text)]) for *cells, text in table.to_numpy().tolist()]
 
 
 def _controller_name(pod: str, spec: PodSpec | None) -> str:
@@ -146,7 +145,7 @@ class Comparison:
     loss : the cause that is given for the pods of lost nodes
     """
 
-    def __init__(self, before: SteadyState, after: SteadyState, loss: str = "zone lost") -> None:
+    def __init__(self, before: SteadyState, after: SteadyState, loss: Cause = Cause.ZONE_LOST) -> None:
         self._loss = loss
         self._before = before
         self._after = after
@@ -196,7 +195,7 @@ class Comparison:
     def _is_affected(self, old: Pod, new: Pod) -> bool:
         if (old.status, new.status) != (RUNNING, RUNNING):
             return new.status == PENDING or old.status != new.status
-        if old.name not in self._bound_in_dump and self._cause(old) == _CHANGED:
+        if old.name not in self._bound_in_dump and self._cause(old) is Cause.WORKLOAD_CHANGED:
             return False  # It is scheduled with or without the change, if not to the same node.
         return (old.name, old.node) != (new.name, new.node) or (old.node in self._drained and not old.is_node_bound)
 
@@ -206,44 +205,49 @@ class Comparison:
         row = Outcome(name, new.workload, new.status, source, replacement="" if name == new.name else new.name)
         if new.status == PENDING:
             outcome = ALREADY_PENDING if old is not None and old.status == PENDING else PENDING
-            cause = "preempted; " if name in self._preempted else ""
-            return row._replace(outcome=outcome, reason=cause + self._pending_reasons[new.row])
+            reason = self._pending_reasons[new.row]
+            if name in self._preempted:
+                reason = reason.after(Cause.PREEMPTED)
+            return row._replace(outcome=outcome, reason=reason)
         if new.status != RUNNING:
             return row._replace(from_node=source or new.node, reason=self._obstacle(new))
         if old is None or not source:
-            return row._replace(outcome=SCHEDULED, to_node=new.node, reason="was pending" if old else "new pod")
-        reasons = [self._cause(old)]
+            cause = Cause.WAS_PENDING if old else Cause.NEW_POD
+            return row._replace(outcome=SCHEDULED, to_node=new.node, reason=Reason.of(cause))
+        causes = [self._cause(old)]
         if self._has_local_data(old):
-            reasons.append("loses its local data")
+            causes.append(Cause.LOSES_LOCAL_DATA)
         if new.node in self._drained and self._after.world.state.node_state[self._node_row(new)] == CORDONED:
-            reasons.append("it tolerates the cordon, so it runs on a drained node again")
-        return row._replace(outcome=MOVED, to_node=new.node, reason="; ".join(reasons))
+            causes.append(Cause.TOLERATES_CORDON)
+        return row._replace(outcome=MOVED, to_node=new.node, reason=Reason.of(*causes))
 
     def _node_row(self, pod: Pod) -> int:
         return self._after.world.state.node_row(pod.node)
 
-    def _obstacle(self, pod: Pod) -> str:
+    def _obstacle(self, pod: Pod) -> Reason:
         if pod.status == TERMINATING:
-            return _STUCK if pod.is_stateful else _JOB_WAITS
+            return Reason.of(Cause.STATEFUL_SET_AWAITS_KUBELET if pod.is_stateful else Cause.JOB_AWAITS_KUBELET)
         world = self._after.world
         if pod.status == BLOCKED:
             return eviction_refusal(world, pod.row)
         if world.kubelets.down(np.flatnonzero(world.state.node_alive)).all():
-            return "Kubernetes evicts no pods when all nodes are unreachable"
-        return "it tolerates the unreachable taint, so it is not evicted"
+            return Reason.of(Cause.ALL_NODES_UNREACHABLE)
+        return Reason.of(Cause.TOLERATES_UNREACHABLE)
 
-    def _cause(self, pod: Pod) -> str:
+    def _cause(self, pod: Pod) -> Cause:
         if pod.node in self._lost:
             return self._loss
         if pod.node in self._drained:
-            return "node drained"
+            return Cause.NODE_DRAINED
         if pod.name in self._preempted:
-            return "preempted"
+            return Cause.PREEMPTED
         if pod.name in self._descheduled:
-            return "descheduled"
+            return Cause.DESCHEDULED
         if pod.node and self._after.world.state.node_row(pod.node) < 0:
-            return "node removed by the autoscaler"
-        return "node tainted" if pod.name in self._evicted and pod.node in self._tainted else _CHANGED
+            return Cause.NODE_REMOVED
+        if pod.name in self._evicted and pod.node in self._tainted:
+            return Cause.NODE_TAINTED
+        return Cause.WORKLOAD_CHANGED
 
     def _has_local_data(self, pod: Pod) -> bool:
         labels = self._before.world.state.pod_columns(np.array([pod.row])).labels
@@ -255,7 +259,7 @@ class Comparison:
         for workload in dict.fromkeys([*departed, *missing]):
             pods = departed.get(workload, [])
             count = missing[workload]
-            reason = self._why_not_created(workload) if count else ""
+            reason = self._why_not_created(workload) if count else Reason()
             for pod in pods[:count]:
                 yield Outcome(pod.name, workload, NOT_CREATED, pod.node, reason=reason)
             for _ in range(count - len(pods)):  # These replicas have no predecessor.
@@ -263,22 +267,22 @@ class Comparison:
             for pod in pods[count:]:
                 yield Outcome(pod.name, workload, DELETED, pod.node, reason=self._why_deleted(pod))
 
-    def _why_deleted(self, pod: Pod) -> str:
+    def _why_deleted(self, pod: Pod) -> Reason:
         if pod.workload:
-            return self._cause(pod)
-        hint = " (kubectl drain needs --force)" if pod.node in self._drained else ""
-        return f"{self._cause(pod)}; {_BARE}{hint}"
+            return Reason.of(self._cause(pod))
+        bare = Cause.NO_CONTROLLER_IN_DRAIN if pod.node in self._drained else Cause.NO_CONTROLLER
+        return Reason.of(self._cause(pod), bare)
 
-    def _why_not_created(self, workload: str) -> str:
+    def _why_not_created(self, workload: str) -> Reason:
         workloads = self._after.world.workloads
         owner = workloads.owner(workload)
         if rejection := workloads.rejection(owner):
-            return rejection
+            return Reason(rejection, (Cause.ADMISSION_REFUSED,), quota=workloads.exceeded_quota(owner))
         if workloads.spec(owner).kind == "Job":
-            return workloads.jobs.failure(owner)
+            return Reason(workloads.jobs.failure(owner), (Cause.JOB_FAILED,))
         if workloads.spec(owner).kind == "Deployment":
-            return "the Deployment waits for its rollout"
-        return "the StatefulSet waits until its pods with lower ordinals are ready"
+            return Reason.of(Cause.AWAITS_ROLLOUT)
+        return Reason.of(Cause.AWAITS_LOWER_ORDINALS)
 
     def _never_deleted(self) -> Iterator[Outcome]:
         """Yield the evicted pods that kubectl waits for in vain, because their node was unreachable in the dump."""
@@ -286,16 +290,20 @@ class Comparison:
         names = self._after.world.workloads.names
         rows = state.pods_on(np.setdiff1d(self._after.drained, self._after.lost))
         rows = rows[is_terminating(state, rows) & ~is_node_bound(state.pod_specs(rows))]
+        reason = Reason.of(Cause.DRAIN_AWAITS_KUBELET)
         for row, owner in zip(rows.tolist(), state.pod_owner[rows].tolist(), strict=True):
             node = state.node_name(int(state.pod_node[row]))
-            yield Outcome(state.pod_name(row), names[owner] if owner >= 0 else "", BLOCKED, node, reason=_NO_KUBELET)
+            yield Outcome(state.pod_name(row), names[owner] if owner >= 0 else "", BLOCKED, node, reason=reason)
 
     def _rejected_pods(self) -> Iterator[Outcome]:
         """Yield the Pod manifests that a quota or a LimitRange rejects."""
         world = self._after.world
         events = world.sink.columns("events")
         rejected = (events["event"] == "FailedCreate") & (events["pod_row"] >= 0)
-        for row, reason in zip(events["pod_row"][rejected].tolist(), events["detail"][rejected], strict=True):
+        for row, text in zip(events["pod_row"][rejected].tolist(), events["detail"][rejected], strict=True):
+            gate = world.workloads.gate
+            quota = None if gate is None else gate.exceeded_quotas.get(row)
+            reason = Reason(text, (Cause.ADMISSION_REFUSED,), quota=quota)
             yield Outcome(world.state.pod_name(row), "", NOT_CREATED, reason=reason)
 
 

@@ -13,6 +13,7 @@ from k8slab.application.workloads.rollouts import COMPLETE, HELD, STUCK
 from k8slab.application.workloads.spec import Strategy, WorkloadSpec
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports.state import is_terminating
+from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.units import counted, joined
 
@@ -58,6 +59,13 @@ def rollout_table(before: SteadyState, after: SteadyState, rerun: Rerun | None) 
     rows = [row._replace(remedy=remedies.get(row.workload, "")) for row in rows]
     rows.sort(key=lambda row: ((STUCK, HELD, COMPLETE).index(row.rollout), not row.is_new, row.min_ready, row.workload))
     return as_table(rows)
+
+
+def waits_for_pending_pod(steady: SteadyState, table: pd.DataFrame) -> bool:
+    """Return whether a Pending pod holds up one of the rollouts of `rollout_table`."""
+    workloads = steady.world.workloads
+    owners = map(workloads.owner, table.loc[table["rollout"] == STUCK, "workload"])
+    return any(Cause.PENDING in _obstacle(steady, owner, workloads.active(owner)).causes for owner in owners)
 
 
 def as_table(rows: Sequence[RolloutRow] = ()) -> pd.DataFrame:
@@ -117,14 +125,14 @@ def _why_held(spec: WorkloadSpec) -> str:
 def _why_stuck(steady: SteadyState, owner: int, active: Ints) -> str:
     workloads = steady.world.workloads
     spec = workloads.spec(owner)
-    cause = _obstacle(steady, owner, active)
+    cause = _obstacle(steady, owner, active).text
     if spec.kind == "StatefulSet" or spec.strategy.type != "RollingUpdate":
         return f"{cause}, and the {spec.kind} waits for it"
     _, unavailable = spec.strategy.limits(spec.kind, workloads.desired(owner))
     return f"{cause}, and maxUnavailable lets {counted(unavailable, 'pod') if unavailable else 'no pod'} be unavailable"
 
 
-def _obstacle(steady: SteadyState, owner: int, active: Ints) -> str:
+def _obstacle(steady: SteadyState, owner: int, active: Ints) -> Reason:
     """Return what a stuck rollout waits for."""
     workloads = steady.world.workloads
     state = steady.world.state
@@ -132,18 +140,18 @@ def _obstacle(steady: SteadyState, owner: int, active: Ints) -> str:
     new_pending = pending[workloads.is_updated(owner, pending)]
     if len(new_pending):
         (reason,) = steady.pending_reasons(new_pending[:1].tolist())
-        return f"a new pod stays Pending ({reason.rstrip('.')})"
+        return reason._replace(text=f"a new pod stays Pending ({reason.text.rstrip('.')})")
     if rejection := workloads.rejection(owner):
-        return f"new pods are refused ({rejection.rstrip('.')})"
+        return Reason(f"new pods are refused ({rejection.rstrip('.')})", (Cause.ADMISSION_REFUSED,))
     rows = workloads.pods(owner)
     terminating = rows[is_terminating(state, rows)]
     unready = rows[(state.pod_ready_ns[rows] > steady.world.clock.now()) | np.isin(rows, terminating)]
     if not len(unready):
-        return "a pod is missing"
+        return Reason("a pod is missing")
     row = int(unready[0])
     if row in pending:
-        return f"pod {state.pod_name(row)} stays Pending"
-    return f"pod {state.pod_name(row)} {'stays Terminating' if row in terminating else 'is not ready'}"
+        return Reason(f"pod {state.pod_name(row)} stays Pending", (Cause.PENDING,))
+    return Reason(f"pod {state.pod_name(row)} {'stays Terminating' if row in terminating else 'is not ready'}")
 
 
 def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, str]:

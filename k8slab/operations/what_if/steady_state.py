@@ -16,6 +16,7 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.workloads.pods import MIN_STEP_NS
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.disruption.budgets import Eviction
 from k8slab.domain.health.node_lifecycle.zones import EvictionRates, zone_key
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
@@ -25,7 +26,9 @@ from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.operations.what_if.attachments import Attachments
+from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.policies import Policy
+from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.adoption.inputs import Adoption
 from k8slab.simulation.disruption.descheduling import Descheduler
@@ -54,7 +57,7 @@ class Blocker(NamedTuple):
 
     row: int
     node: str
-    reason: str
+    reason: Reason
 
 
 @dataclass(frozen=True)
@@ -97,32 +100,32 @@ class SteadyState:
         tainting_s = (max(per_zone.values(), default=1) - 1) / EvictionRates().normal
         return (last_ns - self.start_ns) / SECOND_NS + tainting_s
 
-    def pending_reasons(self, rows: Sequence[int]) -> list[str]:
+    def pending_reasons(self, rows: Sequence[int]) -> list[Reason]:
         """Return the scheduler's or the volume's event for each of these pending pods."""
         state = self.world.state
         nodes = state.node_columns()
         pods = state.pod_columns(np.array(rows, dtype=np.int64))
         snapshots: dict[int, SchedulingSnapshot] = {}
-        messages: dict[object, str] = {}
-        gang_reasons: dict[object, str] = {}
+        by_key: dict[object, Reason] = {}
+        gang_reasons: dict[object, Reason] = {}
         reasons = []
         for index, row in enumerate(rows):
             if row in self.unattached:
-                reasons.append(self.unattached[row])
+                reasons.append(Reason(self.unattached[row], (Cause.PENDING,)))
                 continue
             key = self._reason_key(row, pods, index)
-            if key not in messages:
+            if key not in by_key:
                 profile = self.world.policy.for_pod(pods, index)
                 if id(profile) not in snapshots:
                     snapshots[id(profile)] = profile.snapshot(nodes, pods)
                 evaluation = profile.evaluate_snapshot(snapshots[id(profile)], index)
-                messages[key] = evaluation.message()
+                by_key[key] = _unschedulable(evaluation)
                 if evaluation.chosen >= 0 and (name := _label(pods, GANG, index)):
                     gang = pods.namespaces[index], name
                     if gang not in gang_reasons:
                         gang_reasons[gang] = self._gang_reason(pods, index)
-                    messages[key] = gang_reasons[gang]
-            reasons.append(messages[key])
+                    by_key[key] = gang_reasons[gang]
+            reasons.append(by_key[key])
         return reasons
 
     def _reason_key(self, row: int, pods: PodColumns, index: int) -> object:
@@ -133,7 +136,7 @@ class SteadyState:
             return row
         return owner, pods.specs.codes[index], pods.requests[index].tobytes()
 
-    def _gang_reason(self, pods: PodColumns, index: int) -> str:
+    def _gang_reason(self, pods: PodColumns, index: int) -> Reason:
         """Return why a pod that fits by itself is pending: too few pods of its gang exist, or fit together."""
         state = self.world.state
         name = _label(pods, GANG, index)
@@ -143,7 +146,7 @@ class SteadyState:
         needed = int(_label(pods, MIN_COUNT_LABEL, index) or len(members))
         start = f"Pod group {name} needs a minimum of {counted(needed, 'pod')} at once"
         if len(members) < needed:
-            return f"{start}, but has only {len(members):,}."
+            return Reason(f"{start}, but has only {len(members):,}.", (Cause.PENDING,))
         waiting = state.pod_columns(members[state.pod_node[members] < 0])
         profile = self.world.policy.for_pod(pods, index)
         snapshot = profile.snapshot(state.node_columns(), waiting)
@@ -151,11 +154,24 @@ class SteadyState:
             evaluation = profile.evaluate_snapshot(snapshot, number)
             if evaluation.chosen < 0:
                 fitting = len(members) - len(waiting) + number
-                return f"{start}, but there is room for {fitting:,}. For the next one, {evaluation.message()}"
+                reason = _unschedulable(evaluation)
+                text = f"{start}, but there is room for {fitting:,}. For the next one, {reason.text}"
+                return reason._replace(text=text)
             snapshot.assume(number, evaluation.chosen)
         if key := _label(pods, TOPOLOGY_KEY, index):
-            return f"{start}, and they do not fit in one domain of {key}."
-        return f"{start}, and they were not placed together."
+            return Reason(f"{start}, and they do not fit in one domain of {key}.", (Cause.PENDING,))
+        return Reason(f"{start}, and they were not placed together.", (Cause.PENDING,))
+
+
+def _unschedulable(evaluation: Evaluation) -> Reason:
+    """Return the scheduler's message, with the kinds of the rejections that it reports."""
+    if evaluation.gate:
+        kinds = []
+    elif evaluation.prefilter is not None and evaluation.prefilter.reason:
+        kinds = [evaluation.prefilter.kind]
+    else:
+        kinds = [item.kind for index, item in evaluation.refusals if item.nodes[evaluation.refused_by == index].any()]
+    return Reason(evaluation.message(), (Cause.PENDING,), frozenset(kinds))
 
 
 def _equals(column: Codes[str], value: str | None) -> Mask:
@@ -330,11 +346,17 @@ def _give_up(world: World, evictor: Evictor, node: int) -> list[Blocker]:
     return blockers
 
 
-def eviction_refusal(world: World, row: int) -> str:
+def eviction_refusal(world: World, row: int) -> Reason:
     """Return why a budget refuses the eviction of a pod."""
     assert world.parts.evictor is not None
-    _, message = world.parts.evictor.budgets.admit(row, world.clock.now())
-    return message.partition(": ")[2]
+    budgets = world.parts.evictor.budgets
+    outcome, message = budgets.admit(row, world.clock.now())
+    _, _, without_status_code = message.partition(": ")
+    reason = Reason(without_status_code, (Cause.EVICTION_REFUSED,))
+    if outcome is not Eviction.TOO_MANY_REQUESTS:
+        return reason
+    (number,) = budgets.group_by_budget(np.array([row]))
+    return reason._replace(budget=budgets.budgets[number].name)
 
 
 def evicting_nodes(world: World) -> Ints:

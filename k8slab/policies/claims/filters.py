@@ -18,7 +18,7 @@ from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import node_terms_mask, selector_mask
 from k8slab.policies.claims.view import SnapshotClaims
-from k8slab.policies.plugins.base import Decision, Narrowing, Rejection
+from k8slab.policies.plugins.base import Decision, Narrowing, Rejection, RejectionKind
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 _ONCE_POD_IN_USE: Final = (
@@ -71,12 +71,20 @@ class ClaimFilter:
 
     def narrow(self, decision: Decision) -> Narrowing | None:
         """Reject a pod with a claim that no node can use."""
-        reason = "" if self.skips(decision) else next(self._unusable(_Input.of(decision)), "")
+        if self.skips(decision):
+            return None
+        given = _Input.of(decision)
+        if reason := next(self._missing_volumes(given), ""):
+            return Narrowing((), reason, RejectionKind.MISSING_VOLUME)
+        reason = next(self._unusable(given), "")
         return Narrowing((), reason) if reason else None
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Reject the nodes on which the pod cannot use its claims."""
         return list(self._rejections(_Input.of(decision)))
+
+    def _missing_volumes(self, given: _Input) -> Iterator[str]:
+        return iter(())
 
     def _unusable(self, given: _Input) -> Iterator[str]:
         return iter(())
@@ -91,7 +99,7 @@ class VolumeRestrictions(ClaimFilter):
 
     name: str = "VolumeRestrictions"
 
-    def _unusable(self, given: _Input) -> Iterator[str]:
+    def _missing_volumes(self, given: _Input) -> Iterator[str]:
         for key, claim, _ in given.ledger.pod_volumes(given.pod):
             if claim is None:
                 yield f'persistentvolumeclaim "{_bare(key)}" not found'
@@ -165,7 +173,7 @@ class VolumeZone(ClaimFilter):
 
     name: str = "VolumeZone"
 
-    def _unusable(self, given: _Input) -> Iterator[str]:
+    def _missing_volumes(self, given: _Input) -> Iterator[str]:
         for name in self._volume_names(given):
             if name not in given.ledger.volumes:
                 yield f'persistentvolume "{name}" not found'

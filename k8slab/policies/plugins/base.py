@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -193,6 +194,17 @@ class Decision:
         return self.nodes.schema
 
 
+class RejectionKind(Enum):
+    """The rejections on which other code decides. It must not read their texts, which vary between releases."""
+
+    OTHER = auto()
+    CORDON = auto()
+    TAINT = auto()
+    SKEW = auto()
+    MISSING_TOPOLOGY_KEY = auto()
+    MISSING_VOLUME = auto()
+
+
 @dataclass(frozen=True, eq=False)
 class Rejection:
     """A filter's rejection of some nodes for one reason.
@@ -205,11 +217,14 @@ class Rejection:
         The rejected nodes.
     final : bool or bool[N], default False
         Whether preemption cannot help (UnschedulableAndUnresolvable), for all rejected nodes or per node.
+    kind : RejectionKind, optional
+        The reason as a value. Built-in plugins set it.
     """
 
     reason: str
     nodes: Mask
     final: bool | Mask = False
+    kind: RejectionKind = RejectionKind.OTHER
 
 
 class Filter(Protocol):
@@ -269,10 +284,13 @@ class Narrowing:
         The remaining node names, whether or not such nodes exist.
     reason : str, default ""
         Why no node can be feasible, if the pod is rejected outright.
+    kind : RejectionKind, optional
+        That reason as a value. Built-in plugins set it.
     """
 
     names: tuple[str, ...]
     reason: str = ""
+    kind: RejectionKind = RejectionKind.OTHER
 
 
 def call_optional(plugin: object, method_name: str, decision: Decision) -> Any:

@@ -13,7 +13,7 @@ from k8slab.domain.columns import Codes, Taint, Taints
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX, PodSpec, Requirement
 from k8slab.domain.selectors import selector_mask
-from k8slab.policies.plugins.base import Decision, Rejection
+from k8slab.policies.plugins.base import Decision, Rejection, RejectionKind
 
 _CORDONED: Final = Taint("node.kubernetes.io/unschedulable")
 # kube-scheduler does not check node health. The control plane taints unhealthy nodes instead.
@@ -47,7 +47,8 @@ class NodeUnschedulable:
                 nodes &= ~_has_taint(decision.nodes.taints, taint.key)
             if nodes.any() and not any(item.tolerates(taint) for item in decision.tolerations):
                 reason = "were unschedulable" if taint is _CORDONED else f"had untolerated taint {taint}"
-                rejections.append(Rejection(f"node(s) {reason}", nodes, final=True))
+                kind = RejectionKind.CORDON if taint is _CORDONED else RejectionKind.TAINT
+                rejections.append(Rejection(f"node(s) {reason}", nodes, final=True, kind=kind))
         return rejections
 
 

@@ -14,7 +14,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Owner, PodSpec, Requirement, Selector, SpreadConstraint
 from k8slab.domain.scheduling.queueing import PodInfo
 from k8slab.domain.selectors import NAMESPACE, in_namespaces, selects
-from k8slab.policies.plugins.base import Decision, Rejection
+from k8slab.policies.plugins.base import Decision, Rejection, RejectionKind
 from k8slab.policies.plugins.node_affinity import matching_nodes
 from k8slab.policies.plugins.taint_toleration import tainted
 from k8slab.policies.selection.counters import DomainCounter, Gains, Layout
@@ -194,7 +194,12 @@ class PodTopologySpread:
             minimum = int(counts.min(initial=_NO_DOMAIN_MINIMUM)) if len(counts) >= constraint.min_domains else 0
             skew = decision.at(spread.per_node) + spread.self_match - minimum
             skewed |= has_key & ~missing_key & (skew > constraint.max_skew)
-        return [Rejection(f"{SKEWED} (missing required label)", missing_key, final=True), Rejection(SKEWED, skewed)]
+        return [
+            Rejection(
+                f"{SKEWED} (missing required label)", missing_key, final=True, kind=RejectionKind.MISSING_TOPOLOGY_KEY
+            ),
+            Rejection(SKEWED, skewed, kind=RejectionKind.SKEW),
+        ]
 
     # -- score ------------------------------------------------------------------
 

@@ -10,7 +10,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.columns import NodeColumns, Taint, Taints, Tolerations
-from k8slab.policies.plugins.base import Decision, Rejection, scaled_to_100
+from k8slab.policies.plugins.base import Decision, Rejection, RejectionKind, scaled_to_100
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 
@@ -42,7 +42,11 @@ class TaintToleration:
                     nodes = taints.codes == code
                     rejected[reason] = rejected[reason] | nodes if reason in rejected else nodes
                     break
-        return [Rejection(reason, nodes, final=True) for reason, nodes in rejected.items() if nodes.any()]
+        return [
+            Rejection(reason, nodes, final=True, kind=RejectionKind.TAINT)
+            for reason, nodes in rejected.items()
+            if nodes.any()
+        ]
 
     def raw(self, decision: Decision) -> Floats:
         """Return each node's number of untolerated PreferNoSchedule taints."""

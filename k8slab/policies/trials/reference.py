@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.policies.plugins.pod_topology_spread import SKEWED
+from k8slab.policies.plugins.base import RejectionKind
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -94,7 +94,10 @@ class SnapshotTrial(Trial):
     def is_skewed(self, pod: int, node: int) -> bool:
         evaluation = self.evaluate(pod)
         first = int(evaluation.refused_by[node])
-        return any(index == first and item.reason == SKEWED and item.nodes[node] for index, item in evaluation.refusals)
+        return any(
+            index == first and item.kind is RejectionKind.SKEW and item.nodes[node]
+            for index, item in evaluation.refusals
+        )
 
     def _place(self, pods: Ints, among: Ints | None, *, stops: bool) -> Ints:
         targets = np.full(len(pods), -1, dtype=np.int64)

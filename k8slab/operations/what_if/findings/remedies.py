@@ -6,7 +6,6 @@ A rule proposes at most one remedy per finding. One simulation tests all that a 
 from __future__ import annotations
 
 import math
-import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
@@ -26,13 +25,15 @@ from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.components import scales
 from k8slab.operations.what_if.findings.table import OUTAGE, Finding
 from k8slab.operations.what_if.new_nodes import add_nodes, models_by_zone
-from k8slab.operations.what_if.outcomes import BLOCKED, NOT_CREATED, PENDING, TERMINATING
+from k8slab.operations.what_if.outcomes import BLOCKED, PENDING, TERMINATING
+from k8slab.operations.what_if.reasons import Cause, Reason
+from k8slab.policies.plugins.base import RejectionKind
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import counted, joined, parse_quantity
 
-_BUDGET: Final = re.compile(r"budget (\S+) (?:needs|allows)")
-_QUOTA: Final = re.compile(r"exceeded quota '([^']+)': (.+)")
+_BY_SPREAD: Final = (RejectionKind.SKEW, RejectionKind.MISSING_TOPOLOGY_KEY)
+_BY_TAINTS: Final = (RejectionKind.TAINT, RejectionKind.CORDON)
 _SPREAD: Final = "topologySpreadConstraints"
 _MEBIBYTE: Final = 2**20
 # Limits the time of the search to that of one question about a cluster of this many pods.
@@ -61,9 +62,15 @@ class RemedySearch:
     """The remedies for the findings of one change. `dump` and `workloads` include its edits."""
 
     def __init__(
-        self, findings: Sequence[Finding], change: Change, dump: Dump, workloads: Sequence[AdoptedWorkload]
+        self,
+        findings: Sequence[Finding],
+        reasons: Mapping[Key, Reason],
+        change: Change,
+        dump: Dump,
+        workloads: Sequence[AdoptedWorkload],
     ) -> None:
         self._findings = findings
+        self._reasons = reasons
         self._change = change
         self._dump = dump
         self._workloads = {item.part.name: item for item in workloads}
@@ -131,9 +138,10 @@ class RemedySearch:
     def _spread_setting(self, field: str, value: str, finding: Finding) -> Remedy | None:
         pending = self._pending.get(finding.workload)
         controller = self._controller(finding, "Deployment", "StatefulSet")
-        if pending is None or controller is None or "topology spread" not in pending.cause:
+        if pending is None or controller is None:
             return None
-        if field == "nodeTaintsPolicy" and "taint" not in pending.cause and "unschedulable" not in pending.cause:
+        rejections = self._reasons[pending.key].rejections
+        if rejections.isdisjoint(_BY_SPREAD) or (field == "nodeTaintsPolicy" and rejections.isdisjoint(_BY_TAINTS)):
             return None
         constraints = [{**item.content, field: value} for item in template_pod(controller).spec.items(_SPREAD)]
         patch = partial(_patch, controller, {"template": {"spec": {_SPREAD: constraints}}})
@@ -189,25 +197,27 @@ class RemedySearch:
     # -- Quotas and budgets ----------------------------------------------------------------
 
     def _higher_quota(self, finding: Finding) -> Remedy | None:
-        match = _QUOTA.search(finding.cause) if finding.finding == NOT_CREATED else None
-        quota = match and self._dump.get("ResourceQuota", f"{finding.workload.partition('/')[0]}/{match[1]}")
-        if not match or not quota:
+        rejecting = self._reasons[finding.key].quota
+        if rejecting is None:
+            return None
+        quota = self._dump.get("ResourceQuota", f"{finding.workload.partition('/')[0]}/{rejecting.name}")
+        if quota is None:
             return None
         limits = quota.spec.quantities("hard")
         exceeded: dict[str, Fraction] = {}
         for other in self._findings:  # The workloads of a namespace share its quota.
-            shared = _QUOTA.search(other.cause) if other.finding == NOT_CREATED else None
-            if shared and shared[1] == match[1] and other.workload.startswith(f"{quota.namespace}/"):
+            shared = self._reasons[other.key].quota
+            if shared and shared.name == rejecting.name and other.workload.startswith(f"{quota.namespace}/"):
                 usage = self._usage(other)
-                for name in shared[2].split(", "):
+                for name in shared.resources:
                     exceeded[name] = exceeded.get(name, limits.get(name, Fraction())) + other.pods * usage.get(name, 0)
         hard = {name: _quantity_text(value) for name, value in exceeded.items()}
         text = f"{joined(f'{name}: {value}' for name, value in hard.items())} in ResourceQuota {quota.full_name}"
         return Remedy(text, edit=partial(_patch, quota, {"hard": hard}))
 
     def _budget(self, finding: Finding) -> ApiObject | None:
-        match = _BUDGET.search(finding.cause) if finding.finding == BLOCKED else None
-        return self._dump.get("PodDisruptionBudget", match[1]) if match else None
+        name = self._reasons[finding.key].budget
+        return self._dump.get("PodDisruptionBudget", name) if name else None
 
     def _evict_unhealthy_pods(self, finding: Finding) -> Remedy | None:
         if (budget := self._budget(finding)) is None or finding.workload in self._pending:
@@ -240,7 +250,7 @@ class RemedySearch:
         controller = self._controller(finding, "Deployment", "StatefulSet") if finding.finding == OUTAGE else None
         if controller is None:
             return None
-        if controller.kind == "Deployment" and "workload changed" in finding.cause:
+        if controller.kind == "Deployment" and Cause.WORKLOAD_CHANGED in self._reasons[finding.key].causes:
             strategy = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
             text = "the strategy RollingUpdate with maxSurge: 1 and maxUnavailable: 0"
             return Remedy(text, finding.workload, partial(_patch, controller, {"strategy": strategy}))

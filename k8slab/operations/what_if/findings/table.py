@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
@@ -14,6 +14,8 @@ from k8slab.operations.what_if import outcomes
 from k8slab.operations.what_if.change import Names, as_names
 from k8slab.operations.what_if.kueue import ADMITTED
 from k8slab.operations.what_if.outcomes import Outcome
+from k8slab.operations.what_if.reasons import WORDING, Reason
+from k8slab.policies.plugins.base import RejectionKind
 
 if TYPE_CHECKING:
     from k8slab.operations.what_if.answers import ChangeAnswer
@@ -25,7 +27,6 @@ EVICTION_LOOP: Final = "eviction loop"
 OUTAGE: Final = "outage"
 DEFAULT_FAILURES: Final = (*outcomes.FAILURES, STUCK_ROLLOUT, NOT_ADMITTED, EVICTION_LOOP)
 KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED)
-_ABSENT_VOLUME: Final = r'persistentvolume(?:claim)? "[^"]*" not found'
 
 
 class Finding(NamedTuple):
@@ -69,31 +70,47 @@ def failing_kinds(fail_on: Names) -> tuple[str, ...]:
     return tuple(kind for kind in KINDS if kind in selected)
 
 
-def findings_of(answer: ChangeAnswer) -> list[Finding]:
-    """Return the findings, the failing ones first. Only those of stuck rollouts have a remedy yet."""
+def outcomes_of(answer: ChangeAnswer) -> Sequence[Outcome]:
+    """Return the rows of `pods` and of `later_blockers`, with their reasons as values."""
+    if answer.pod_outcomes is not None:
+        return answer.pod_outcomes
+    later = [] if answer.later_blockers is None else outcomes.released_outcomes(answer.later_blockers)
+    return [*outcomes.released_outcomes(answer.pods), *later]
+
+
+def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
+    """Return the findings with their reasons, the failing ones first. Only stuck rollouts have a remedy yet."""
+    rows = outcomes_of(answer)
     by_workload: defaultdict[str, list[Outcome]] = defaultdict(list)
-    later = [] if answer.later_blockers is None else answer.later_blockers.to_numpy().tolist()
-    for row in map(Outcome._make, [*answer.pods.to_numpy().tolist(), *later]):
+    for row in rows:
         by_workload[row.workload or row.pod].append(row)
-    found = [*_of_pods(by_workload), *_of_controllers(answer), *_outages(answer.workloads, by_workload)]
-    undecided = set(lacking_volumes(answer.pods))
-    found = [item for item in found if item.workload not in undecided or item.finding not in (outcomes.PENDING, OUTAGE)]
+    reasons = dict(_of_pods(by_workload))
+    reasons.update((item, Reason(item.cause)) for item in _of_controllers(answer))
+    reasons.update(_outages(answer.workloads, by_workload))
+    undecided = set(lacking_volumes(rows))
+    found = [
+        item for item in reasons if item.workload not in undecided or item.finding not in (outcomes.PENDING, OUTAGE)
+    ]
     if answer.stopped_at and not any(item.finding == outcomes.BLOCKED for item in found):
-        found.append(Finding("", outcomes.BLOCKED, 0, answer.stopped_at, "its pods do not terminate"))
-    return sorted(
-        found, key=lambda item: (item.finding not in answer.fail_on, KINDS.index(item.finding), item.workload)
-    )
+        stop = Finding("", outcomes.BLOCKED, 0, answer.stopped_at, "its pods do not terminate")
+        found.append(stop)
+        reasons[stop] = Reason(stop.cause)
+    found.sort(key=lambda item: (item.finding not in answer.fail_on, KINDS.index(item.finding), item.workload))
+    return {item: reasons[item] for item in found}
 
 
-def lacking_volumes(pods: pd.DataFrame) -> list[str]:
+def lacking_volumes(rows: Iterable[Outcome]) -> list[str]:
     """Return the workloads whose moved pods are Pending only because the dump lacks their volumes.
 
     A pod cannot run without its claim and its volume, so the cluster has them.
     """
-    pending = pods[pods["outcome"] == outcomes.PENDING]
-    is_lacking = (pending["from_node"] != "") & pending["reason"].str.contains(_ABSENT_VOLUME)
-    by_workload = is_lacking.groupby(pending["workload"].where(pending["workload"] != "", pending["pod"])).all()
-    return list(by_workload.index[by_workload])
+    lacking: set[str] = set()
+    failing: set[str] = set()
+    for row in rows:
+        if row.outcome == outcomes.PENDING:
+            is_lacking = row.from_node and RejectionKind.MISSING_VOLUME in row.reason.rejections
+            (lacking if is_lacking else failing).add(row.workload or row.pod)
+    return sorted(lacking - failing)
 
 
 def as_frame(findings: list[Finding], fail_on: Iterable[str]) -> pd.DataFrame:
@@ -102,14 +119,14 @@ def as_frame(findings: list[Finding], fail_on: Iterable[str]) -> pd.DataFrame:
     return frame.assign(fails=frame["finding"].isin(list(fail_on)))
 
 
-def _of_pods(by_workload: dict[str, list[Outcome]]) -> Iterator[Finding]:
+def _of_pods(by_workload: dict[str, list[Outcome]]) -> Iterator[tuple[Finding, Reason]]:
     for workload, rows in by_workload.items():
         for outcome in dict.fromkeys(row.outcome for row in rows):
             is_lost = outcome == outcomes.DELETED and not rows[0].workload  # A scale-down deletes pods on purpose.
             if outcome in outcomes.FAILURES or is_lost:
                 alike = [row for row in rows if row.outcome == outcome]
-                ((cause, _),) = Counter(row.reason for row in alike).most_common(1)
-                yield Finding(workload, outcome, len(alike), _nodes(alike), cause)
+                ((reason, _),) = Counter(row.reason for row in alike).most_common(1)
+                yield Finding(workload, outcome, len(alike), _nodes(alike), reason.text), reason
 
 
 def _of_controllers(answer: ChangeAnswer) -> Iterator[Finding]:
@@ -124,19 +141,20 @@ def _of_controllers(answer: ChangeAnswer) -> Iterator[Finding]:
             yield Finding(workload, EVICTION_LOOP, 0, "", "the descheduler evicts its pods in every later cycle")
 
 
-def _outages(workloads: pd.DataFrame, by_workload: dict[str, list[Outcome]]) -> Iterator[Finding]:
+def _outages(workloads: pd.DataFrame, by_workload: dict[str, list[Outcome]]) -> Iterator[tuple[Finding, Reason]]:
     if "outage" not in workloads:  # The answer is from an earlier release.
         return
     for row in workloads[workloads["outage"]].to_dict("records"):
         rows = [item for item in by_workload[row["workload"]] if item.from_node]
         moved = [item for item in rows if item.outcome == outcomes.MOVED]
         if not row["ready_after"]:
-            cause = "no pod is ready afterward"
+            reason = Reason("no pod is ready afterward")
         else:
             stops = "its only ready pod stops" if row["ready_before"] == 1 else "all its ready pods stop"
-            triggers = ", ".join(dict.fromkeys(item.reason.partition(";")[0] for item in moved))
-            cause = f"{stops} before a replacement is ready" + (f" ({triggers})" if triggers else "")
-        yield Finding(row["workload"], OUTAGE, row["ready_before"], _nodes(rows), cause)
+            triggers = tuple(dict.fromkeys(cause for item in moved for cause in item.reason.causes[:1]))
+            words = ", ".join(WORDING[cause] for cause in triggers)
+            reason = Reason(f"{stops} before a replacement is ready" + (f" ({words})" if words else ""), triggers)
+        yield Finding(row["workload"], OUTAGE, row["ready_before"], _nodes(rows), reason.text), reason
 
 
 def _nodes(rows: Iterable[Outcome]) -> str:
