@@ -66,7 +66,9 @@ class PastQueue:
 
     def jobs_before(self, job: int) -> Ints | None:
         """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""
-        state, table, jobs = self._state, self._table, self._waiting_jobs()
+        state = self._state
+        table = self._table
+        jobs = self._waiting_jobs()
         inputs = OrderInputs(table, state.now_ns, self._shares)
         if self._run.world.parts.progress is not None and self._any_has_run(jobs):
             inputs.progress = _NoProgress()  # type: ignore[assignment]

@@ -122,14 +122,16 @@ class TopologyPlacer:
         usable &= needs.allowed[needs.node_class[waiting.pods[0]]] & (True if nodes is None else nodes)
         # Only the policy's filters know that a GPU is partly used, for example. They lower these limits.
         limits = usable * len(waiting.pods)
-        while (chosen := self._assign(job, waiting, free.resources, limits)) is not None:
+        while True:
+            chosen = self._assign(job, waiting, free.resources, limits)
+            if chosen is None:
+                return None
             parts.attempts += len(chosen)
             is_refused = ~parts.placer.accepts(waiting.pods[: len(chosen)], chosen)
             if not is_refused.any():
                 return chosen
             for node in chosen[is_refused].tolist():
                 limits[node] = np.count_nonzero((chosen == node) & ~is_refused)
-        return None
 
     def _has_leader(self, pods: Ints) -> bool:
         requests = self._parts.state.pod_request

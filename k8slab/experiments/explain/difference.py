@@ -43,7 +43,9 @@ def first_difference(runs: Mapping[str, RunRecord]) -> RunExplanation:
     if not len(differing):
         return RunExplanation("run", "", "The runs did not differ in any binding, eviction, scaling or node change.")
     first, *_ = rows = differing.head(_EVENTS_LISTED).to_dict("records")
-    at_ns, kind, name = first["time_ns"], first["kind"], first["name"]
+    at_ns = first["time_ns"]
+    kind = first["kind"]
+    name = first["name"]
     same_subject = differing[(differing[_KEYS[:3]] == [at_ns, kind, name]).all(axis=1)]
     events = {row["side"]: row for row in same_subject.drop_duplicates("side").to_dict("records")}
     subject = f"{kind} {name}"
@@ -90,7 +92,9 @@ def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
         (event == EVENT_TYPES.index("LEAVING")) & (value == 0)
     )
     rows = rows[(predicates != "") & ~is_undone]
-    predicates, pod, time_ns = predicates[rows], journal["pod_row"][rows], journal["time_ns"][rows]
+    predicates = predicates[rows]
+    pod = journal["pod_row"][rows]
+    time_ns = journal["time_ns"][rows]
     names = np.append(state.node_names.to_array(), "")[node[rows]]
     names_node = np.array([text.endswith(" ") for text in predicates], dtype=np.bool_)
     predicates[names_node] += names[names_node]
@@ -123,7 +127,9 @@ def _scalings(run: RunRecord) -> pd.DataFrame:
 
 def _reasons(runs: Mapping[str, RunRecord], first: Mapping[Any, Any], events: Mapping[str, Any]) -> list[str]:
     """Return each run's explanation of the subject at that time, as far as it has one."""
-    at_ns, kind, name = first["time_ns"], first["kind"], first["name"]
+    at_ns = first["time_ns"]
+    kind = first["kind"]
+    name = first["name"]
     reasons, decisions = [], {}
     for side, run in runs.items():
         if side in events and events[side]["journal_row"] >= 0:

@@ -102,7 +102,9 @@ class PodStory:
         return replace(result, cause=main.value, rejection=self._rejection(main, pod, at_ns))
 
     def _at(self, at_ns: int, events: list[Event]) -> RunExplanation:
-        waits, stays, start = self._waits, self._stays, f"At {format_duration(at_ns)}, {self._kind} {self._name}"
+        waits = self._waits
+        stays = self._stays
+        start = f"At {format_duration(at_ns)}, {self._kind} {self._name}"
         is_open = np.array([self._is_open(wait) for wait in range(len(waits.pod))], dtype=np.bool_)
         for wait in np.flatnonzero((waits.start_ns <= at_ns) & ((at_ns < waits.end_ns) | is_open)).tolist():
             pod = waits.pod.item(wait)

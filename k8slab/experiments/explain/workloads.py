@@ -87,7 +87,9 @@ def _hpa(diagnosis: Diagnosis, name: str) -> HorizontalPodAutoscaler | None:
 
 def _arithmetic(diagnosis: Diagnosis, row: dict[Any, Any]) -> str:
     """Describe one row of `frames.scaling`: the metric, the proposal, and what changed the proposal."""
-    hpa, metric, used = _hpa(diagnosis, row["autoscaler"]), row["metric"], row["utilization_percent"]
+    hpa = _hpa(diagnosis, row["autoscaler"])
+    metric = row["metric"]
+    used = row["utilization_percent"]
     if not metric:
         return f"It used no metric in that decision. Its conditions were: {_conditions(row) or 'none'}."
     samples = diagnosis.run.frames.autoscaling

@@ -35,7 +35,12 @@ from k8slab.units import joined
 # Besides those of the bound's solution, the search gets this many of the most economical kinds, and of the cheapest.
 _ECONOMICAL_KINDS: Final = 36
 _CHEAP_KINDS: Final = 12
+# Of each kind, the search gets more nodes than the bound needs: a fixed number, one for every 4 nodes of that kind, and
+# one for every 50 of all kinds.
 _SPARE_NODES: Final = 4
+_OWN_NODES_PER_SPARE: Final = 4
+_ALL_NODES_PER_SPARE: Final = 50
+_NO_LIMIT: Final = 2**62
 _MAX_DOUBLINGS: Final = 8
 # The first placement takes the largest pods first, with each of these amounts of noise. Without noise, all pods of one
 # shape come together, and fill nodes that would suit a later shape better.
@@ -99,7 +104,7 @@ class CheapestNodes:
             raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
         numbers = {name: number for number, name in enumerate(catalogue)}
         self._type = np.array([numbers[kind.instance_type.name] for kind in kinds])
-        self._limit = np.array([2**62 if item.limit is None else item.limit for item in catalogue.values()])
+        self._limit = np.array([_NO_LIMIT if item.limit is None else item.limit for item in catalogue.values()])
 
     def plan(self) -> CheapestNodesPlan:
         """Search, and verify the result."""
@@ -150,7 +155,7 @@ class CheapestNodes:
     def _cover(self, found: list[Demand]) -> Cover:
         count = len(self._price)
         supply = np.ascontiguousarray(np.array([item.supply[:count] for item in found]).reshape(len(found), count).T)
-        limited = [number for number in np.unique(self._type).tolist() if self._limit[number] < 2**62]
+        limited = [number for number in np.unique(self._type).tolist() if self._limit[number] < _NO_LIMIT]
         limits = [LinearConstraint((self._type == number)[None] * 1.0, ub=self._limit[number]) for number in limited]
         return cheapest_cover(self._price, supply, np.zeros(count), np.full(count, np.inf), limits)
 
@@ -176,7 +181,8 @@ class CheapestNodes:
             usable = allowed & (self._zone == zone)
             for rank in (economy, self._price):
                 is_offered[np.where(usable, rank, np.inf).argmin(axis=1)[usable.any(axis=1)]] = True
-        counts = np.where(is_offered, needed + needed // 4 + _SPARE_NODES + needed.sum() // 50, 0)
+        spare = _SPARE_NODES + needed // _OWN_NODES_PER_SPARE + needed.sum() // _ALL_NODES_PER_SPARE
+        counts = np.where(is_offered, needed + spare, 0)
         for _ in range(_MAX_DOUBLINGS):
             candidates = self._filled(np.repeat(kinds, counts), needed, economy)
             opened = np.bincount(

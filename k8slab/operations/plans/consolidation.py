@@ -35,6 +35,8 @@ from k8slab.units import counted, joined
 # By how much of a node's cost the search prefers to keep the node with the most room, and the one with the most pods.
 _PREFER_LARGE: Final = 0.3
 _PREFER_BUSY: Final = 0.05
+# With prices, these preferences are this many times weaker.
+_WEAKER_WITH_PRICES: Final = 10
 # The most rejected pods of one verification whose cause is looked up.
 _MAX_EXPLAINED: Final = 50
 
@@ -111,7 +113,7 @@ class Consolidation:
         preference = _PREFER_LARGE * room / max(room.max(), TOLERANCE) + _PREFER_BUSY * pods / max(pods.max(), 1)
         return Fleet(
             cost=self._cost,
-            guide=self._cost * (1 - (preference / 10 if self._has_prices else preference)),
+            guide=self._cost * (1 - (preference / _WEAKER_WITH_PRICES if self._has_prices else preference)),
             is_optional=self._is_optional,
             supply=supply,
             demand=np.ones(supply.shape[1]),

@@ -39,6 +39,8 @@ _SMALL_CLUSTER: Final = 2000
 _MARGIN: Final = 0.01
 # A node that stays makes room for the failing pods of about so many nodes.
 _RELIEF: Final = 3
+# After a walk that finds no larger drain, the next one aims at this many times less.
+_STEP_DIVISOR: Final = 4
 _CHANCE: Final = "depends-on-order"
 
 
@@ -128,7 +130,10 @@ class DrainSearch:
     def _promising(self, nodes: Ints, ceiling: float, walks: int) -> Ints:
         """Return a drain that costs at most `ceiling`, and in whose estimate no pod fails."""
         with self._effort.interruptible():
-            while (blame := self._estimate.blame(nodes, self._orders)).any():
+            while True:
+                blame = self._estimate.blame(nodes, self._orders)
+                if not blame.any():
+                    break
                 nodes = self._reduced(nodes, blame, max(1, int(np.count_nonzero(blame)) // _RELIEF))
         if walks and not self._effort.interrupted:
             nodes = self._enlarged(nodes, ceiling, walks)
@@ -148,7 +153,7 @@ class DrainSearch:
                 floor = min(cost + step, (cost + ceiling) / 2) + TOLERANCE / 2
                 larger = self._walk(nodes, floor, ceiling, self._orders)
                 if larger is None:
-                    step /= 4
+                    step /= _STEP_DIVISOR
                 else:
                     nodes = larger
                     step = self._cost[nodes].sum() - cost

@@ -18,12 +18,16 @@ TOLERANCE: Final = 1e-6
 # The default effort of a search, in nodes and pods that are looked at.
 _BASE_EFFORT: Final = 30_000_000
 _EFFORT_PER_POD: Final = 10_000
+# A small problem gets this much for each pod instead of the whole base effort.
+_BASE_EFFORT_PER_POD: Final = 300_000
 _ROUNDS: Final = 100
 _NODES_PER_CALL: Final = 32
 _FIRST_EJECTIONS: Final = 20
 # The temperature falls from this share of a typical node's cost to 0, several times.
 _TEMPERATURE: Final = 0.08
 _ROUNDS_PER_COOLING: Final = 20
+# Beyond this many nodes the temperature is lower, because each of them would otherwise drift upward.
+_NODES_AT_FULL_HEAT: Final = 20
 
 
 class Effort:
@@ -42,7 +46,7 @@ class Effort:
 
     def limit(self, pods: int) -> int:
         """Return the effort for a search that may move this many pods."""
-        return int(self.factor * (min(_BASE_EFFORT, 30 * _EFFORT_PER_POD * pods) + _EFFORT_PER_POD * pods))
+        return int(self.factor * (min(_BASE_EFFORT, _BASE_EFFORT_PER_POD * pods) + _EFFORT_PER_POD * pods))
 
     @contextmanager
     def interruptible(self) -> Iterator[None]:
@@ -71,7 +75,7 @@ class Effort:
             for number in range(_ROUNDS):
                 if search.best_cost[0] <= bound + TOLERANCE:
                     break
-                # In a large cluster, each of the many nodes would otherwise drift upward.
-                heat = (1 - (number % _ROUNDS_PER_COOLING + 1) / _ROUNDS_PER_COOLING) * min(1, 20 / max(len(first), 1))
+                cooling = 1 - (number % _ROUNDS_PER_COOLING + 1) / _ROUNDS_PER_COOLING
+                heat = cooling * min(1, _NODES_AT_FULL_HEAT / max(len(first), 1))
                 anneal(model, packing, fleet, search, _TEMPERATURE * typical * heat, per_round)
                 bar.advance()

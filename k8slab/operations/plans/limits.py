@@ -69,10 +69,12 @@ def _stranded(model: Model, packing: Packing, fleet: Fleet) -> dict[int, int]:
     search = new_search(fleet, packing)
     found = {}
     node = -1
-    while (pod := first_stranded(model, packing, fleet, search, node + 1, np.zeros(0, dtype=np.int64))) >= 0:
+    while True:
+        pod = first_stranded(model, packing, fleet, search, node + 1, np.zeros(0, dtype=np.int64))
+        if pod < 0:
+            return found
         node = int(packing.node_of[pod])
         found[node] = pod
-    return found
 
 
 def _why_no_room(problem: Problem, packing: Packing, pod: int, workload: str) -> Cause:

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.tables.frames import DEFAULT_PODS
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import label_keys
 from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods
@@ -179,7 +180,7 @@ def _node(name: str, offer: Offer, like: ApiObject, *, is_same_type: bool) -> di
     taints += [{"key": taint.key, "value": taint.value, "effect": taint.effect} for taint in own_taints]
     # A catalog seldom states the disk, which a node pool sets.
     disk = like.status.inside("allocatable").get("ephemeral-storage")
-    allocatable = {"pods": 110, **({"ephemeral-storage": disk} if disk else {}), **instance_type.resources}
+    allocatable = {"pods": DEFAULT_PODS, **({"ephemeral-storage": disk} if disk else {}), **instance_type.resources}
     return {
         "kind": "Node",
         "metadata": {"name": name, "labels": labels},

@@ -14,10 +14,20 @@ from k8slab.kernels.plans.packing import EFFORT, admitting_nodes, fewest_victims
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.model import Problem
 
-# By the depth of the chain, the nodes and the sets of victims on each that are tried. At depth 1, the victims
-# themselves displace others.
-_NODES: Final = (64, 6)
-_ORDERS: Final = (12, 3)
+
+class Width(NamedTuple):
+    """How many nodes the search tries for a pod, and how many sets of victims on each."""
+
+    nodes: int
+    victim_sets: int
+
+
+# A new pod displaces victims, and each victim may displace others once. The second level searches less widely.
+_SEARCH_WIDTH: Final = (Width(nodes=64, victim_sets=12), Width(nodes=6, victim_sets=3))
+# The searches for all pods together may take this many times `Effort.limit`.
+_EFFORT_FACTOR: Final = 4
+# After every two orders of victims, the noise on their sizes grows by this much.
+_NOISE_STEP: Final = 0.2
 # What a call from Python costs, in units of effort.
 _CALL_EFFORT: Final = 2000
 
@@ -59,7 +69,7 @@ class RoomSearch:
         """Return the moves in order, with those of the new pods among them, or None if no plan was found."""
         moves: list[Move] = []
         waiting = self._targets
-        share = self._effort.limit(len(self._model.home)) * 4 // len(waiting)
+        share = self._effort.limit(len(self._model.home)) * _EFFORT_FACTOR // len(waiting)
         with progress_bar("searching for a plan", len(waiting), show=self._effort.progress) as bar:
             while waiting:
                 failed = []
@@ -96,7 +106,7 @@ class RoomSearch:
         if len(admitting):
             yield [Move(pod, int(admitting[(packing.free[admitting] @ model.scale).argmin()]))]
             return
-        if depth == len(_NODES):
+        if depth == len(_SEARCH_WIDTH):
             return
         pod_class = model.class_of[pod]
         needed = np.maximum(self._victims_needed(model.request[pod_class]), 1)
@@ -105,7 +115,8 @@ class RoomSearch:
         for number, node in enumerate(nodes.tolist()):
             is_spent = packing.totals[EFFORT] > self._end or self._effort.interrupted
             may_stop = is_spent and (depth > 0 or limit < math.inf)
-            if needed[node] >= limit or may_stop or (number >= _NODES[depth] and (depth > 0 or is_spent)):
+            is_wide_enough = number >= _SEARCH_WIDTH[depth].nodes and (depth > 0 or is_spent)
+            if needed[node] >= limit or may_stop or is_wide_enough:
                 return
             for victims in self._victim_sets(pod, node, depth):
                 if len(victims) < limit and (moves := self._displace(pod, node, victims, limit, depth)):
@@ -140,9 +151,9 @@ class RoomSearch:
         deficit = np.maximum(model.request[model.class_of[pod]] - packing.free[node], 0)
         relief = np.minimum(model.request[model.class_of[members]], deficit) @ (1 / np.maximum(deficit, 1))
         found: dict[bytes, list[int]] = {}
-        for number in range(_ORDERS[depth]):
+        for number in range(_SEARCH_WIDTH[depth].victim_sets):
             # The node keeps the pods that free the least, and in every other order first those that cannot go.
-            noise = self._random.lognormal(sigma=number // 2 * 0.2, size=len(members))
+            noise = self._random.lognormal(sigma=number // 2 * _NOISE_STEP, size=len(members))
             is_preferred = is_stuck & (number % 2 == 0)
             order = members[np.lexsort((-members, relief * noise, ~is_preferred))]
             count = select_victims(model, packing, pod, node, order)

@@ -51,9 +51,17 @@ class Verifier:
         waiting = list(pods)
         random = np.random.default_rng(0)
         wanted = np.where(is_open[wanted], wanted, -1) if is_open.any() else np.full(len(wanted), -1)
-        while len(rejected := [pod for pod in waiting if not self._try(pod, int(wanted[pod]))]) < len(waiting):
+        while True:
+            rejected = self._place_each(waiting, wanted)
+            if len(rejected) == len(waiting):
+                break
             waiting = random.permutation(np.array(rejected, dtype=np.int64)).tolist()
-        return [pod for pod in sorted(waiting) if not self._try(pod, self._first_feasible(pod, is_open))]
+        unplaced = []
+        for pod in sorted(waiting):
+            is_placed = self._try(pod, self._first_feasible(pod, is_open))
+            if not is_placed:
+                unplaced.append(pod)
+        return unplaced
 
     def relocate(self, pod: int, node: int) -> bool:
         """Move a placed pod to a node if it passes the filters there, and return whether it does."""
@@ -90,6 +98,15 @@ class Verifier:
             if not is_open.any():
                 return f"the filter {item.name} rejects the nodes that stay"
         return "the filters reject the nodes that stay"
+
+    def _place_each(self, pods: list[int], wanted: Ints) -> list[int]:
+        """Place each pod on its entry of `wanted`, and return those that the filters reject there."""
+        rejected = []
+        for pod in pods:
+            is_placed = self._try(pod, int(wanted[pod]))
+            if not is_placed:
+                rejected.append(pod)
+        return rejected
 
     def _try(self, pod: int, node: int) -> bool:
         if node < 0 or not self.admits(pod, node):

@@ -30,7 +30,10 @@ from k8slab.domain.selectors import selector_mask
 from k8slab.errors import InputError
 
 # The kinds of blockers.
-NODE, POD, BUDGET, STORAGE = "node", "pod", "budget", "local storage"
+NODE: Final = "node"
+POD: Final = "pod"
+BUDGET: Final = "budget"
+STORAGE: Final = "local storage"
 
 
 class BlockCause(Enum):

@@ -34,7 +34,10 @@ from k8slab.operations.kueue.queues import DumpQueues
 from k8slab.operations.kueue.workloads import condition_of, holds_quota, is_active, job_title, owners_of
 from k8slab.units import counted, format_amount, joined
 
-ADMITTED, NOT_ADMITTED, PREEMPTED, EVICTED = "admitted", "not admitted", "preempted", "evicted"
+ADMITTED: Final = "admitted"
+NOT_ADMITTED: Final = "not admitted"
+PREEMPTED: Final = "preempted"
+EVICTED: Final = "evicted"
 _VERBS: Final = {NOT_ADMITTED: "does not admit", PREEMPTED: "preempts", EVICTED: "evicts"}
 _INT32: Final = 2**31 - 1
 _MAX_NAMED: Final = 5

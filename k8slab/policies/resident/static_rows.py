@@ -74,11 +74,12 @@ class StaticRows:
         snapshot = _bare_snapshot(nodes, replace(pods, specs=pods.specs.compact()))
         rows, tables = static_tables(self._policy, snapshot, np.zeros(len(nodes)), [*range(len(pods))])
         scored = len(pods) if self._policy.scores else 0
+        allowed, bonus, taints, preferences = rows
         return StaticTables(
-            allowed=tables.allowed[rows[0]],
-            bonus=tables.bonus[rows[1, :scored]],
-            taints=tables.taints[rows[2, :scored]],
-            preferences=tables.preferences[rows[3, :scored]],
+            allowed=tables.allowed[allowed],
+            bonus=tables.bonus[bonus[:scored]],
+            taints=tables.taints[taints[:scored]],
+            preferences=tables.preferences[preferences[:scored]],
         )
 
     def widen(self, extra: int) -> None:

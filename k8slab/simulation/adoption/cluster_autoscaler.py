@@ -23,7 +23,8 @@ from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutosca
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
-_ASSUMED_SIZES: Final = (1, 1000)
+_ASSUMED_MIN_SIZE: Final = 1
+_ASSUMED_MAX_SIZE: Final = 1000
 # Before 1.33, the expander was random, and a kube-system pod blocked its node at any age.
 _DEFAULTS_BEFORE_1_33: Final = {"expander": "random", "blocking_system_pod_timeout": "36500d"}
 
@@ -134,7 +135,7 @@ def _groups_and_members(dump: Dump, found: _Installation) -> tuple[list[ListedGr
     members = {pool: nodes for pool, nodes in nodes_by_pool(dump.of("Node")).items() if pool}
     for pool in members:
         dump.report.add("assumed-sizes", pool)
-    return [ListedGroup(pool, *_ASSUMED_SIZES) for pool in members], members
+    return [ListedGroup(pool, _ASSUMED_MIN_SIZE, _ASSUMED_MAX_SIZE) for pool in members], members
 
 
 def _with_members(cluster: Cluster, members: Mapping[str, Sequence[ApiObject]]) -> Cluster:

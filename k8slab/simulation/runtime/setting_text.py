@@ -66,7 +66,9 @@ def _rows(item: object) -> list[Row]:
     kind = type(item).__name__
     if not _is_settings_object(item):
         return [Row(kind, value_text(item))]
-    chosen, defaults, nested = [], [], []
+    chosen = []
+    defaults = []
+    nested = []
     for field in _shown_fields(item):
         value = getattr(item, field.name)
         if _is_default(field, value):

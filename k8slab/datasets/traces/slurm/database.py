@@ -13,7 +13,9 @@ from k8slab.datasets.traces.table import TraceTable
 from k8slab.units import joined
 
 # The identifiers of trackable resources (TRES). Each site assigns those above 1000.
-_CPU, _MEMORY_MIB, _NODES = 1, 2, 4
+_CPU: Final = 1
+_MEMORY_MIB: Final = 2
+_NODES: Final = 4
 _FIRST_SITE_TRES: Final = 1001
 _USUAL_GPU_TRES: Final = (1001, 1002)
 _NO_TIME_LIMIT: Final = 2**32 - 2  # NO_VAL, which INFINITE follows
