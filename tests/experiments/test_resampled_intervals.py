@@ -1,0 +1,25 @@
+"""The interval and the p-value of a mean over resampled traces, worked out by hand."""
+
+import numpy as np
+import pytest
+
+from k8slab.experiments.statistics import resampled_mean, resampled_p
+
+# The mean is 3 and the variance 4. With 3 blocks, the squared error is 4 * (3/2 + 1/3) = 22/3, and there is
+# 1 / (1/2 + 1/2) = 1 degree of freedom. Student's distribution is then Cauchy's, whose quartiles are -1 and 1.
+VALUES = np.array([1.0, 3.0, 5.0])
+ERROR = (22 / 3) ** 0.5
+
+
+def test_interval_counts_the_errors_of_blocks_and_of_samples():
+    found = resampled_mean(VALUES, 3, confidence=0.5)
+    assert (found.mean, found.low, found.high) == pytest.approx((3, 3 - ERROR, 3 + ERROR))
+
+
+def test_p_value_belongs_to_the_interval():
+    assert resampled_p(VALUES - 3 + ERROR, 3) == pytest.approx(0.5)
+
+
+def test_two_samples_are_the_fewest_that_give_a_p_value():
+    assert resampled_p(np.array([2.0]), 3) == resampled_p(np.zeros(2), 3) == 1
+    assert resampled_p(np.array([2.0, 2.0]), 3) == 0
