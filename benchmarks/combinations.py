@@ -26,11 +26,12 @@ from benchmarks.generated import (
     services,
     team_quotas,
 )
+from benchmarks.sizes import check_answer, sized
 from benchmarks.timing import cpu
 from k8slab import simulation as sim
 from k8slab.policies.node_plugins.shipped import tetris
 
-UNTIL = "2h"
+UNTIL = sized("2h", "40m")
 POOL = {"pool": "a100"}
 POLICIES = {
     "most-allocated": "most-allocated",
@@ -160,11 +161,12 @@ def seconds_per_pod(features, nodes):
     runs[-1].world.state.check()
     placed = runs[-1].metrics["pods_placed"][0]
     assert placed > nodes, features
+    check_answer(runs[-1].frames.pods[["pod", "node", "bound_s"]])
     return seconds / placed
 
 
 def measure(features, small, large):
-    build(features, small).run("10m", progress=False)  # imports and first calls
+    build(features, small).run(sized("10m", "1s"), progress=False)  # imports and first calls
     return Measurement(features, seconds_per_pod(features, small), seconds_per_pod(features, large))
 
 

@@ -1,24 +1,66 @@
-"""Record the published figures and the library versions in the benchmark JSON, and omit the host name."""
+"""The options `--small` and `--record`, and the figures and library versions in the benchmark JSON."""
 
 from __future__ import annotations
 
+import json
 import os
+from collections.abc import Generator
+from pathlib import Path
 from typing import Any
 
 import numba
 import numpy as np
 import pytest
 
-from benchmarks.figures import FIGURES
+# The hooks import the modules of this package, because those read the size that `pytest_configure` sets.
 
 # A warm-up round must compile the kernels, however small its input is.
 os.environ.setdefault("K8SLAB_INTERPRET", "0")
 
+RECORDED = Path(__file__).with_name("small_answers.json")
 WALL_TIME = ("cluster_scheduler", "executor", "raft_processes", "startup", "storage", "utilization", "what_if")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--small", action="store_true", help="check each benchmark's answer at a small size, untimed")
+    parser.addoption("--record", action="store_true", help="with --small, record the answers instead of checking them")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "published: `python -m benchmarks` puts its figures into docs/performance.md")
+    if config.getoption("record") and not config.getoption("small"):
+        raise pytest.UsageError("--record needs --small")
+    os.environ["K8SLAB_SMALL_BENCHMARKS"] = str(int(config.getoption("small")))
+    if config.getoption("small"):
+        config.option.benchmark_quiet = True
+
+
+@pytest.fixture
+def benchmark(benchmark: Any, pytestconfig: pytest.Config) -> Any:
+    """The fixture of pytest-benchmark. At the small size, it runs one round without a warm-up."""
+    pedantic = benchmark.pedantic
+    if pytestconfig.getoption("small"):
+        benchmark.pedantic = lambda target, args=(), kwargs=None, **rounds: pedantic(target, args, kwargs)
+    return benchmark
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
+    """At the small size, fail a benchmark that gives no answer, or another one than the recorded."""
+    from benchmarks.sizes import ANSWER
+
+    ANSWER.clear()
+    yield
+    if not item.config.getoption("small"):
+        return
+    assert ANSWER, "the benchmark gave no answer. Pass it to benchmarks.sizes.check_answer."
+    name = f"{item.path.name}::{item.name}"
+    answer = " ".join(ANSWER)
+    recorded = json.loads(RECORDED.read_text())
+    if item.config.getoption("record"):
+        recorded[name] = answer
+        RECORDED.write_text(json.dumps(recorded, indent=2, sort_keys=True) + "\n")
+    assert answer == recorded.get(name), "the answer is new or has changed. If that is intended, run with --record."
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -28,6 +70,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_benchmark_update_json(output_json: dict[str, Any]) -> None:
+    from benchmarks.figures import FIGURES
+
     output_json["figures"] = FIGURES
 
 

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from benchmarks.measuring import cpu_seconds
+from benchmarks.sizes import SMALL
 
 
 class Question(StrEnum):
@@ -38,6 +39,8 @@ FIGURES: Final[list[Figure]] = []
 
 def publish_duration(case: str, seconds: float, *, limit: float) -> None:
     """Publish a time. The limit is a multiple of the calibration loop's time, so it holds on other machines too."""
+    if SMALL:
+        return
     calibration_s = min(cpu_seconds(_calibration_loop, rounds=1)[1] for _ in range(9))
     _publish(Figure(Question.DURATION, case, seconds, calibration_s, limit))
 
@@ -53,6 +56,8 @@ def publish_against(peer: str, case: str, seconds: float, peer_s: float, *, limi
 
 
 def _publish(figure: Figure) -> None:
+    if SMALL:
+        return
     FIGURES.append(figure)
     ratio = figure.seconds / figure.base_s
     print(f"\n{figure.case}: {figure.seconds:.3g} s, ratio {ratio:.3g}, limit {figure.limit:g}")

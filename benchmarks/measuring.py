@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import pytest
 
 import k8slab
+from benchmarks.sizes import SMALL, check_answer, sized
 
 # The keys of the rates (pods per second) in `extra_info`, slowest first.
 PATHS: Final = ("plain Python", "numpy", "full scan", "engine")
@@ -36,7 +37,8 @@ class Baseline(NamedTuple):
 
 def report(measurement: str, result: str) -> None:
     """Print a measurement that docs/performance.md does not show. Call this after asserting the computed answer."""
-    print(f"\n{measurement}: {result}")
+    if not SMALL:
+        print(f"\n{measurement}: {result}")
 
 
 def data_path(*parts: str) -> Path:
@@ -50,7 +52,7 @@ def data_path(*parts: str) -> Path:
 def cpu_seconds(run: Callable[[], Any], rounds: int = ROUNDS) -> tuple[Any, float]:
     """Return the result of `run` and its median CPU time in seconds."""
     times = []
-    for _ in range(rounds):
+    for _ in range(sized(rounds, 1)):
         start = time.process_time()
         found = run()
         times.append(time.process_time() - start)
@@ -92,6 +94,7 @@ def measure(
 
     placement = benchmark.pedantic(place, rounds=rounds, warmup_rounds=1)
     assert (placement.requested() <= placement.allocatable).all()
+    check_answer(placement.node_rows)
     rates = {"engine": len(workload) / benchmark.stats.stats.median}
     for path, pods, run, times in baselines:
         found, seconds = cpu_seconds(run, times)

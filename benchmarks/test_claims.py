@@ -6,11 +6,12 @@ import pytest
 
 import k8slab
 from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from tests.support.claims import builders as make
 
-pytestmark = pytest.mark.filterwarnings("ignore:Bound 2,000 new pods")
+pytestmark = pytest.mark.filterwarnings("ignore:Bound .* new pods")
 
-NODE_COUNT, RUNNING = 1_000, 2_000
+NODE_COUNT, RUNNING = sized(1_000, 100), sized(2_000, 200)
 CLAIMS = {
     "zonal volume": {"volumes": [make.ephemeral()]},
     "local volume": {"volumes": [make.ephemeral("local")]},
@@ -44,18 +45,24 @@ def timed(objects):
 @pytest.mark.parametrize("claiming", [0, 1])
 def test_pods_without_claims_keep_their_speed(claiming):
     def workload(**claims):
-        return [deployment("first", 10_000), deployment("one", 1, **claims), deployment("last", 10_000)]
+        return [
+            deployment("first", 10 * NODE_COUNT),
+            deployment("one", 1, **claims),
+            deployment("last", 10 * NODE_COUNT),
+        ]
 
     plain, plain_seconds = timed([*cluster_objects(False), *workload()])
     mixed, seconds = timed([*cluster_objects(True), *workload(volumes=[make.ephemeral()] * claiming)])
     assert (mixed.path, mixed.node_rows.tolist()) == (plain.path, plain.node_rows.tolist())
+    check_answer(mixed.node_rows)
     name = f"20,000 pods on 1,000 nodes with volumes, {claiming} with a claim, against a cluster without volumes"
     report(name, f"{seconds / plain_seconds:.1f} times the time")
-    assert seconds < 2 * plain_seconds
+    assert_full_size(seconds < 2 * plain_seconds)
 
 
 @pytest.mark.parametrize("kind", CLAIMS)
 def test_pods_with_claims(kind):
-    placement, seconds = timed([*cluster_objects(True), deployment("web", 500, **CLAIMS[kind])])
-    assert placement.placed == 500
+    placement, seconds = timed([*cluster_objects(True), deployment("web", NODE_COUNT // 2, **CLAIMS[kind])])
+    assert placement.placed == NODE_COUNT // 2
+    check_answer(placement.node_rows)
     report(f"A pod with a {kind}, on 1,000 nodes", f"{1000 * seconds / 500:.1f} ms")

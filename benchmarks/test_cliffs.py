@@ -17,6 +17,7 @@ import pytest
 
 import k8slab
 from benchmarks.measuring import cpu_seconds, data_path, digest, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import Cluster, Workload
 from k8slab import simulation as sim
 from k8slab.errors import InputWarning
@@ -59,7 +60,9 @@ def stream(nodes: int = 500, pods: int = 2000, gpu_milli: int = 0) -> Job:
     if gpu_milli:
         cluster = Cluster.from_frame(cluster.to_frame().assign(gpu_milli=8000))
         shapes = Workload.from_frame(shapes.to_frame().assign(gpu_milli=gpu_milli))
-    return simulating(cluster, sim.PodStream("batch", shapes, sim.Poisson(3600 / pods), sim.Exponential("10m")), "1h")
+    return simulating(
+        cluster, sim.PodStream("batch", shapes, sim.Poisson(3600 / pods), sim.Exponential("10m")), sized("1h", "15m")
+    )
 
 
 class CustomDurations:
@@ -75,7 +78,7 @@ def job(spec: dict[str, Any], durations: Any = None) -> Job:
         {"cpu": "1"},
         labels={"app": "web"},
         spec=spec,
-        completions=1000,
+        completions=sized(1000, 200),
         parallelism=100,
         durations=durations or sim.Exponential("5m"),
     )
@@ -85,7 +88,7 @@ def job(spec: dict[str, Any], durations: Any = None) -> Job:
 def openb(policy: str, count: int) -> tuple[Job, Job]:
     """Return the replay of a trace with its timestamps, and `schedule` of the same pods."""
     cluster, pods = k8slab.datasets.openb(data_path("openb"))
-    pods = pods.take(np.arange(count))
+    pods = pods.take(np.arange(sized(count, count // 10)))
     return simulating(cluster, pods, "150d", policy=policy), scheduling(cluster, pods, policy)
 
 
@@ -98,7 +101,7 @@ def dump() -> tuple[Job, Job]:
 
 
 def plugin(score: Any) -> tuple[Job, Job]:
-    inputs = Cluster.synthetic(1000), Workload.synthetic(3000)
+    inputs = Cluster.synthetic(1000), Workload.synthetic(sized(3000, 300))
     return scheduling(*inputs, k8slab.policy("first-fit").with_score(score)), scheduling(*inputs, "dot-product")
 
 
@@ -110,7 +113,10 @@ def node_autoscalers() -> tuple[Job, Job]:
     karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[kind], initial={"general-16": 4})])
     group = sim.NodeGroup(name="g", instance_type=kind, initial=4, max_size=2000)
     autoscaler = sim.ClusterAutoscaler(groups=[group], max_bulk_soft_taint_count=0)  # soft taints would slow the base
-    runs = [simulating(sim.cluster_of(one.groups), pods, "4h", autoscalers=[one]) for one in (karpenter, autoscaler)]
+    runs = [
+        simulating(sim.cluster_of(one.groups), pods, sized("4h", "30m"), autoscalers=[one])
+        for one in (karpenter, autoscaler)
+    ]
     return runs[0], runs[1]
 
 
@@ -169,9 +175,10 @@ def test_cliff(benchmark, name):
     cliff = CLIFFS[name]
     case, base = cliff.build()
     result = benchmark.pedantic(case, rounds=3, warmup_rounds=1)
-    assert answer_of(result) == cliff.answer
+    check_answer(*answer_of(result))
+    assert_full_size(answer_of(result) == cliff.answer)
     base()
     seconds, base_seconds = benchmark.stats.stats.median, cpu_seconds(base, rounds=5)[1]
     ratio = benchmark.extra_info["ratio"] = round(seconds / base_seconds, 1)
     report(DESCRIPTIONS[name], f"{seconds:.2f} s; {ratio} times the time")
-    assert ratio <= cliff.limit
+    assert_full_size(ratio <= cliff.limit)

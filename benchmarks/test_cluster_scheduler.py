@@ -13,6 +13,7 @@ import pytest
 
 from benchmarks.figures import publish_against
 from benchmarks.measuring import report
+from benchmarks.sizes import check_answer, sized
 from k8slab.domain.object_store import Create, ObjectKey
 from k8slab.infrastructure import KubernetesApi
 from tests.servers.control_plane import ControlPlane
@@ -20,7 +21,8 @@ from tests.servers.processes import Server, wait_until
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest
 from tests.support.paths import ROOT
 
-NODES, PODS = 1000, 2000
+NODES, PODS = sized(1000, 10), sized(2000, 20)
+TURNS = sized(("kube-scheduler", "k8slab", "k8slab", "kube-scheduler"), ("kube-scheduler", "k8slab"))
 
 
 def create_all(api, manifests):
@@ -74,7 +76,7 @@ def test_scheduler_binds_as_fast_as_kube_scheduler(tmp_path):
             server.start_scheduler(profiles=[{"schedulerName": SCHEDULER}])
 
         try:
-            for turn, name in enumerate(("kube-scheduler", "k8slab", "k8slab", "kube-scheduler")):
+            for turn, name in enumerate(TURNS):
                 rates[name].append(measure(server, api, turn, ours.start if name == "k8slab" else start_theirs))
                 print(
                     f"\n{name}: {rates[name][-1][0]:.0f}/s, with Events {rates[name][-1][1]:.0f}/s", end="", flush=True
@@ -84,6 +86,7 @@ def test_scheduler_binds_as_fast_as_kube_scheduler(tmp_path):
                     assert ours.process.wait(60) == 0
                 else:
                     server.stop(name)
+            check_answer(sum("nodeName" in pod["spec"] for pod in server.request("GET", "/api/v1/pods")["items"]))
         finally:
             ours.kill()
     theirs, mine = ([statistics.mean(column) for column in zip(*turns, strict=True)] for turns in rates.values())

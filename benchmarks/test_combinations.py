@@ -7,6 +7,7 @@ import pytest
 
 from benchmarks.combinations import draw, measure, ranking
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, sized
 
 # The limits on the time per pod: as a multiple of the median, and its growth from 12 to 48 nodes.
 TIME_LIMIT = 20
@@ -16,8 +17,8 @@ GROWTH_LIMIT = 3
 @pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a trace lacks
 def test_random_combinations():
     random = Random(0)
-    measurements = [measure(draw(random), 12, 48) for _ in range(20)]
+    measurements = [measure(draw(random), sized(12, 6), sized(48, 12)) for _ in range(sized(20, 6))]
     report("Random combinations of features", f"\n{ranking(measurements)}")
     usual_s = median(each.large_s for each in measurements)
-    assert [each for each in measurements if each.large_s > TIME_LIMIT * usual_s] == []
-    assert [each for each in measurements if each.growth > GROWTH_LIMIT] == []
+    assert_full_size([each for each in measurements if each.large_s > TIME_LIMIT * usual_s] == [])
+    assert_full_size([each for each in measurements if each.growth > GROWTH_LIMIT] == [])

@@ -11,6 +11,7 @@ import pytest
 
 from benchmarks.figures import publish_duration
 from benchmarks.measuring import report
+from benchmarks.sizes import SMALL, assert_full_size, check_answer, sized
 from benchmarks.test_simulation import CONCURRENT_PODS, full_simulation
 from k8slab import Cluster, Simulation, Workload, removable_nodes, schedule
 from k8slab.application.pod_autoscaling.vertical_recommender import VerticalRecommender
@@ -29,11 +30,16 @@ from k8slab.simulation import (
 
 DAY_NS = 86_400 * 10**9
 MAX_WEEK_S = 90
+# At the small size, nodes and pods are this many times fewer, and a simulated day is shorter.
+SHRINK = sized(1, 100)
+DAY_S = sized(86_400.0, 3_600.0)
 
 
 @pytest.mark.parametrize(("nodes", "pods", "limit_s"), [(1_000, 30_000, 5), (5_000, 150_000, 60)])
 @pytest.mark.parametrize("policy", ["least-allocated", "most-allocated"])
 def test_removable_nodes(nodes, pods, limit_s, policy, record_property):
+    nodes //= SHRINK
+    pods //= SHRINK
     cluster = Cluster.synthetic(nodes=nodes, seed=0)
     state = schedule(cluster, Workload.synthetic(pods=pods, classes=100, cluster=cluster, seed=0), policy).state()
     removable_nodes(schedule(Cluster.synthetic(3), Workload.synthetic(pods=9)), bare_pods_move=True, progress=False)
@@ -42,16 +48,17 @@ def test_removable_nodes(nodes, pods, limit_s, policy, record_property):
     seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     print(f"{nodes:,} nodes, {pods:,} pods, {policy}: {seconds:.2f} s of CPU; {found}")
+    check_answer(found.moves)
     moved = found.moves.groupby("node", sort=False).size()
     removable = found.frame[found.frame["removable"] & (found.frame["pods"] > 0)].set_index("node")["pods"]
     assert (moved.reindex(removable.index) == removable).all()
     assert (found.moves["node"] != found.moves["target"]).all()
-    assert seconds < limit_s
+    assert_full_size(seconds < limit_s)
 
 
 def test_vpa_cpu_and_memory_samples(record_property):
     rng = np.random.default_rng(0)
-    count, workloads = 1_000_000, 10_000
+    count, workloads = 1_000_000 // SHRINK, 10_000 // SHRINK
     workload, cores = rng.integers(workloads, size=count), rng.gamma(2.0, 0.3, count)
     memory = np.floor(rng.gamma(3.0, 2e8, count))
     at = np.arange(count) * (7 * DAY_NS // count)
@@ -66,9 +73,10 @@ def test_vpa_cpu_and_memory_samples(record_property):
     seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     print(f"1,000,000 CPU and memory samples, 10,000 workloads: {seconds:.2f} s of CPU")
+    check_answer(found.target_cpu_milli)
     # The 90th percentile of gamma(2, 0.3) is 1.167 cores: the target adds bucket rounding and a 15 % margin.
     assert 1.167 * 1.10 < np.median(found.target_cpu_milli) / 1000 < 1.167 * 1.30
-    assert seconds < 2
+    assert_full_size(seconds < 2)
 
 
 SHAPES = Workload.synthetic(pods=30_000, classes=100, cluster=Cluster.synthetic(nodes=5_000, seed=0), seed=0)
@@ -78,11 +86,17 @@ def autoscaled(pods: int, days: float) -> Simulation:
     """About 28,000 long-running pods at a time. About 6,000 nodes are added and few are removed."""
     catalogue = InstanceCatalogue.example()
     groups = [
-        NodeGroup(name="general", instance_type=catalogue["general-32"], min_size=500, initial=1_000, max_size=8_000),
+        NodeGroup(
+            name="general",
+            instance_type=catalogue["general-32"],
+            min_size=500 // SHRINK,
+            initial=1_000 // SHRINK,
+            max_size=8_000,
+        ),
         NodeGroup(name="memory", instance_type=catalogue["memory-32"], min_size=0, max_size=8_000),
     ]
-    every = days * 86_400 / pods
-    stream = PodStream("batch", SHAPES, Diurnal(every, swing=0.6), Exponential(28_000 * every))
+    every = SHRINK * days * 86_400 / pods
+    stream = PodStream("batch", SHAPES, Diurnal(every, swing=0.6), Exponential(28_000 * every / SHRINK))
     autoscaler = ClusterAutoscaler(
         groups=groups,
         evict_bare_pods=True,
@@ -99,7 +113,7 @@ def test_cluster_autoscaler_with_steady_load(share, record_property):
     simulation = autoscaled(500_000, 7)
     simulation.run("20m")
     start = time.process_time()
-    run = simulation.run(7 * share * 86_400.0)
+    run = simulation.run(7 * share * DAY_S)
     seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     nodes = run.frames.node_groups.groupby("start_ns")["nodes"].sum()
@@ -108,17 +122,18 @@ def test_cluster_autoscaler_with_steady_load(share, record_property):
         f"{share:g} of the week: {seconds:.1f} s of CPU; {nodes.min():,.0f} to {nodes.max():,.0f} nodes; {run}; "
         f"{run.metrics['node_hours'][0]:,.0f} node hours, pods {pods}"
     )
-    assert run.metrics["nodes_launched"][0] > 0
+    assert_full_size(run.metrics["nodes_launched"][0] > 0)
+    check_answer(run.frames.pods[["pod", "node", "bound_s"]])
     assert run.metrics["pods_placed"][0] + run.metrics["pods_never_placed"][0] == run.metrics["pods_arrived"][0]
-    assert run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0]
+    assert_full_size(run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0])
     # Booting nodes are billed too, so the node hours are at least those of the ready nodes.
-    assert run.metrics["node_hours"][0] >= run.metrics["nodes_ready_mean"][0] * 7 * 24 * share * 0.999
-    assert seconds < MAX_WEEK_S
+    assert run.metrics["node_hours"][0] >= run.metrics["nodes_ready_mean"][0] * 7 * DAY_S / 3600 * share * 0.999
+    assert_full_size(seconds < MAX_WEEK_S)
 
 
 @pytest.mark.published
 def test_cost_of_soft_taints(record_property):
-    """Soft taints, which are on by default, rule out deferred scans."""
+    """Soft taints are on by default."""
     without = autoscaled(50_000, 0.7)
     default = without.replaced(autoscalers=[replace(without.autoscalers[0], max_bulk_soft_taint_count=10)])
     seconds = [timed(simulation, 0.7, record_property)[0] for simulation in (without, default)]
@@ -126,17 +141,23 @@ def test_cost_of_soft_taints(record_property):
     publish_duration(
         "Simulate 17 hours and 50,000 pods without constraints under cluster-autoscaler", seconds[1], limit=100
     )
-    assert seconds[1] < 3 * seconds[0]
+    assert_full_size(seconds[1] < 3 * seconds[0])
 
 
 def daily_cycle(pods: int, days: float) -> Simulation:
     """Four-hour pods with a strong daily cycle. About 4,500 nodes are added and removed each day."""
     catalogue = InstanceCatalogue.example()
     groups = [
-        NodeGroup(name="general", instance_type=catalogue["general-16"], min_size=1_000, initial=1_000, max_size=8_000),
+        NodeGroup(
+            name="general",
+            instance_type=catalogue["general-16"],
+            min_size=1_000 // SHRINK,
+            initial=1_000 // SHRINK,
+            max_size=8_000,
+        ),
         NodeGroup(name="memory", instance_type=catalogue["memory-16"], min_size=0, max_size=8_000),
     ]
-    stream = PodStream("batch", SHAPES, Diurnal(days * 86_400 / pods, swing=0.95), Exponential("4h"))
+    stream = PodStream("batch", SHAPES, Diurnal(SHRINK * days * 86_400 / pods, swing=0.95), Exponential("4h"))
     autoscaler = ClusterAutoscaler(
         groups=groups,
         evict_bare_pods=True,
@@ -150,17 +171,18 @@ def daily_cycle(pods: int, days: float) -> Simulation:
 
 def timed(simulation: Simulation, days: float, record_property) -> tuple[float, Run]:
     """Run an autoscaled simulation, check its invariants, and return the CPU seconds and the run."""
-    simulation.run("8h" if days > 1 else "20m")
+    simulation.run("8h" if days > 1 and not SMALL else "20m")
     start = time.process_time()
-    run = simulation.run(days * 86_400.0)
+    run = simulation.run(days * DAY_S)
     seconds = time.process_time() - start
     record_property("cpu_s", seconds)
     nodes = run.frames.node_groups.groupby("start_ns")["nodes"].sum()
     found = {name: int(run.metrics[name][0]) for name in ("nodes_launched", "nodes_removed", "pods_evicted")}
     print(f"{days:g} days: {seconds:.1f} s of CPU; {nodes.min():,.0f} to {nodes.max():,.0f} nodes; {run}; {found}")
+    check_answer(run.frames.pods[["pod", "node", "bound_s"]])
     assert run.metrics["pods_placed"][0] + run.metrics["pods_never_placed"][0] == run.metrics["pods_arrived"][0] > 0
     # A few pods are still waiting for booting nodes when the run ends.
-    assert run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0]
+    assert_full_size(run.metrics["pods_never_placed"][0] < 0.01 * run.metrics["pods_arrived"][0])
     assert (run.frames.node_intervals["end"] == "removed").sum() == found["nodes_removed"]
     # No pod is bound to a removed node.
     state = run._world.state
@@ -172,17 +194,19 @@ def timed(simulation: Simulation, days: float, record_property) -> tuple[float, 
 def test_cluster_autoscaler_with_daily_cycle(days, joined, removed, record_property):
     """Pods arrive at a rate of 500,000 per week."""
     seconds, run = timed(daily_cycle(500_000, 7), days, record_property)
-    assert run.metrics["nodes_launched"][0] > joined
-    assert run.metrics["nodes_removed"][0] > removed
-    assert run.frames.node_groups.groupby("start_ns")["nodes"].sum().between(1_000, 8_000).all()
-    assert seconds < MAX_WEEK_S
+    assert_full_size(run.metrics["nodes_launched"][0] > joined)
+    assert_full_size(run.metrics["nodes_removed"][0] > removed)
+    assert_full_size(run.frames.node_groups.groupby("start_ns")["nodes"].sum().between(1_000, 8_000).all())
+    assert_full_size(seconds < MAX_WEEK_S)
 
 
 def full_autoscaled_simulation() -> Simulation:
     """`full_simulation` with cluster-autoscaler. One wave of pods grows 1,000 nodes to 8,000, then half are removed."""
-    week, catalogue, every = full_simulation(7), InstanceCatalogue.example(), 7 * 86_400 / 500_000
+    week, catalogue, every = full_simulation(7), InstanceCatalogue.example(), SHRINK * 7 * 86_400 / 500_000
     groups = [
-        NodeGroup(name=f"{kind}-{zone}", instance_type=catalogue[kind], zone=zone, min_size=least, max_size=8_000)
+        NodeGroup(
+            name=f"{kind}-{zone}", instance_type=catalogue[kind], zone=zone, min_size=least // SHRINK, max_size=8_000
+        )
         for kind, zone, least in [("general-32", "a", 500), ("general-32", "b", 500), ("memory-32", "c", 0)]
     ]
     wave = Diurnal(every, swing=0.62, peak="3d", period="7d")
@@ -202,21 +226,21 @@ def full_autoscaled_simulation() -> Simulation:
 
 def test_cluster_autoscaler_with_all_controllers(record_property):
     seconds, run = timed(full_autoscaled_simulation(), 7, record_property)
-    assert run.metrics["nodes_launched"][0] > 7_000
-    assert run.metrics["nodes_removed"][0] > 4_000
-    assert {"restart", "evict", "drain"} <= set(run.frames.healing["action"])
-    assert run.frames.scaling["workload"].nunique() == 200
-    assert seconds < MAX_WEEK_S
+    assert_full_size(run.metrics["nodes_launched"][0] > 7_000)
+    assert_full_size(run.metrics["nodes_removed"][0] > 4_000)
+    assert_full_size({"restart", "evict", "drain"} <= set(run.frames.healing["action"]))
+    assert_full_size(run.frames.scaling["workload"].nunique() == 200)
+    assert_full_size(seconds < MAX_WEEK_S)
 
 
 @pytest.mark.parametrize("days", [0.2, 1, pytest.param(7, marks=pytest.mark.long)])
 def test_karpenter_with_daily_cycle(days, record_property):
     """The pods of `daily_cycle`. The full week takes minutes."""
     types = ["general-16", "general-32", "memory-16", "memory-32", "compute-16", "compute-36"]
-    pool = NodePool(instance_types=types, initial={"general-16": 1_000}, consolidate_after="5m")
+    pool = NodePool(instance_types=types, initial={"general-16": 1_000 // SHRINK}, consolidate_after="5m")
     karpenter = Karpenter(node_pools=[pool])
     simulation = daily_cycle(500_000, 7).replaced(cluster=cluster_of(karpenter.groups), autoscalers=[karpenter])
     _, run = timed(simulation, days, record_property)
-    assert run.metrics["nodes_launched"][0] > 2_500 * days
+    assert_full_size(run.metrics["nodes_launched"][0] > 2_500 * days)
     # The 1,000 initial nodes are idle at night and are consolidated.
-    assert run.metrics["nodes_removed"][0] > 900
+    assert_full_size(run.metrics["nodes_removed"][0] > 900)

@@ -5,8 +5,9 @@ import numpy as np
 
 import k8slab.envs  # noqa: F401
 from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 
-COPIES, EPISODES, VECTOR_STEPS = 256, 20, 1600
+COPIES, EPISODES, VECTOR_STEPS = sized(256, 4), sized(20, 1), 1600
 
 
 def run(env, actions):
@@ -39,12 +40,13 @@ def test_placement_steps():
     cart_pole = gymnasium.make("CartPole-v1")
     cases = (run_vector, lambda: [run(single, first) for _ in range(EPISODES)], lambda: run(cart_pole, [0, 1] * 5000))
     # Other processes evict the copies from the cache, so the cases alternate and the best round of each counts.
-    rounds = [[cpu_seconds(case, 1) for case in cases] for _ in range(7)]
+    rounds = [[cpu_seconds(case, 1) for case in cases] for _ in range(sized(7, 1))]
     (vector_rewards, vector_s), (runs, single_s), (_, cart_pole_s) = (
         min(results, key=lambda result: result[1]) for results in zip(*rounds, strict=True)
     )
     assert runs[0] == vector_rewards[:length]
     assert sum(runs[0]) > 80
+    check_answer(runs[0])
     step_us, vector_us = 1e6 * single_s / (EPISODES * length), 1e6 * vector_s / (VECTOR_STEPS * COPIES)
     cost, speedup = step_us / (1e6 * cart_pole_s / 10_000), step_us / vector_us
     for measurement, result in {
@@ -52,5 +54,5 @@ def test_placement_steps():
         "Its vector environment, 256 copies": f"{1 / vector_us:.1f} million steps/s, {speedup:.0f} times a single one",
     }.items():
         report(measurement, result)
-    assert cost <= 5
-    assert speedup >= 10
+    assert_full_size(cost <= 5)
+    assert_full_size(speedup >= 10)

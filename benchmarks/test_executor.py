@@ -14,9 +14,10 @@ import pytest
 
 import k8slab
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 
-RUNS = 5_000
+RUNS = sized(5_000, 200)
 
 
 @contextmanager
@@ -50,12 +51,13 @@ def test_speedup_of_two_workers() -> None:
     simulation = parse_scenario(example_scenario()).simulation
 
     def simulate(policy: str, seed: int) -> Any:
-        return simulation.replaced(policy=policy, seed=seed).run("6h")
+        return simulation.replaced(policy=policy, seed=seed).run(sized("6h", "10m"))
 
     grid = {"policy": ["kube-default", "most-allocated"]}
     timed(simulate, grid, 1, workers=1)
-    seeds = max(2, round(20 / timed(simulate, grid, 1, workers=1)[1]))  # 20 s of work
+    seeds = sized(max(2, round(20 / timed(simulate, grid, 1, workers=1)[1])), 1)  # 20 s of work
     expected, serial = timed(simulate, grid, seeds, workers=1)
+    check_answer(expected[["policy", "seed", "pods_placed"]])
     for executor in ("processes", "dask"):
         with two_workers(executor) as options:
             frame, seconds = timed(simulate, grid, seeds, **options)
@@ -73,16 +75,19 @@ def test_overhead_is_under_10_ms_per_run(executor: str, tmp_path: Path) -> None:
     with two_workers(executor) as options:
         frame, seconds = timed(trivial, {"x": range(RUNS // 10)}, 10, out=tmp_path, **options)
     assert frame["value"].tolist() == [x + seed for x in range(RUNS // 10) for seed in range(10)]
+    check_answer(frame["value"])
     name = f"Overhead per run ({executor}) over {RUNS:,} runs, with the journal and the tables (wall time)"
     report(name, f"{1000 * seconds / RUNS:.1f} ms")
-    assert seconds / RUNS < 0.010
+    assert_full_size(seconds / RUNS < 0.010)
 
 
 def test_memory_grows_only_by_the_rows_of_the_frame() -> None:
     def peak_bytes(runs: int) -> int:
         tracemalloc.start()
         try:
-            assert len(timed(trivial, {"x": range(runs // 10)}, 10, workers=2)[0]) == runs
+            frame, _ = timed(trivial, {"x": range(runs // 10)}, 10, workers=2)
+            assert len(frame) == runs
+            check_answer(frame["value"])
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
@@ -91,4 +96,4 @@ def test_memory_grows_only_by_the_rows_of_the_frame() -> None:
     small, large = peak_bytes(RUNS // 10), peak_bytes(RUNS)
     per_run = (large - small) / (RUNS - RUNS // 10)
     print(f"\npeak memory {large / 1e6:.1f} MB for {RUNS:,} runs, {per_run:.0f} bytes per additional run")
-    assert per_run < 1000
+    assert_full_size(per_run < 1000)

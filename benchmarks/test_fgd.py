@@ -9,12 +9,13 @@ import pytest
 
 from benchmarks.figures import publish_duration
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.experiments.fgd.run import POLICIES, run_fgd
 from k8slab.experiments.fgd.trace import Shape, Trace, read_trace
 from tests.reference import naive_gpu as naive
 
 SEED = 42
-NAIVE_PODS = 8  # the reference takes half a second per pod
+NAIVE_PODS = sized(8, 2)  # the reference takes half a second per pod
 MIN_SPEEDUP = 5_000
 
 
@@ -54,6 +55,7 @@ def run_naive(trace: Trace) -> list[tuple[int, list[int], float]]:
 def test_one_run(benchmark: Any, trace: Trace, policy: str) -> None:
     arrivals = trace.arrivals(SEED)
     run = benchmark.pedantic(run_fgd, (trace, policy, SEED, arrivals), rounds=7, warmup_rounds=1)
+    check_answer(run.node)
     assert len(run.pods) > 10_500
     assert run.used[-1] + run.nodes.idle.sum() == 6_212_000
     assert 0.94 < run.used[-1] / 6_212_000 < 0.97 or policy != "06-FGD"
@@ -67,6 +69,7 @@ def test_speedup_over_naive_reference(benchmark: Any, trace: Trace) -> None:
     start = time.process_time()
     expected = run_naive(trace)
     naive_seconds = (time.process_time() - start) / NAIVE_PODS
+    check_answer(run.node)
     ranks = {row: rank for rank, row in enumerate(arrivals.node_rows.tolist())}
     assert [ranks[row] for row in run.node[:NAIVE_PODS].tolist()] == [node for node, *_ in expected]
     ratio = naive_seconds / (benchmark.stats.stats.median / len(run.pods))
@@ -74,4 +77,4 @@ def test_speedup_over_naive_reference(benchmark: Any, trace: Trace) -> None:
     report("The FGD study, against the naive reference", f"{round(ratio, -3):,.0f} times as fast")
     case = f"One run of the FGD study: 1,213 nodes and {len(run.pods):,} pods"
     publish_duration(case, benchmark.stats.stats.median, limit=0.6)
-    assert ratio > MIN_SPEEDUP
+    assert_full_size(ratio > MIN_SPEEDUP)

@@ -9,6 +9,7 @@ import pytest
 
 import k8slab
 from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import SMALL, assert_full_size, check_answer
 from k8slab.policies.plugins import GpuDevices
 from tests.support.gpus.gpu_checker import check_placement
 
@@ -20,6 +21,9 @@ CASES = ["kube-default", "best-fit", "first-fit", "scan", "sampling", "preemptio
 @pytest.mark.parametrize("case", CASES)
 def test_devices_against_pooled(benchmark, case):
     cluster, workload = k8slab.datasets.openb()
+    if SMALL:
+        cluster = k8slab.Cluster.from_frame(cluster.to_frame().iloc[::8])
+        workload = workload.take(np.arange(0, len(workload), 8))
     policy = k8slab.policy(case if case in k8slab.policy_names() else "kube-default")
     if case == "sampling":
         policy = policy.sampled()
@@ -31,8 +35,9 @@ def test_devices_against_pooled(benchmark, case):
         policy = policy.with_filter(GpuDevices())
     placement = benchmark.pedantic(run, (policy,), rounds=7, warmup_rounds=1)
     check_placement(placement)
-    assert placement.allocated_percent()["gpu"] > 85
+    assert_full_size(placement.allocated_percent()["gpu"] > 85)
+    check_answer(placement.node_rows)
     ratio = benchmark.stats.stats.median / pooled_seconds
     benchmark.extra_info["times_pooled"] = round(ratio, 2)
     report(f"openb per device, against pooled GPUs: {case}", f"{ratio:.1f} times the time")
-    assert ratio < MAX_RATIO
+    assert_full_size(ratio < MAX_RATIO)

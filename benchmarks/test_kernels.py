@@ -11,10 +11,11 @@ import numpy as np
 import pytest
 
 from benchmarks import baselines
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.kernels import choice
 from k8slab.kernels.scheduling import scores
 
-NODES = 100_000
+NODES = sized(100_000, 1_000)
 SHAPE = (np.array([0.0, 70.0, 100.0]), np.array([0.0, 100.0, 50.0]))
 # Minimum speedups over NumPy, with a margin for noise. NumPy already does the fit, the selection and the balance score
 # in one or two SIMD passes. Those kernels only avoid Python between the passes, so they just have to keep up.
@@ -97,10 +98,13 @@ def median_seconds(work: Callable[[], object], rounds: int) -> float:
 def test_kernel_against_numpy(benchmark: Any, columns: dict[str, Any], name: str) -> None:
     kernel, plain = implementations(name, columns)
     np.testing.assert_array_equal(kernel(), plain())
+    check_answer(np.atleast_1d(kernel()))
     benchmark.pedantic(kernel, rounds=100, warmup_rounds=3)
     numpy_seconds = median_seconds(plain, 20)
     seconds = benchmark.stats.stats.median
     ratio = numpy_seconds / seconds
     benchmark.extra_info.update(numpy_s=numpy_seconds, times_numpy=ratio)
     print(f"\n{name}: {1e6 * seconds:,.0f} us, numpy {1e6 * numpy_seconds:,.0f} us ({ratio:.1f} x)")
-    assert ratio > MIN_SPEEDUP[name], f"{name} is {ratio:.1f} times as fast as NumPy; expected {MIN_SPEEDUP[name]}"
+    assert_full_size(
+        ratio > MIN_SPEEDUP[name], f"{name} is {ratio:.1f} times as fast as NumPy; expected {MIN_SPEEDUP[name]}"
+    )

@@ -22,10 +22,11 @@ from benchmarks.objects import (
     spread,
     zone_affinity,
 )
+from benchmarks.sizes import assert_full_size, check_answer, sized
 
-NODES = 5_000
+NODES = sized(5_000, 200)
 # The number of pods that each baseline places.
-SCANNED_PODS, STEPWISE_PODS, REFERENCE_PODS = 4_000, 100, 15
+SCANNED_PODS, STEPWISE_PODS, REFERENCE_PODS = sized((4_000, 100, 15), (200, 20, 3))
 SPREAD = spread({"topologyKey": ZONE, **HARD}, {"topologyKey": HOSTNAME, **SOFT}, {"topologyKey": ZONE, **SOFT})
 BY_ZONE_AND_HOST = spread({"topologyKey": ZONE, **HARD}, {"topologyKey": HOSTNAME, **SOFT})
 
@@ -62,6 +63,7 @@ ROWS = {
 )
 def test_kube_default_with_constraints(benchmark: Any, name: str) -> None:
     row = ROWS[name]
+    row = row._replace(pods=sized(row.pods, 2_000))
     inputs = deployments(NODES, row.apps, row.pods, row.spec_of, with_services=row.with_services)
     baselines = [
         library_baseline("scan", inputs.cluster, inputs.workload, SCANNED_PODS),
@@ -70,10 +72,11 @@ def test_kube_default_with_constraints(benchmark: Any, name: str) -> None:
     ]
     info = {"row": name, "classes": row.apps, "target": row.min_rate}
     placement = measure(benchmark, inputs.cluster, inputs.workload, baselines, rounds=5, **info)
-    assert placement.path == row.path
+    assert_full_size(placement.path == row.path)
+    check_answer(placement.path)
     assert placement.placed == row.pods
-    assert benchmark.extra_info["full scan"] > row.min_scan_rate
-    assert benchmark.extra_info["engine"] > row.min_rate
+    assert_full_size(benchmark.extra_info["full scan"] > row.min_scan_rate)
+    assert_full_size(benchmark.extra_info["engine"] > row.min_rate)
     if name == PUBLISHED:
         case = f"Place {row.pods:,} pods with hard zone spread and soft hostname spread on {NODES:,} nodes"
         publish_duration(case, benchmark.stats.stats.median, limit=10)

@@ -15,6 +15,7 @@ import pytest
 import k8slab
 from benchmarks.figures import publish_duration
 from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 
 pytestmark = pytest.mark.filterwarnings("ignore:Preemption cycle")
 QUEUES, CORES = 30, 16
@@ -40,6 +41,7 @@ def configuration(policy: str, cores: int = CORES) -> k8slab.Kueue:
 
 def jobs(count: int, priorities: int = 3, quota: int = CORES) -> k8slab.Workload:
     rng = np.random.default_rng(0)
+    count = sized(count, count // 20)
     cores, duration_s = rng.choice([1, 2, 4, 8], count), rng.integers(60, 1200, count)
     span_s = (cores * duration_s).sum() / (1.1 * QUEUES * quota)
     return k8slab.Workload.from_frame(
@@ -56,9 +58,10 @@ def jobs(count: int, priorities: int = 3, quota: int = CORES) -> k8slab.Workload
 
 
 def simulate(workload: k8slab.Workload, cores: int = QUEUES * CORES, **settings: Any) -> pd.DataFrame:
-    pool = k8slab.Cluster.from_frame({"node": ["pool"], "cpu": [cores], "memory": ["32Ti"], "pods": [10_000]})
+    pool = k8slab.Cluster.from_frame({"node": ["pool"], "cpu (cores)": [cores], "memory": ["32Ti"], "pods": [10_000]})
     frame = k8slab.Simulation(pool, workload, **settings).run("completion", progress=False).frames.jobs
     assert (frame["status"] == "completed").all()
+    check_answer(frame[["start_s", "end_s"]])
     return frame
 
 
@@ -66,8 +69,8 @@ def against_drf(policy: str, workload: k8slab.Workload, rounds: int) -> tuple[fl
     """Return the CPU time of Kueue in seconds, and its ratio to that of `drf`. Both are medians of alternating runs."""
     runs = [partial(simulate, queue="drf"), partial(simulate, kueue=configuration(policy))]
     for run in runs:
-        run(workload.take(range(200)))  # load the kernels
-    results = [[cpu_seconds(partial(run, workload), rounds=1) for run in runs] for _ in range(rounds)]
+        run(workload.take(range(sized(200, 10))))  # load the kernels
+    results = [[cpu_seconds(partial(run, workload), rounds=1) for run in runs] for _ in range(sized(rounds, 1))]
     assert results[0][1][0]["requeues"].any() == (policy != "Never")
     drf_s, kueue_s = np.median([[seconds for _, seconds in pair] for pair in results], axis=0)
     return kueue_s, kueue_s / drf_s
@@ -78,14 +81,14 @@ def test_equal_priorities_against_the_compiled_drf() -> None:
     seconds, ratio = against_drf("Never", jobs(5000, priorities=1), rounds=5)
     report("Kueue, against the compiled `drf`", f"{ratio:.0f} times the time")
     publish_duration(f"Replay 5,000 jobs of equal priority under Kueue with {QUEUES} queues", seconds, limit=20)
-    assert ratio <= 45
+    assert_full_size(ratio <= 45)
 
 
 def test_three_priorities_against_drf() -> None:
     """Under `drf`, these pods preempt each other on the node."""
     seconds, ratio = against_drf("LowerPriority", jobs(5000), rounds=1)
     print(f"\n{seconds:.1f} s, {ratio:.2f} times the time of drf")
-    assert ratio <= 20
+    assert_full_size(ratio <= 20)
 
 
 @pytest.mark.parametrize(("policy", "priorities"), [("Never", 1), ("Never", 3), ("LowerPriority", 3)])
@@ -93,21 +96,22 @@ def test_ten_times_the_jobs(policy: str, priorities: int) -> None:
     run = partial(simulate, kueue=configuration(policy))
     run(jobs(200))
     # The small runs surround the large one, because the speed of a machine drifts.
-    times = [cpu_seconds(partial(run, jobs(n, priorities)), rounds=1)[1] for n in (5000, 5000, 50_000, 5000, 5000)]
+    counts = sized((5000, 5000, 50_000, 5000, 5000), (1000, 1000, 8000))
+    times = [cpu_seconds(partial(run, jobs(n, priorities)), rounds=1)[1] for n in counts]
     large_s, small_s = times.pop(2), np.mean(times)
     print(f"\n{policy}, {priorities}: {small_s:.1f} s; ten times the jobs take {large_s / small_s:.1f} times as long")
-    assert large_s <= 15 * small_s
+    assert_full_size(large_s <= 15 * small_s)
 
 
 def test_ten_times_the_quota_with_reclaiming() -> None:
     """Each cohort then has ten times the running jobs, which a search for victims must not visit."""
     seconds = []
-    for factor in (1, 10):
+    for factor in (1, sized(10, 3)):
         quota = factor * CORES
         workload = jobs(2000 * factor, priorities=1, quota=quota)
         frame, run_s = cpu_seconds(partial(simulate, workload, QUEUES * quota, kueue=configuration("Any", quota)))
-        assert frame["requeues"].any()
+        assert_full_size(frame["requeues"].any())
         seconds.append(run_s)
     small_s, large_s = seconds
     print(f"\n{large_s:.1f} s, {large_s / small_s:.1f} times the time")
-    assert large_s <= 18 * small_s
+    assert_full_size(large_s <= 18 * small_s)

@@ -8,10 +8,11 @@ import pytest
 
 from benchmarks.figures import publish_duration
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from tests.support.kubernetes.kubernetes_api import node_manifest
 from tests.support.paths import ROOT
 
-NODES, PODS, DEPLOYMENTS = 5000, 150_000, 3000
+NODES, PODS, DEPLOYMENTS = sized(5000, 50), 150_000, 3000
 LOAD = """
 import json, resource, sys, time
 import k8slab
@@ -82,6 +83,7 @@ def load(path, mode):
 
 @pytest.mark.parametrize("pods", [pytest.param(30_000, marks=pytest.mark.published), PODS])
 def test_streaming_needs_little_memory_and_no_more_time(tmp_path, pods):
+    pods = sized(pods, pods // 1000 + 1000)  # A file below 8 MiB is not streamed.
     path = tmp_path / "dump.json"
     write_dump(path, pods)
     size_gb = path.stat().st_size / 1e9
@@ -90,9 +92,10 @@ def test_streaming_needs_little_memory_and_no_more_time(tmp_path, pods):
     finally:
         path.unlink()
     assert streamed == whole == [pods, whole[1]]
+    check_answer(*streamed)
     result = f"{streamed_s:.0f} s and {streamed_gib:.2f} GiB; as one document {whole_s:.0f} s and {whole_gib:.1f} GiB"
     report(f"A JSON dump of {pods:,} pods, {size_gb:.2f} GB", result)
     if pods < PODS:
         publish_duration(f"Read a JSON dump of {pods:,} pods ({size_gb:.2f} GB)", streamed_s, limit=95)
-    assert streamed_gib < 1.5
-    assert streamed_s <= whole_s or pods < PODS  # The two take about equally long on the small dump.
+    assert_full_size(streamed_gib < 1.5)
+    assert_full_size(streamed_s <= whole_s or pods < PODS)  # The two take about equally long on the small dump.

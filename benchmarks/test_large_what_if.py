@@ -1,8 +1,11 @@
 """The time and memory of what-if questions on large generated dumps. The largest takes about 20 minutes."""
 
 import json
-import subprocess
-import sys
+import resource
+import time
+import warnings
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
 from typing import NamedTuple
 
 import pytest
@@ -10,41 +13,75 @@ import pytest
 import k8slab
 from benchmarks.generated import dump
 from benchmarks.measuring import cpu_seconds, report
-from tests.support.paths import ROOT
+from benchmarks.sizes import assert_full_size, check_answer, sized
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
-NODES = 5000
-# Each question, with a condition on its answer.
-QUESTIONS = {
-    "drain('node-1')": "answer.ok and answer.summary['moved'] > 5",
-    "lose_zone('a')": "answer.summary['moved'] > 4 * nodes and answer.summary['terminating'] > 0",
-    "drain(names[: nodes // 10])": "answer.ok and answer.summary['moved'] > nodes",
-    "drain(names[:50], one_by_one=True, uncordon=True)": "answer.ok and answer.summary['moved'] > 500",
-    "change(cordon='node-1', taint={'node-2': 'old:NoExecute'})": "answer.ok and answer.summary['moved'] > 5",
-    "add_nodes(3)": "answer.summary['scheduled'] == 9",
-    "restart('app-0')": "answer.rollouts['rollout'].tolist() == ['complete']",
-    "restart('cni')": "answer.ok and answer.summary['moved'] == nodes",
-    "apply({'kind': 'Pod', 'metadata': {'name': 'new'}, 'spec': {'containers': [{'name': 'main', 'image': 'app'}]}})":
-        "answer.summary['scheduled'] == 1",
-    "more_replicas('app-0')": "answer.count > nodes // 4",
-    "removable_nodes()": "len(answer.removable) > nodes // 2",
-}  # fmt: skip
-ASK = """
-import json, resource, sys, time, warnings
-import k8slab
-warnings.simplefilter("ignore")
-def report(name, start):
-    gigabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 / 1e9
-    print(json.dumps([name, time.process_time() - start, gigabytes]), flush=True)
-cluster = k8slab.ClusterWhatIf(sys.argv[1])
-report(f"load {len(cluster.cluster.bound):,} pods", 0)
-names, nodes = list(cluster.cluster.names), len(cluster.cluster)
-for question, condition in json.loads(sys.argv[2]).items():
-    start = time.process_time()
-    answer = eval(f"cluster.{question}")
-    assert eval(condition), (question, answer)
-    report(question, start)
-"""
+NODES = sized(5000, 30)
+MOVES = ["pod", "outcome", "to_node"]
+NEW_POD = {"kind": "Pod", "metadata": {"name": "new"}, "spec": {"containers": [{"name": "main", "image": "app"}]}}
+
+
+def ask_every_question(cluster, nodes):
+    """Ask each question, assert its answer, and yield it."""
+    names = list(cluster.cluster.names)
+
+    answer = cluster.drain("node-1")
+    assert answer.ok
+    assert answer.summary["moved"] > 5
+    yield Asked("drain a node", answer.pods[MOVES])
+
+    answer = cluster.lose_zone("a")
+    assert answer.summary["moved"] > 4 * nodes
+    assert answer.summary["terminating"] > 0
+    yield Asked("lose a zone", answer.pods[MOVES])
+
+    answer = cluster.drain(names[: nodes // 10])
+    assert answer.ok
+    assert answer.summary["moved"] > nodes
+    yield Asked("drain a tenth of the nodes", answer.pods[MOVES])
+
+    drained = names[: sized(50, 3)]
+    answer = cluster.drain(drained, one_by_one=True, uncordon=True)
+    assert answer.ok
+    assert answer.summary["moved"] > 10 * len(drained)
+    yield Asked("drain nodes one by one", answer.pods[MOVES])
+
+    answer = cluster.change(cordon="node-1", taint={"node-2": "old:NoExecute"})
+    assert answer.ok
+    assert answer.summary["moved"] > 5
+    yield Asked("cordon and taint", answer.pods[MOVES])
+
+    answer = cluster.add_nodes(3)
+    assert answer.summary["scheduled"] == 9
+    yield Asked("add nodes", answer.pods[MOVES])
+
+    answer = cluster.restart("app-0")
+    assert answer.rollouts["rollout"].tolist() == ["complete"]
+    yield Asked("restart a Deployment", answer.pods[MOVES])
+
+    answer = cluster.restart("cni")
+    assert answer.ok
+    assert answer.summary["moved"] == nodes
+    yield Asked("restart a DaemonSet", answer.pods[MOVES])
+
+    answer = cluster.apply(NEW_POD)
+    assert answer.summary["scheduled"] == 1
+    yield Asked("apply a pod", answer.pods[MOVES])
+
+    answer = cluster.more_replicas("app-0")
+    assert answer.count > nodes // 4
+    yield Asked("more replicas", answer.count)
+
+    answer = cluster.removable_nodes()
+    assert len(answer.removable) > nodes // 2
+    yield Asked("removable nodes", list(answer.removable))
+
+
+class Asked(NamedTuple):
+    """A question, and the part of its answer that is recorded at the small size."""
+
+    name: str
+    answer: object
 
 
 class Step(NamedTuple):
@@ -55,31 +92,48 @@ class Step(NamedTuple):
     gigabytes: float
 
 
-def ask_in_new_process(questions, folder):
-    """Load a dump of 5,000 nodes, ask the questions and assert their conditions. Return the steps."""
+def load_and_ask(ask, path):
+    """Load a dump and run the generator `ask` on it. Return the steps and the answers."""
+    warnings.simplefilter("ignore", UserWarning)
+    steps = []
+    answers = []
+
+    def finish_step(name):
+        seconds = time.process_time() - sum(step.seconds for step in steps)
+        step = Step(name, seconds, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024 / 1e9)
+        print(f"{step.name:40} {step.seconds:6.1f} s, {step.gigabytes:.2f} GB at most so far", flush=True)
+        steps.append(step)
+
+    cluster = k8slab.ClusterWhatIf(path)
+    finish_step(f"load {len(cluster.cluster.bound):,} pods")
+    for asked in ask(cluster, NODES):
+        finish_step(asked.name)
+        answers.append(asked.answer)
+    return steps, answers
+
+
+def ask_in_new_process(ask, folder):
+    """Run `load_and_ask` on a dump of 5,000 nodes, and return the steps. A failed assertion is raised here."""
     path = folder / "dump.json"
     path.write_text(json.dumps({"kind": "List", "items": dump(NODES)}))
-    steps = []
-    command = [sys.executable, "-c", ASK, path, json.dumps(questions)]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as process:
-        for line in process.stdout:
-            step = Step(*json.loads(line))
-            print(f"{step.name[:60]:60} {step.seconds:6.1f} s, {step.gigabytes:.2f} GB at most so far", flush=True)
-            steps.append(step)
-    assert (process.returncode, len(steps)) == (0, 1 + len(questions))
+    with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
+        steps, answers = pool.submit(load_and_ask, ask, path).result()
+    check_answer(*answers)
     return steps
 
 
 def test_losing_a_zone_against_loading_the_dump():
-    objects = dump(1000)
+    nodes = sized(1000, 30)
+    objects = dump(nodes)
     cluster, load_s = cpu_seconds(lambda: k8slab.ClusterWhatIf(objects), rounds=1)
     cluster.lose_zone("b")  # simulates the unchanged cluster, and loads the kernels
     answer, zone_s = cpu_seconds(lambda: cluster.lose_zone("a"), rounds=1)
-    assert answer.summary["moved"] > 4000
+    assert answer.summary["moved"] > 4 * nodes
+    check_answer(answer.pods[MOVES])
     ratio = zone_s / load_s
     report("Lose a zone of 1,000 nodes, against loading the dump", f"{zone_s:.1f} s; {ratio:.2f} times")
-    assert ratio <= 1.5
+    assert_full_size(ratio <= 1.5)
 
 
 def test_every_question_on_5000_nodes_needs_less_than_3_gb(tmp_path):
-    assert max(step.gigabytes for step in ask_in_new_process(QUESTIONS, tmp_path)) < 3
+    assert_full_size(max(step.gigabytes for step in ask_in_new_process(ask_every_question, tmp_path)) < 3)

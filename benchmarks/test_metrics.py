@@ -9,13 +9,14 @@ from time import process_time
 import pytest
 
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import KubernetesOrchestrator
 from k8slab.domain.models import Node, NodeState
 from k8slab.infrastructure import PrometheusExporter, VirtualClock
 from tests.support.orchestrator.orchestrators import pod
 
 # Short alternating batches expose both orchestrators to the same noise.
-BATCH, BATCHES_PER_SCRAPE, SCRAPES = 20, 100, 4
+BATCH, BATCHES_PER_SCRAPE, SCRAPES = 20, sized(100, 3), sized(4, 1)
 
 
 @pytest.fixture(autouse=True)
@@ -44,7 +45,7 @@ def seconds_for_batch(orchestrator: KubernetesOrchestrator, batch: int) -> float
 def test_metrics_add_under_five_percent(nodes: int) -> None:
     plain, measured = orchestrator_with(nodes), orchestrator_with(nodes)
     exporter = PrometheusExporter(measured, port=None)
-    warm_up = 210  # Enough batches for the scheduler to have loaded its kernels.
+    warm_up = sized(210, 0)  # Enough batches for the scheduler to have loaded its kernels.
     for batch in range(warm_up):
         seconds_for_batch(plain, -1 - batch)
         seconds_for_batch(measured, -1 - batch)
@@ -59,7 +60,8 @@ def test_metrics_add_under_five_percent(nodes: int) -> None:
     calls = BATCH * BATCHES_PER_SCRAPE * SCRAPES
     assert f'attempts_total{{profile="least-used",result="scheduled"}} {calls + warm_up * BATCH}.0' in text
     assert [one.node_id for one in plain.pods.list_pods()] == [one.node_id for one in measured.pods.list_pods()]
+    check_answer([one.node_id for one in measured.pods.list_pods()])
     ratio = seconds[measured] / seconds[plain]
     name = f"`schedule_pod` in memory on {nodes:,} nodes, and the cost of metrics with a scrape every 2,000 pods"
     report(name, f"{1e6 * seconds[plain] / calls:.0f} µs; {100 * (ratio - 1):+.1f} %")
-    assert ratio < 1.05
+    assert_full_size(ratio < 1.05)

@@ -9,6 +9,7 @@ import pytest
 
 import k8slab
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import simulation as sim
 
 
@@ -25,13 +26,13 @@ POLICY = k8slab.policy("first-fit").with_score(tetris)
 
 def ratio(case, base, rounds=5):
     """Return the result of `case`, and its best CPU time over that of `base`. The rounds are interleaved."""
-    seconds = np.zeros((rounds + 1, 2))
+    seconds = np.zeros((sized(rounds + 1, 1), 2))
     for times in seconds:
         for column, run in enumerate((base, case)):
             start = time.process_time()
             result = run()
             times[column] = time.process_time() - start
-    base_s, case_s = seconds[1:].min(axis=0)
+    base_s, case_s = seconds[-rounds:].min(axis=0)
     print(f"\n{case_s:.4f} s against {base_s:.4f} s: ratio {case_s / base_s:.2f}")
     return result, case_s / base_s
 
@@ -57,14 +58,16 @@ def numpy_tetris(cluster, requests):
 
 @pytest.mark.parametrize("nodes", [5_000, 50_000])
 def test_schedule(nodes):
+    nodes = sized(nodes, nodes // 100)
     cluster, workload = k8slab.Cluster.synthetic(nodes), k8slab.Workload.synthetic(10 * nodes)
     placement, slowdown = against_dot_product(cluster, workload, POLICY)
     checked = 50_000_000 // nodes
     assert placement.node_rows[:checked].tolist() == numpy_tetris(cluster, workload.requests[:checked])
     assert (placement.node_rows >= 0).all()
+    check_answer(placement.node_rows)
     name = f"A per-node Tetris score on {nodes:,} nodes and {10 * nodes:,} pods, against `dot-product`"
     report(name, f"{slowdown:.1f} times the time")
-    assert slowdown <= 2
+    assert_full_size(slowdown <= 2)
 
 
 def test_simulation():
@@ -72,7 +75,7 @@ def test_simulation():
     pods = sim.PodStream("batch", shapes, sim.Poisson(1.8), sim.Exponential("10m"))
 
     def run(policy):
-        return k8slab.Simulation(cluster, [pods], policy=policy).run("1h", progress=False)
+        return k8slab.Simulation(cluster, [pods], policy=policy).run(sized("1h", "10m"), progress=False)
 
     @k8slab.score_plugin
     def whole_arrays(free, allocatable, request, score):
@@ -80,14 +83,15 @@ def test_simulation():
 
     result, slowdown = ratio(lambda: run(POLICY), lambda: run("dot-product"), 15)
     assert result.frames["pods"].equals(run(k8slab.policy("first-fit").with_score(whole_arrays)).frames["pods"])
+    check_answer(result.frames.pods["node"])
     report("That score in a simulation of 500 nodes", f"{slowdown:.1f} times the time")
-    assert slowdown <= 3
+    assert_full_size(slowdown <= 3)
 
 
 def in_new_process(code):
-    """Run code that prints one number, with this module's POLICY."""
-    setup = "import time, k8slab; from benchmarks.test_node_plugins import POLICY\n"
-    return float(subprocess.run([sys.executable, "-c", setup + code], check=True, capture_output=True).stdout)
+    """Run code that prints numbers, with this module's POLICY."""
+    setup = "import time, k8slab; from benchmarks.test_node_plugins import POLICY, sized\n"
+    return [float(word) for word in subprocess.check_output([sys.executable, "-c", setup + code]).split()]
 
 
 def test_compile_time():
@@ -96,21 +100,28 @@ def test_compile_time():
 inputs = k8slab.Cluster.synthetic(500), k8slab.Workload.synthetic(5000)
 k8slab.schedule(*inputs, "dot-product", progress=False)
 start = time.process_time()
-assert k8slab.schedule(*inputs, POLICY, progress=False).path == "tree"
-print(time.process_time() - start)
+placement = k8slab.schedule(*inputs, POLICY, progress=False)
+assert placement.path == "tree"
+print(time.process_time() - start, placement.node_rows.sum())
 """
-    seconds = min(in_new_process(code) for _ in range(2))  # the first may fill the kernels' disk cache
+    seconds, row_sum = min(in_new_process(code) for _ in range(sized(2, 1)))  # the first may fill the disk cache
+    check_answer(row_sum)
     report("Compiling that score, once per process", f"{seconds:.1f} s")
-    assert seconds < 3
+    assert_full_size(seconds < 3)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads the peak memory from /proc")
 def test_memory_of_a_million_pods():
     code = """
-placement = k8slab.schedule(k8slab.Cluster.synthetic(100_000), k8slab.Workload.synthetic(10**6), POLICY, progress=False)
+nodes = sized(100_000, 500)
+inputs = k8slab.Cluster.synthetic(nodes), k8slab.Workload.synthetic(10 * nodes)
+placement = k8slab.schedule(*inputs, POLICY, progress=False)
 assert (placement.node_rows >= 0).all()
-print(next(line for line in open("/proc/self/status") if line.startswith("VmHWM")).split()[1])
+peak_kib = next(line for line in open("/proc/self/status") if line.startswith("VmHWM")).split()[1]
+print(peak_kib, placement.node_rows.sum())
 """
-    peak_bytes = 1024 * in_new_process(code)
+    peak_kib, row_sum = in_new_process(code)
+    peak_bytes = 1024 * peak_kib
+    check_answer(row_sum)
     report("Process memory with that score and a million pods", f"{peak_bytes / 1e6:.0f} MB")
-    assert peak_bytes < 1e9
+    assert_full_size(peak_bytes < 1e9)

@@ -7,7 +7,8 @@ import pytest
 import k8slab
 from benchmarks.generated import dump
 from benchmarks.measuring import cpu_seconds, report
-from benchmarks.test_large_what_if import ask_in_new_process
+from benchmarks.sizes import SMALL, assert_full_size, check_answer, sized
+from benchmarks.test_large_what_if import Asked, ask_in_new_process
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 LARGE_POD = {
@@ -15,35 +16,72 @@ LARGE_POD = {
     "metadata": {"name": "large"},
     "spec": {"containers": [{"name": "main", "image": "app", "resources": {"requests": {"cpu": "14"}}}]},
 }
-# Each question, with a condition on its answer.
-QUESTIONS = {
-    "consolidate()":
-        "answer.ok and len(answer.removed) >= 0.99 * answer.bound and len(answer.drainable) > 0.3 * nodes",
-    "cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())":
-        "answer.ok and len(answer.moves) > 20 * nodes and answer.cost_per_hour <= 1.03 * answer.bound",
-    f"make_room({LARGE_POD})": "answer.ok and 0 < len(answer.moves) == answer.bound",
-}  # fmt: skip
+NODES = sized(1000, 24)
+# The highest cost of `cheapest_nodes` as a multiple of its bound, by the number of nodes.
+COST_LIMITS = {1000: 1.015, 5000: 1.03}
+
+
+def consolidate(cluster, nodes):
+    answer = cluster.consolidate()
+    assert answer.ok
+    assert len(answer.removed) <= answer.bound
+    assert_full_size(len(answer.removed) >= 0.99 * answer.bound)
+    assert_full_size(len(answer.drainable) > 0.3 * nodes)
+    return Asked("consolidate", f"{len(answer.removed)} of {answer.bound}, {len(answer.drainable)} drainable")
+
+
+def cheapest_nodes(cluster, nodes):
+    answer = cluster.cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())
+    assert answer.ok
+    assert_full_size(len(answer.moves) > 20 * nodes)
+    if nodes in COST_LIMITS:
+        assert answer.cost_per_hour <= COST_LIMITS[nodes] * answer.bound
+    return Asked("cheapest_nodes", f"{answer.cost_per_hour:.3f} for {answer.bound:.3f}")
+
+
+def make_room(cluster, nodes):
+    answer = cluster.make_room(LARGE_POD)
+    assert answer.ok
+    assert 0 < len(answer.moves) == answer.bound
+    return Asked("make_room", len(answer.moves))
+
+
+PLANS = (consolidate, cheapest_nodes, make_room)
+
+
+def ask_for_every_plan(cluster, nodes):
+    for plan in PLANS:
+        yield plan(cluster, nodes)
 
 
 @pytest.fixture(scope="module")
 def dump_path(tmp_path_factory):
     path = tmp_path_factory.mktemp("plans") / "dump.json"
-    path.write_text(json.dumps({"kind": "List", "items": dump(1000)}))
+    path.write_text(json.dumps({"kind": "List", "items": dump(NODES)}))
     return path
 
 
-@pytest.mark.parametrize("question", QUESTIONS, ids=lambda question: question.partition("(")[0])
-def test_plan_for_1000_nodes_against_loading_the_dump(question, dump_path):
-    eval(f"cluster.{question}", {"cluster": k8slab.ClusterWhatIf(dump(12)), "k8slab": k8slab})  # loads the kernels
+@pytest.fixture(scope="module")
+def _loaded_kernels():
+    if not SMALL:
+        cluster = k8slab.ClusterWhatIf(dump(12))
+        cluster.consolidate()
+        cluster.cheapest_nodes(k8slab.simulation.InstanceCatalogue.example())
+        cluster.make_room(LARGE_POD)
+
+
+@pytest.mark.usefixtures("_loaded_kernels")
+@pytest.mark.parametrize("plan", PLANS)
+def test_plan_for_1000_nodes_against_loading_the_dump(plan, dump_path):
     cluster, load_s = cpu_seconds(lambda: k8slab.ClusterWhatIf(dump_path), rounds=1)
-    answer, plan_s = cpu_seconds(lambda: eval(f"cluster.{question}", {"cluster": cluster, "k8slab": k8slab}), rounds=1)
-    assert eval(QUESTIONS[question], {"answer": answer, "nodes": 1000}), answer.summary
-    name = question.partition("(")[0]
-    report(f"{name} for 1,000 nodes, against loading the dump", f"{plan_s:.1f} s; {plan_s / load_s:.1f} times")
-    assert plan_s <= 10 * load_s
+    asked, plan_s = cpu_seconds(lambda: plan(cluster, NODES), rounds=1)
+    check_answer(asked.answer)
+    result = f"{asked.answer}; {plan_s:.1f} s; {plan_s / load_s:.1f} times"
+    report(f"{asked.name} for 1,000 nodes, against loading the dump", result)
+    assert_full_size(plan_s <= 10 * load_s)
 
 
 def test_plans_for_5000_nodes_need_less_than_3_gb(tmp_path):
-    load, *plans = ask_in_new_process(QUESTIONS, tmp_path)
-    assert max(step.gigabytes for step in plans) < 3
-    assert max(step.seconds for step in plans) <= 10 * load.seconds
+    load, *plans = ask_in_new_process(ask_for_every_plan, tmp_path)
+    assert_full_size(max(step.gigabytes for step in plans) < 3)
+    assert_full_size(max(step.seconds for step in plans) <= 10 * load.seconds)

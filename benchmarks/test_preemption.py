@@ -11,12 +11,13 @@ import pytest
 
 import k8slab
 from benchmarks.measuring import PATHS, cpu_seconds, peak_bytes
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.domain.columns import NOT_STARTED
 from tests.reference.kube.objects import Cluster as ReferenceCluster
 from tests.reference.kube.objects import Pod
 from tests.reference.kube.scenario import schedule_with_preemption
 
-NODES, PODS, MIN_RATE = 5_000, 20_000, 5_000
+NODES, PODS, MIN_RATE = sized(5_000, 150), sized(20_000, 600), 5_000
 PRIORITIES = (0, 100, 1_000, 10_000)
 # The number of pods that each baseline places.
 STEPWISE_PODS, REFERENCE_PODS = 10, 3
@@ -80,6 +81,7 @@ def test_preemption_on_a_full_cluster(benchmark: Any, objects: dict[str, list[Ob
     rate = PODS / benchmark.stats.stats.median
     print(f"\nties {ties}: {rate:,.0f} pods/s, target {MIN_RATE:,}; {len(evictions):,} pods preempted")
     assert_plausible(cluster, workload, rows, evictions)
+    check_answer(rows, len(evictions))
     row = f"preemption on a full cluster, 4 priorities, ties {ties}"
     peak = peak_bytes(lambda: k8slab.schedule(cluster, workload, ties=ties))
     print(f"peak memory {peak / 2**20:.0f} MiB, {peak / len(rows):,.0f} bytes per pod")
@@ -99,7 +101,7 @@ def test_preemption_on_a_full_cluster(benchmark: Any, objects: dict[str, list[Ob
         assert expected == as_reference(cluster, few, *placed(cluster, few, "scan", ties))
         benchmark.extra_info["plain Python"] = REFERENCE_PODS / seconds
     print({path: f"{value:,.2f}" for path, value in benchmark.extra_info.items() if path in PATHS})
-    assert rate > MIN_RATE
+    assert_full_size(rate > MIN_RATE)
 
 
 def assert_plausible(cluster: k8slab.Cluster, workload: k8slab.Workload, rows: list[int], evictions: Any) -> None:

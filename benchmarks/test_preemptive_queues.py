@@ -16,8 +16,8 @@ import pytest
 
 import k8slab
 from benchmarks.figures import publish_against
-from benchmarks.measuring import cpu_seconds, peak_bytes, report
-from benchmarks.test_cliffs import data_path
+from benchmarks.measuring import cpu_seconds, data_path, peak_bytes, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.datasets import Trace, load_trace
 from k8slab.simulation import LocalitySpeed
 
@@ -53,38 +53,41 @@ def reference_ends(trace: Trace, gpus: int, queue: str) -> list[int]:
 
 @pytest.mark.parametrize("queue", [pytest.param("tiresias", marks=pytest.mark.published), "srtf", "srsf"])
 def test_pool_against_the_reference(queue: str) -> None:
-    trace, gpus = gpu_jobs(10_000, 256), 256
+    trace, gpus = gpu_jobs(sized(10_000, 300), 256), 256
     simulate(queue, *gpu_jobs(100, gpus).pool(gpus=gpus))  # load the kernels
     expected, reference_s = cpu_seconds(partial(reference_ends, trace, gpus, queue), rounds=1)
     jobs, pool_s = cpu_seconds(partial(simulate, queue, *trace.pool(gpus=gpus)))
     assert jobs["end_s"].tolist() == expected
+    check_answer(jobs["end_s"])
     case = f"Replay {len(trace):,} generated jobs under `{queue}`, on a pool of {gpus} GPUs at 90 % load"
     if queue == "tiresias":
         publish_against("A scheduler in plain Python", case, pool_s, reference_s, limit=0.075)
     else:
         report(case, f"{pool_s:.2f} s; {reference_s / pool_s:.1f} times as fast as a scheduler in plain Python")
-    assert reference_s / pool_s >= 10
+    assert_full_size(reference_s / pool_s >= 10)
 
 
 @pytest.mark.parametrize("queue", ["srtf", "tiresias"])
 def test_ten_times_the_jobs_on_80_nodes(queue: str) -> None:
     """Under `tiresias`, the largest jobs rarely find whole nodes, so the backlog grows with the trace."""
-    small, large = (on_nodes(gpu_jobs(count, 640)) for count in (10_000, 100_000))
+    small, large = (on_nodes(gpu_jobs(count, 640)) for count in sized((10_000, 100_000), (100, 1_000)))
     _, small_s = cpu_seconds(partial(simulate, queue, *small))
     jobs, large_s = cpu_seconds(partial(simulate, queue, *large), rounds=2)
+    check_answer(jobs["end_s"])
     assert (jobs["status"] == "completed").all()
     peak = peak_bytes(partial(simulate, queue, *large))
     print(f"\n{queue}: {large_s:.1f} s, {large_s / small_s:.1f} times the time, peak {peak / 1e6:,.0f} MB", end="")
-    assert large_s / small_s <= 15
-    assert peak < 1e9
+    assert_full_size(large_s / small_s <= 15)
+    assert_full_size(peak < 1e9)
 
 
 def test_ten_times_the_nodes_with_a_speed_model() -> None:
     run = partial(simulate, "tiresias", speed=LocalitySpeed(across_nodes=0.8))
-    small, large = (on_nodes(gpu_jobs(40 * nodes, 8 * nodes, load=0.8), nodes) for nodes in (24, 240))
+    small, large = (on_nodes(gpu_jobs(40 * nodes, 8 * nodes, load=0.8), nodes) for nodes in sized((24, 240), (6, 12)))
     _, small_s = cpu_seconds(partial(run, *small))
     jobs, large_s = cpu_seconds(partial(run, *large))
+    check_answer(jobs["end_s"])
     assert (jobs["status"] == "completed").all()
     assert jobs["preemptions"].any()
     print(f"\n{large_s:.1f} s, {large_s / small_s:.1f} times the time", end="")
-    assert large_s / small_s <= 25
+    assert_full_size(large_s / small_s <= 25)

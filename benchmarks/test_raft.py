@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import raft
 from k8slab.domain.raft import Raft, RaftConfig
 
@@ -59,12 +60,13 @@ class Cluster:
 
 def test_python_core_commit_rate() -> None:
     cluster = Cluster()
-    one = max(cluster.commit(1000, 1) for _ in range(5))
-    batches = max(cluster.commit(6400, 64) for _ in range(5))
+    one = max(cluster.commit(1000, 1) for _ in range(sized(5, 1)))
+    batches = max(cluster.commit(6400, 64) for _ in range(sized(5, 1)))
+    check_answer(cluster.leader.log.applied)
     report("The Python core, 3 members", f"{one:,.0f} single commits/s; {batches:,.0f}/s in batches of 64")
-    assert batches > COMMITS_IN_BATCHES
+    assert_full_size(batches > COMMITS_IN_BATCHES)
     # A commit takes about ten steps in Python. The compiled model covers higher rates.
-    assert one > COMMITS / 6
+    assert_full_size(one > COMMITS / 6)
 
 
 def test_compiled_model_commit_rate(benchmark: Any) -> None:
@@ -75,8 +77,9 @@ def test_compiled_model_commit_rate(benchmark: Any) -> None:
     assert len(done.latency) == 100_000
     # The faster of two round trips, with one-way delays uniform from 1 to 5 ms, has a mean of 5.07 ms.
     assert done.mean == pytest.approx(5.07, abs=0.03)
+    check_answer(done.mean)
     report("The compiled replication model, 3 members", f"{speed:,.0f} single commits/s")
-    assert speed > COMMITS
+    assert_full_size(speed > COMMITS)
 
 
 def test_compiled_model_election_rate(benchmark: Any) -> None:
@@ -90,15 +93,18 @@ def test_compiled_model_election_rate(benchmark: Any) -> None:
     print(f"\n5 servers: {speed:,.0f} elections/s; 10,000 simulated and plotted in {1e4 / speed + drawn:.2f} s")
     assert elections.quantile(0.5) == pytest.approx(171.3, rel=0.1)
     assert elections.term.min() >= 2
+    check_answer(elections.quantile(0.5))
     report("The compiled election model, 5 members", f"{speed:,.0f} elections/s")
-    assert speed > ELECTIONS
-    assert 1e4 / speed + drawn < 5.0
+    assert_full_size(speed > ELECTIONS)
+    assert_full_size(1e4 / speed + drawn < 5.0)
 
 
 def test_fault_schedule_rate() -> None:
+    schedules = sized(40, 4)
     start = process_time()
-    soak = raft.soak_raft(40, workers=1, progress=False)
-    speed = 40 / (process_time() - start)
+    soak = raft.soak_raft(schedules, workers=1, progress=False)
+    speed = schedules / (process_time() - start)
     assert soak.ok
-    report(f"Fault schedules of {soak.events / 40:,.0f} events, all invariants checked", f"{speed:,.0f}/s")
-    assert speed > 5
+    check_answer(soak.events)
+    report(f"Fault schedules of {soak.events / schedules:,.0f} events, all invariants checked", f"{speed:,.0f}/s")
+    assert_full_size(speed > 5)

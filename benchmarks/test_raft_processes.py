@@ -16,14 +16,17 @@ from pathlib import Path
 from time import perf_counter, sleep
 from typing import Any
 
+import pytest
+
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.application import ConsensusManager
 from k8slab.infrastructure import SqliteLogStore
 from tests.servers.processes import Server, free_port, program, wait_until
 from tests.support.orchestrator.orchestrators import pod
 from tests.support.raft.raft_processes import ProcessCluster, run_in_threads
 
-COMMITS, VALUE_BYTES, PODS = 1600, 100, 500
+COMMITS, VALUE_BYTES, PODS = sized(1600, 32), 100, sized(500, 5)
 CLIENTS = (1, 16)
 
 
@@ -79,10 +82,12 @@ def etcd_rate(port: int, clients: int) -> float:
 
 def k8slab_rate(cluster: ProcessCluster, clients: int) -> float:
     ((seconds, committed),) = cluster.ask(cluster.leader(), "commit", COMMITS // clients, VALUE_BYTES, clients)
+    check_answer(committed)
     assert committed == COMMITS
     return COMMITS / seconds
 
 
+@pytest.mark.servers
 def test_commits_per_second_beside_etcd(tmp_path: Path) -> None:
     with ProcessCluster(tmp_path) as cluster, etcd_leader(tmp_path) as port:
         leader = cluster.leader()
@@ -91,7 +96,7 @@ def test_commits_per_second_beside_etcd(tmp_path: Path) -> None:
             ours, theirs = k8slab_rate(cluster, clients), etcd_rate(port, clients)
             name = f"Three processes on disk, {clients} writing at a time, against three etcd members (wall time)"
             report(name, f"{ours:,.0f} commits/s; {ours / theirs:.2f} times as many")
-        assert ours >= theirs
+        assert_full_size(ours >= theirs)
         start = perf_counter()
         assert len(list(cluster.ask(leader, "schedule", "pod", PODS))) == PODS
         print(f"schedule_pod: {PODS / (perf_counter() - start):,.0f} calls/s")
@@ -110,12 +115,13 @@ def longest_commit_s(path: Path, state: list[Any], *, background: bool) -> float
             times.append(perf_counter())
             sleep(0.005)
         manager.stop()
+        check_answer(len(store.load()[1].snapshot.data))
         assert store.load()[1].snapshot.data == state
     return max(later - earlier for earlier, later in pairwise(times))
 
 
 def test_pause_for_a_snapshot(tmp_path: Path) -> None:
-    state = [pod(f"pod-{number}") for number in range(20_000)]
+    state = [pod(f"pod-{number}") for number in range(sized(20_000, 100))]
     blocking, pause = (longest_commit_s(tmp_path / f"{mode}.db", state, background=mode) for mode in (False, True))
     name = "Longest time between commits during a snapshot of 20,000 `Pod` objects (wall time)"
     report(name, f"{pause * 1e3:.0f} ms; {pause / blocking:.2f} times the time of the snapshot")

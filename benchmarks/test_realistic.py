@@ -25,6 +25,7 @@ from benchmarks.generated import (
     manifest,
 )
 from benchmarks.measuring import data_path, digest, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from benchmarks.timing import Timing, cpu
 from k8slab import Cluster, Workload
 from k8slab import simulation as sim
@@ -32,6 +33,10 @@ from k8slab import simulation as sim
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump or trace lacks
 MOVES = ["pod", "outcome", "to_node"]
 BINDINGS = ["pod", "node", "bound_s"]
+# The nodes of the two dumps of a growth case.
+TENTH, WHOLE = sized((50, 500), (20, 30))
+GPU_NODES, GPU_JOBS = sized((64, 500), (32, 100))
+DAILY_LOAD_UNTIL = sized("6h", "1h")
 
 
 # -- What-if questions -------------------------------------------------------------------
@@ -153,7 +158,7 @@ def batch_work(nodes, as_jobs, policy="kube-default"):
 
 
 @cache
-def daily_load(nodes, until="6h", policy="kube-default"):
+def daily_load(nodes, until=DAILY_LOAD_UNTIL, policy="kube-default"):
     """Simulate a dump with one more Deployment per five nodes, each under an HPA, whose load rises until 14:00."""
     names = [f"web-{number}" for number in range(nodes // 5)]
     web = [
@@ -204,14 +209,14 @@ def replay(cluster, jobs, **settings):
     return cpu(job)
 
 
-def against_easy(nodes=64, jobs=500, load=0.85, columns=None, **settings):
+def against_easy(nodes=GPU_NODES, jobs=GPU_JOBS, load=0.85, columns=None, **settings):
     """Replay GPU jobs under plain `easy`, and with one more feature."""
     cluster = gpu_cluster(nodes)
     base = replay(cluster, gpu_jobs(nodes, jobs, load), queue="easy")
     return base, replay(cluster, gpu_jobs(nodes, jobs, load, **columns or {}), **{"queue": "easy", **settings})
 
 
-def with_autoscaler(nodes=64, jobs=500):
+def with_autoscaler(nodes=GPU_NODES, jobs=GPU_JOBS):
     groups = [
         sim.NodeGroup(name="gpu", instance_type=GPU_NODE_TYPE, initial=nodes // 2, min_size=nodes // 4, max_size=nodes)
     ]
@@ -221,6 +226,7 @@ def with_autoscaler(nodes=64, jobs=500):
 
 
 def overloaded(nodes, jobs, **settings):
+    nodes, jobs = sized((nodes, jobs), (nodes // 4, jobs // 10))
     return replay(gpu_cluster(nodes), gpu_jobs(nodes, jobs, load=1.5), queue="easy", **settings)
 
 
@@ -268,46 +274,49 @@ class Case(NamedTuple):
 CASES = {
     "drain-growth": Case(
         "What-if: drain a tenth of the nodes of a dump of 50 nodes",
-        lambda: (drain(50), drain(500)),
-        "faed7c603e36",
+        lambda: (drain(TENTH), drain(WHOLE)),
+        "bf3863dd43d5",
         limit=11,
     ),
     "zone-growth": Case(
-        "What-if: lose a zone of a dump of 50 nodes", lambda: (lose_zone(50), lose_zone(500)), "d3d063a93f35", limit=8
+        "What-if: lose a zone of a dump of 50 nodes",
+        lambda: (lose_zone(TENTH), lose_zone(WHOLE)),
+        "d3d063a93f35",
+        limit=8,
     ),
     "add-nodes": Case(
         "What-if: add three nodes to 200, against draining one",
-        lambda: (drain_one(200), add_nodes(200)),
+        lambda: (drain_one(sized(200, 30)), add_nodes(sized(200, 30))),
         "cf811d59a378",
         limit=4,
     ),
     "removable-growth": Case(
         "What-if: find the removable nodes of a dump of 20 nodes",
-        lambda: (removable(20), removable(200)),
+        lambda: (removable(20), removable(sized(200, 30))),
         "cc7a5139d6c8",
         limit=20,
     ),
     "dump-schedule": Case(
         "`schedule()` all pods of a dump of 500 nodes, against synthetic pods",
-        partial(schedule_dump, 500),
+        partial(schedule_dump, WHOLE),
         "f60c4b13d700",
         limit=75,
     ),
     "dump-jobs": Case(
         "An hour of a dump of 100 nodes with Jobs, against bare pods",
-        lambda: (batch_work(100, False), batch_work(100, True)),
+        lambda: (batch_work(sized(100, 20), False), batch_work(sized(100, 20), True)),
         "88352da92efb",
         limit=2.5,
     ),
     "dump-node-score": Case(
         "Six hours of a dump of 50 nodes with HPAs and a `node_score`, against none",
-        lambda: (daily_load(50), daily_load(50, policy=WITH_TETRIS)),
+        lambda: (daily_load(TENTH), daily_load(TENTH, policy=WITH_TETRIS)),
         "84721aba9a50",
         limit=2.5,
     ),
     "dump-karpenter": Case(
         "Simulate ten minutes of a dump of 50 nodes that Karpenter consolidates",
-        partial(karpenter, 50),
+        partial(karpenter, sized(50, 12)),
         "e6cff8784cb2",
         limit=48,
     ),
@@ -355,7 +364,7 @@ CASES = {
     ),
     "preemption": Case(
         "Simulate an hour of 30 overloaded nodes, with preemption among three priorities",
-        lambda: (preemption(30, (0, 0, 0)), preemption(30, (0, 10, 20))),
+        lambda: (preemption(sized(30, 4), (0, 0, 0)), preemption(sized(30, 4), (0, 10, 20))),
         "33a451f398e3",
         limit=190,
     ),
@@ -376,9 +385,10 @@ def test_ratio(name):
     report(
         f"{name}: {case.description}", f"base {base.seconds:.3f} s, case {measured.seconds:.3f} s, ratio {ratio:.1f}"
     )
-    assert base.answer + measured.answer == case.answer
+    check_answer(base.answer, measured.answer)
+    assert_full_size(base.answer + measured.answer == case.answer, f"the answer is {base.answer}{measured.answer}")
     if name.endswith("-growth"):
         publish_growth(case.description, base.seconds, measured.seconds, limit=case.limit)
     if name in DURATION_LIMITS:
         publish_duration(case.description, measured.seconds, limit=DURATION_LIMITS[name])
-    assert ratio <= case.limit
+    assert_full_size(ratio <= case.limit)

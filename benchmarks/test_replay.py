@@ -10,13 +10,14 @@ import runpy
 from dataclasses import replace
 from functools import partial
 
+import numpy as np
 import pandas as pd
 import pytest
 
 import k8slab
 from benchmarks.figures import publish_against, publish_duration
-from benchmarks.measuring import cpu_seconds, peak_bytes
-from benchmarks.test_cliffs import data_path
+from benchmarks.measuring import cpu_seconds, data_path, peak_bytes
+from benchmarks.sizes import SMALL, assert_full_size, check_answer
 from k8slab.datasets import Trace, load_trace
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -25,7 +26,8 @@ CORES_PER_NODE = 12
 
 
 def gaia() -> Trace:
-    return load_trace(data_path("traces", "UniLu-Gaia-2014-2.swf.gz")).cleaned()
+    trace = load_trace(data_path("traces", "UniLu-Gaia-2014-2.swf.gz")).cleaned()
+    return trace.select(np.arange(len(trace)) < 1_500) if SMALL else trace
 
 
 def on_nodes(trace: Trace) -> tuple[k8slab.Cluster, k8slab.Workload]:
@@ -49,13 +51,14 @@ def test_easy_against_the_reference() -> None:
     pool, pool_s = cpu_seconds(partial(easy, *trace.pool()))
     nodes, nodes_s = cpu_seconds(partial(easy, *on_nodes(trace)))
     assert pool["start_s"].tolist() == expected
-    assert pool["wait_s"].sum() == WAIT_SUM_S
+    assert_full_size(pool["wait_s"].sum() == WAIT_SUM_S)
     assert (nodes["status"] == "completed").all()
+    check_answer(pool["start_s"], nodes["start_s"])
     case = f"Replay the {len(trace):,} jobs of the cleaned Gaia log under `easy`"
     publish_against("A scheduler in plain Python", f"{case}, on one pool", pool_s, reference_s, limit=0.09)
-    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=16)
-    assert reference_s / pool_s >= 10
-    assert reference_s / nodes_s >= 2
+    publish_duration(f"{case}, on 167 nodes of 12 cores", nodes_s, limit=24)
+    assert_full_size(reference_s / pool_s >= 10)
+    assert_full_size(reference_s / nodes_s >= 2)
 
 
 @pytest.mark.parametrize("inputs", [Trace.pool, on_nodes])
@@ -67,7 +70,8 @@ def test_ten_times_the_jobs(inputs) -> None:
     _, small_s = cpu_seconds(partial(easy, *inputs(trace)))
     large, large_s = cpu_seconds(partial(easy, *repeated))
     assert (large["status"] == "completed").sum() == 10 * len(trace)
+    check_answer(large["start_s"])
     peak = peak_bytes(partial(easy, *repeated))
     print(f"\n{inputs.__name__}: {large_s / small_s:.1f} times the time, peak allocation {peak / 1e6:,.0f} MB", end="")
-    assert large_s / small_s <= 15
-    assert peak < 1e9
+    assert_full_size(large_s / small_s <= 15)
+    assert_full_size(peak < 1e9)

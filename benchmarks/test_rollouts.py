@@ -9,9 +9,10 @@ import pytest
 import k8slab
 from benchmarks.figures import publish_duration
 from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec, running
 
-NODES, DEPLOYMENTS = 100, 200
+NODES, DEPLOYMENTS = sized(100, 9), sized(200, 10)
 
 
 @pytest.mark.published
@@ -38,7 +39,8 @@ def test_rollout_of_every_deployment_costs_at_most_five_zone_losses(benchmark: A
     assert (lost.ok, rolled.ok) == (True, True)
     assert len(rolled.moved) == pods
     assert rolled.rollouts["rollout"].tolist() == ["complete"] * DEPLOYMENTS
+    check_answer(rolled.pods[["pod", "outcome", "to_node"]])
     report("Read the dump and lose a zone", f"{lost_s:.2f} s, or {further_s:.2f} s as a further question")
     case = f"What-if: read a dump of {NODES} nodes, and roll out its {DEPLOYMENTS} Deployments ({pods:,} pods)"
     publish_duration(case, rolled_s, limit=45)
-    assert rolled_s <= 5 * lost_s
+    assert_full_size(rolled_s <= 5 * lost_s)

@@ -12,11 +12,12 @@ import pytest
 import k8slab
 from benchmarks.measuring import cpu_seconds, digest
 from benchmarks.objects import HARD, HOSTNAME, SOFT, ZONE, deployments, no_constraints, spread
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.experiments.scheduling.placement import build_columns
 
-NODES, PODS = 5_000, 20_000
+NODES, PODS = sized(5_000, 500), sized(20_000, 1_000)
 # The number of pods that each baseline places.
-SCANNED_PODS, STEPWISE_PODS = 4_000, 100
+SCANNED_PODS, STEPWISE_PODS = sized(4_000, 200), sized(100, 20)
 BY_ZONE_AND_HOST = spread({"topologyKey": ZONE, **HARD}, {"topologyKey": HOSTNAME, **SOFT})
 # The pods' constraints, and the minimum speedup of a 10 % sample over the full scan.
 ROWS = {"no constraints": (no_constraints, 3.0), "hard zone spread, soft hostname spread": (BY_ZONE_AND_HOST, 3.0)}
@@ -52,15 +53,16 @@ def test_sampling_speedup(benchmark: Any, name: str) -> None:
     rates["exact fast path"] = PODS / seconds
     assert digest(scanned.node_rows) == digest(engine.node_rows[:SCANNED_PODS])
     benchmark.extra_info.update(nodes=NODES, pods=PODS, digest=digest(placement.node_rows), rates=rates)
+    check_answer(placement.node_rows)
     summary = ", ".join(f"{way} {rate:,.0f}" for way, rate in rates.items())
     print(f"\n{name}: {summary} pods/s; sampled is {rates['sampled'] / rates['full scan']:.1f} times the full scan")
-    assert rates["sampled"] > min_speedup * rates["full scan"]
+    assert_full_size(rates["sampled"] > min_speedup * rates["full scan"])
 
 
 def test_cost_grows_with_sample_size() -> None:
     """CPU time per pod against the sampled percentage of 10,000 nodes."""
     cluster = k8slab.Cluster.synthetic(nodes=10_000, zones=3, seed=0)
-    workload = k8slab.Workload.synthetic(pods=4_000, classes=100, seed=0, cluster=cluster)
+    workload = k8slab.Workload.synthetic(pods=sized(4_000, 100), classes=100, seed=0, cluster=cluster)
     inputs, each = build_columns(cluster, workload), {}
     for percentage in (5, 10, 20, 40, 80):
         policy = k8slab.policy("kube-default").sampled(percentage)
@@ -68,6 +70,7 @@ def test_cost_grows_with_sample_size() -> None:
         decisions, seconds = cpu_seconds(lambda policy=policy: policy.place(*inputs, path="scan"))
         visited = np.diff([*decisions.starts.tolist(), decisions.next_start]) % len(cluster)
         assert statistics.median(visited.tolist()) == 100 * percentage
+        check_answer(decisions.node_rows)
         each[percentage] = 1e6 * seconds / len(workload)
     print("\n" + ", ".join(f"{share} %: {cost:.1f} us per pod" for share, cost in each.items()))
-    assert each[5] < each[80] / 4
+    assert_full_size(each[5] < each[80] / 4)

@@ -16,6 +16,7 @@ import pytest
 
 import k8slab
 from benchmarks.baselines import numpy_scan, python_loop
+from benchmarks.sizes import assert_full_size, check_answer, sized
 
 ROOT = Path(__file__).parent.parent
 CLASSES = 100
@@ -29,6 +30,7 @@ def inputs(nodes: int, pods: int) -> tuple[k8slab.Cluster, k8slab.Workload]:
 
 def assert_sound(placement: k8slab.Placement, pods: int) -> None:
     """Check that every pod is placed and that no node is overcommitted."""
+    check_answer(placement.node_rows)
     assert placement.placed == pods
     assert (placement.requested() <= placement.cluster.allocatable).all()
 
@@ -36,6 +38,7 @@ def assert_sound(placement: k8slab.Placement, pods: int) -> None:
 @pytest.mark.parametrize("policy", ["most-allocated", "least-allocated", "kube-default", "best-fit"])
 @pytest.mark.parametrize("nodes", [1_000, 5_000])
 def test_schedule(benchmark: Any, nodes: int, policy: str) -> None:
+    nodes = sized(nodes, nodes // 10)
     cluster, workload = inputs(nodes, 10 * nodes)
     placement = benchmark.pedantic(k8slab.schedule, (cluster, workload, policy), rounds=5, warmup_rounds=1)
     assert_sound(placement, 10 * nodes)
@@ -57,23 +60,24 @@ BASELINES: dict[str, tuple[Callable[..., Any], int, int, int]] = {
 @pytest.mark.parametrize("policy", ["most-allocated", "least-allocated"])
 def test_speedup_over_python_and_numpy(benchmark: Any, policy: str) -> None:
     """5,000 nodes and 100 classes, with equal placements."""
-    cluster, workload = inputs(5_000, 500_000)
+    cluster, workload = inputs(*sized((5_000, 500_000), (200, 2_000)))
     placement = benchmark.pedantic(k8slab.schedule, (cluster, workload, policy), rounds=5, warmup_rounds=1)
-    assert_sound(placement, 500_000)
-    ours = 500_000 / benchmark.stats.stats.median
+    assert_sound(placement, len(workload))
+    ours = len(workload) / benchmark.stats.stats.median
     print(f"\n{policy}: {ours:,.0f} pods/s")
     row = f"{policy}, 100 classes"
     benchmark.extra_info.update(row=row, nodes=5_000, pods=500_000, path=placement.path, engine=ours)
     slow = []
     for name, (baseline, pods, rounds, min_speedup) in BASELINES.items():
         rate = pods / statistics.median(
-            timed(baseline(cluster, workload, pods, policy), placement.node_rows[:pods].tolist()) for _ in range(rounds)
+            timed(baseline(cluster, workload, pods, policy), placement.node_rows[:pods].tolist())
+            for _ in range(sized(rounds, 1))
         )
         benchmark.extra_info[name] = rate
         print(f"    {name}: {rate:,.0f} pods/s; {ours / rate:,.0f} times, target {min_speedup:,}")
         if ours < min_speedup * rate:
             slow.append(name)
-    assert not slow, f"too slow against {slow}, see above"
+    assert_full_size(not slow, f"too slow against {slow}, see above")
 
 
 def timed(place: Callable[[], list[int]], expected: list[int]) -> float:
@@ -89,9 +93,10 @@ MILLION = """
 import json, sys, time
 import numpy as np
 import k8slab
+nodes = int(sys.argv[3])
 start = time.perf_counter()
-cluster = k8slab.Cluster.synthetic(nodes=100_000, zones=3, seed=0)
-workload = k8slab.Workload.synthetic(pods=1_000_000, classes=100, seed=0)
+cluster = k8slab.Cluster.synthetic(nodes=nodes, zones=3, seed=0)
+workload = k8slab.Workload.synthetic(pods=10 * nodes, classes=100, seed=0)
 made = time.perf_counter()
 placement = k8slab.schedule(cluster, workload, policy=sys.argv[1])
 done = time.perf_counter()
@@ -108,11 +113,12 @@ def test_a_million_pods_on_a_hundred_thousand_nodes(benchmark: Any, tmp_path: Pa
     """In a new interpreter with cached kernels: under 10 s, and under 2 GB including the inputs."""
     warm, small = inputs(1_000, 10_000)
     k8slab.schedule(warm, small, policy, path="tree")
+    nodes = sized(100_000, 1_000)
     rows = tmp_path / "rows.npy"
     results: list[dict[str, float]] = []
 
     def run() -> None:
-        command = [sys.executable, "-c", MILLION, policy, str(rows)]
+        command = [sys.executable, "-c", MILLION, policy, str(rows), str(nodes)]
         results.append(json.loads(subprocess.run(command, cwd=ROOT, check=True, capture_output=True).stdout))
 
     benchmark.pedantic(run, rounds=3)
@@ -121,13 +127,14 @@ def test_a_million_pods_on_a_hundred_thousand_nodes(benchmark: Any, tmp_path: Pa
     benchmark.extra_info.update(schedule_s=schedule_s, peak_bytes=peak, inputs_s=results[0]["inputs_s"])
     print(f"\n{policy}: {schedule_s:.2f} s, {1_000_000 / schedule_s:,.0f} pods/s, {peak / 2**20:,.0f} MiB")
 
-    cluster = k8slab.Cluster.synthetic(nodes=100_000, zones=3, seed=0)
-    workload = k8slab.Workload.synthetic(pods=1_000_000, classes=100, seed=0)
+    cluster = k8slab.Cluster.synthetic(nodes=nodes, zones=3, seed=0)
+    workload = k8slab.Workload.synthetic(pods=10 * nodes, classes=100, seed=0)
     node_rows = np.load(rows)
     assert (node_rows >= 0).all()
-    requested = np.zeros((100_000, 3), dtype=np.int64)
+    check_answer(node_rows)
+    requested = np.zeros((nodes, 3), dtype=np.int64)
     np.add.at(requested, node_rows, workload.requests)
     assert (requested <= cluster.allocatable.T).all()
     assert node_rows[:200].tolist() == numpy_scan(cluster, workload, 200, policy)()
-    assert schedule_s < 10.0
-    assert peak < 2e9
+    assert_full_size(schedule_s < 10.0)
+    assert_full_size(peak < 2e9)

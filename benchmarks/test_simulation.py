@@ -12,6 +12,7 @@ import pytest
 
 from benchmarks.baselines import balanced_allocation, least_allocated, resource_fit, select_lowest
 from benchmarks.figures import publish_against, publish_duration
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab import Cluster, Simulation, Workload, policy
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
@@ -32,17 +33,20 @@ from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, M
 from k8slab.simulation.runtime.engine import new_world
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 
-NODES, CONCURRENT_PODS = 5_000, 28_000
-BASELINE_PODS = 3_000  # each costs the baseline one scan
+NODES, CONCURRENT_PODS = sized(5_000, 100), sized(28_000, 560)
+BASELINE_PODS = sized(3_000, 300)  # each costs the baseline one scan
 MIN_SPEEDUP = 23  # half of what a heap of generators gives, which is the faster baseline
 MAX_WEEK_S = 60
+# At the small size, there are this many times fewer arrivals, and a simulated day with controllers is shorter.
+SHRINK = sized(1, 50)
+DAY_S = sized(86_400.0, 3_600.0)
 
 
 def setup(pods: int, days: float) -> Simulation:
     """Return a simulation of `pods` arrivals over `days` days, with 28,000 running in the steady state."""
     cluster = Cluster.synthetic(nodes=NODES, seed=0)
-    shapes = Workload.synthetic(pods=30_000, classes=100, cluster=cluster, seed=0)
-    every = days * 86_400 / pods
+    shapes = Workload.synthetic(pods=30_000 // SHRINK, classes=100, cluster=cluster, seed=0)
+    every = SHRINK * days * 86_400 / pods
     stream = PodStream("batch", shapes, Poisson(every), Exponential(CONCURRENT_PODS * every))
     return Simulation(cluster, stream)
 
@@ -123,14 +127,15 @@ def test_arrivals_and_completions(pods, record_property):
     seconds = time.process_time() - start
     record_property("us_per_pod", 1e6 * seconds / pods)
     print(f"{pods:,} pods: {seconds:.2f} s of CPU, {1e6 * seconds / pods:.1f} us per pod")
+    check_answer(run.frames.pods["node"])
     arrived = run.metrics["pods_arrived"][0]
-    assert arrived == pytest.approx(pods, rel=0.02)
+    assert_full_size(arrived == pytest.approx(pods, rel=0.02))
     assert run.metrics["pods_placed"][0] == arrived
 
 
 def full_simulation(days: float) -> Simulation:
     """Return the week with 200 Deployments that have probes, budgets and HPAs, and with eight kinds of faults."""
-    names = [f"web-{number:03d}" for number in range(200)]
+    names = [f"web-{number:03d}" for number in range(sized(200, 8))]
     web = [
         Deployment(
             name,
@@ -169,7 +174,7 @@ def test_week_with_all_controllers(days, record_property):
     simulation = full_simulation(days)
     simulation.run("5m")  # compiles
     start = time.process_time()
-    run = simulation.run(days * 86_400.0)
+    run = simulation.run(days * DAY_S)
     seconds = time.process_time() - start
     events = run.journal_entries + sum(len(run.frames[name]) for name in ("healing", "health", "scaling", "faults"))
     peak_gb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1e6
@@ -177,12 +182,13 @@ def test_week_with_all_controllers(days, record_property):
     each = 1e6 * seconds / events
     print(f"{days:g} days: {seconds:.1f} s of CPU, {events:,} events, {each:.0f} us each; {peak_gb:.2f} GB")
     assert run.metrics["pods_placed"][0] == run.metrics["pods_arrived"][0]
-    assert {"restart", "evict"} <= set(run.frames.healing["action"])
+    assert_full_size({"restart", "evict"} <= set(run.frames.healing["action"]))
+    check_answer(run.frames.pods["node"], run.frames.healing["action"], len(run.frames.scaling))
     if days == 7:
         case = "Simulate a week of 5,000 nodes and 500,000 pods without constraints, with 200 HPAs, probes and faults"
         publish_duration(case, seconds, limit=650)
-    assert peak_gb < 2
-    assert seconds < MAX_WEEK_S * max(1.0, days / 7)
+    assert_full_size(peak_gb < 2)
+    assert_full_size(seconds < MAX_WEEK_S * max(1.0, days / 7))
 
 
 @pytest.mark.parametrize("model", [pytest.param(simpy_model, marks=pytest.mark.published), generator_model])
@@ -192,7 +198,7 @@ def test_speedup_over_event_loop(model):
     simulation = setup(500_000, 7).replaced(policy=policy("kube-default").with_ties("lowest"))
     simulation.run("1s")
     spent = []
-    for _ in range(3):
+    for _ in range(sized(3, 1)):
         start = time.process_time()
         run = simulation.run("1d")
         spent.append((time.process_time() - start) / run.metrics["pods_placed"][0])
@@ -205,7 +211,8 @@ def test_speedup_over_event_loop(model):
     print(f"{model.__name__}: k8slab {1e6 * ours:.1f} us per pod, baseline {1e6 * theirs:.1f} us: {times:.0f} times")
     names = simulation.cluster.names
     assert run.frames.pods["node"].tolist()[:BASELINE_PODS] == [names[row] for row in pods.chosen]
+    check_answer(pods.chosen)
     if model is simpy_model:
         case = f"Simulate {BASELINE_PODS:,} arrivals and completions on 5,000 nodes, at the mean cost per pod of a day"
         publish_against("SimPy with NumPy", case, ours * BASELINE_PODS, theirs * BASELINE_PODS, limit=0.033)
-    assert times > MIN_SPEEDUP
+    assert_full_size(times > MIN_SPEEDUP)

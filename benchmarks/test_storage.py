@@ -18,19 +18,21 @@ import psycopg
 import pytest
 
 from benchmarks.measuring import report
+from benchmarks.sizes import check_answer, sized
 from k8slab import KubernetesOrchestrator, Node, NodeState, Pod, PodPhase
 from k8slab.domain.columns import Codes
 from k8slab.infrastructure import SqlStorage
 from tests.servers.databases import Postgres
 
 pytestmark = pytest.mark.servers
-CALLS = 1_000
+CALLS = sized(1_000, 20)
+NODES, PODS = sized((5_000, 150_000), (50, 1_500))
 RESTART = """
 import sys
 from k8slab import KubernetesOrchestrator
 from k8slab.infrastructure import SqlStorage
 with KubernetesOrchestrator(storage=SqlStorage(sys.argv[1]), background=False) as orchestrator:
-    assert orchestrator.get_pod_status("pod-149999").node_id
+    assert orchestrator.get_pod_status(sys.argv[2]).node_id
 print(next(line.split()[1] for line in open("/proc/self/status") if line.startswith("VmHWM")))
 """
 
@@ -56,6 +58,7 @@ def add_nodes(orchestrator: KubernetesOrchestrator, count: int) -> None:
 @pytest.mark.parametrize("nodes", [500, 5_000])
 def test_schedule_pod(benchmark: Any, postgres: Postgres, nodes: int) -> None:
     """Target: at most twice the sum of the in-memory call and a one-row commit."""
+    nodes = sized(nodes, nodes // 100)
     url = postgres.new_database()
     times: dict[str, list[float]] = {"in memory": [], "commit": [], "on PostgreSQL": []}
     with (
@@ -78,6 +81,7 @@ def test_schedule_pod(benchmark: Any, postgres: Postgres, nodes: int) -> None:
                 times["commit"].append(seconds(bare.execute, "INSERT INTO bare VALUES (%s, %s)", row)[1])
 
         benchmark.pedantic(run, rounds=1)
+        check_answer([pod.node_id for pod in durable.pods.list_pods()])
     ms = {path: round(1e3 * statistics.median(found), 3) for path, found in times.items()}
     ratio = ms["on PostgreSQL"] / (ms["in memory"] + ms["commit"])
     benchmark.extra_info.update(ms, ratio=ratio)
@@ -103,7 +107,7 @@ def fill(url: str, nodes: int, pods: int) -> None:
 def test_restart(benchmark: Any, postgres: Postgres) -> None:
     """Target: at most 5 times a plain fetch of the rows, and under 1 GB."""
     url = postgres.new_database()
-    fill(url, 5_000, 150_000)
+    fill(url, NODES, PODS)
 
     def fetch() -> int:
         with psycopg.connect(url) as connection:
@@ -114,11 +118,12 @@ def test_restart(benchmark: Any, postgres: Postgres) -> None:
 
     def run() -> tuple[float, float]:
         fetches, restarts = [], []
-        for _ in range(5):
+        for _ in range(sized(5, 1)):
             rows, fetch_s = seconds(fetch)
             orchestrator, restart_s = seconds(restart)
             with orchestrator:
-                assert (rows, np.count_nonzero(orchestrator.pods.state.pod_node >= 0)) == (155_000, 150_000)
+                assert (rows, np.count_nonzero(orchestrator.pods.state.pod_node >= 0)) == (NODES + PODS, PODS)
+            check_answer(rows)
             fetches.append(fetch_s)
             restarts.append(restart_s)
             del orchestrator
@@ -126,7 +131,7 @@ def test_restart(benchmark: Any, postgres: Postgres) -> None:
         return min(fetches), min(restarts)
 
     fetch_s, restart_s = benchmark.pedantic(run, rounds=1)
-    peak_mb = int(subprocess.check_output([sys.executable, "-c", RESTART, url])) * 1024 / 1e6
+    peak_mb = int(subprocess.check_output([sys.executable, "-c", RESTART, url, f"pod-{PODS - 1}"])) * 1024 / 1e6
     benchmark.extra_info.update(fetch_s=fetch_s, restart_s=restart_s, ratio=restart_s / fetch_s, peak_mb=peak_mb)
     name = "A restart on PostgreSQL with 5,000 nodes and 150,000 pods, against a fetch of their rows (wall time)"
     report(name, f"{restart_s:.1f} s; {restart_s / fetch_s:.1f} times; {peak_mb:.0f} MB")

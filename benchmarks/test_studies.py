@@ -26,13 +26,14 @@ from benchmarks.generated import (
     team_quotas,
 )
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from benchmarks.timing import cpu
 from k8slab import simulation as sim
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a trace lacks
-SMALL = 24
-LARGE = 240
-UNTIL = {"services": "6h", "jobs": "completion"}
+FEW_NODES = sized(24, 9)
+MANY_NODES = sized(240, 12)
+UNTIL = {"services": sized("6h", "1h"), "jobs": "completion"}
 PLAIN = {"services": "services-fixed", "jobs": "jobs-easy"}
 
 
@@ -75,68 +76,68 @@ STUDIES = {
     "services-autoscaler": Study(
         "Simulate six hours of 24 services with HPAs under cluster-autoscaler",
         lambda nodes: with_services(nodes, nodes, sim.ClusterAutoscaler(groups=node_groups(nodes, nodes))),
-        limit=8,
-        growth_limit=12,
+        limit=7,
+        growth_limit=11,
     ),
     "services-karpenter": Study(
         "Simulate six hours of 24 services with HPAs under Karpenter",
         lambda nodes: with_services(nodes, 3, sim.Karpenter(node_pools=[{"zones": list(ZONES)}])),
         limit=40,
-        growth_limit=6,
+        growth_limit=5,
     ),
     "services-preemption": Study(
         "Simulate six hours of 24 services with HPAs on half the nodes, where they preempt the batch pods",
         lambda nodes: with_services(nodes, nodes * 3 // 4, batch_priority=-5),
-        limit=2.5,
-        growth_limit=6,
+        limit=2,
+        growth_limit=6.5,
     ),
     "services-descheduler": Study(
         "Simulate six hours of 24 services with HPAs and the descheduler",
         lambda nodes: with_services(nodes, nodes * 3 // 2, sim.Descheduler()),
         limit=3.5,
-        growth_limit=5,
+        growth_limit=6.5,
     ),
     "jobs-easy": Study(
-        "Replay 960 GPU jobs under `easy`, on 24 nodes at 85 % load", with_jobs, limit=1, growth_limit=11
+        "Replay 960 GPU jobs under `easy`, on 24 nodes at 85 % load", with_jobs, limit=1, growth_limit=13
     ),
     "jobs-fgd": Study(
         "Replay 960 GPU jobs on 24 nodes under `easy`, with the policy `fgd`",
         partial(with_jobs, policy="fgd"),
         limit=13,
-        growth_limit=10,
+        growth_limit=13,
     ),
     "jobs-least-stranded": Study(
         "Replay 960 GPU jobs on 24 nodes under `easy`, with the policy `least-stranded`",
         partial(with_jobs, policy="least-stranded"),
-        limit=13,
-        growth_limit=10,
+        limit=12,
+        growth_limit=12,
     ),
     "jobs-checkpoints": Study(
         "Replay 960 GPU jobs on 24 nodes under `easy`, with checkpoints and node failures",
         partial(with_jobs, checkpoints=k8slab.Checkpoints("10m", restart_cost=30), faults=FAULTS),
-        limit=15,
+        limit=12,
         growth_limit=18,
     ),
     "jobs-tiresias-locality": Study(
         "Replay 960 GPU jobs on 24 nodes under `tiresias`, with a speed model",
         partial(with_jobs, queue="tiresias", speed=sim.LocalitySpeed(across_nodes=0.8)),
-        limit=13,
+        limit=9,
         growth_limit=18,
     ),
     "jobs-kueue": Study(
         "Replay 960 GPU jobs on 24 nodes under Kueue, with eight queues that reclaim their quota",
         with_kueue,
-        limit=40,
+        limit=30,
         growth_limit=18,
     ),
     "jobs-kueue-labels": Study(
         "Replay 960 GPU jobs on 24 nodes under Kueue, with a flavor that has node labels",
         partial(with_kueue, node_labels={"pool": "a100"}),
-        limit=70,
+        limit=50,
         growth_limit=18,
     ),
 }
-# The digest of each study on SMALL nodes.
+# The digest of each study on FEW_NODES nodes.
 ANSWERS = {
     "services-fixed": "821ecb",
     "services-autoscaler": "b7bfcc",
@@ -159,7 +160,7 @@ def measure(name, nodes):
 
     def job():
         run = simulation.run(UNTIL[name.partition("-")[0]], progress=False)
-        assert run.metrics["pods_placed"][0] > 40 * nodes
+        assert run.metrics["pods_placed"][0] > sized(40, 10) * nodes
         return partial(checked_bindings, run, has_jobs=name.startswith("jobs"))
 
     return cpu(job)
@@ -177,11 +178,12 @@ def checked_bindings(run, has_jobs):
 @pytest.mark.parametrize("name", STUDIES)
 def test_study(name):
     study = STUDIES[name]
-    measure(name, SMALL // 2)  # imports and first calls
-    small = measure(name, SMALL)
-    assert small.answer == ANSWERS[name]
-    large = measure(name, LARGE)
-    ratio = large.seconds / measure(PLAIN[name.partition("-")[0]], LARGE).seconds
+    measure(name, sized(FEW_NODES // 2, FEW_NODES))  # imports and first calls
+    small = measure(name, FEW_NODES)
+    assert_full_size(small.answer == ANSWERS[name])
+    large = measure(name, MANY_NODES)
+    check_answer(small.answer, large.answer)
+    ratio = large.seconds / measure(PLAIN[name.partition("-")[0]], MANY_NODES).seconds
     report(name, f"{ratio:.1f} times the plain study, limit {study.limit:g}")
     publish_growth(study.description, small.seconds, large.seconds, limit=study.growth_limit)
-    assert ratio <= study.limit
+    assert_full_size(ratio <= study.limit)

@@ -24,6 +24,7 @@ from benchmarks.objects import (
     spread,
     zone_affinity,
 )
+from benchmarks.sizes import sized
 
 in_cpu_time = pytest.mark.benchmark(timer=time.process_time)
 NODES = 10_000
@@ -31,9 +32,11 @@ NODES = 10_000
 
 def measure_synthetic(benchmark: Any, nodes: int, pods: int, classes: int, **info: Any) -> None:
     """Measure pods that fill 80 % of a cluster. Each baseline places about one second's worth of them."""
+    nodes, pods, classes = sized((nodes, pods, classes), (nodes // 100, pods // 100, -(-classes // 100)))
     cluster = k8slab.Cluster.synthetic(nodes=nodes, seed=0)
     workload = k8slab.Workload.synthetic(pods=pods, classes=classes, seed=0, cluster=cluster)
     looped, vectorized, scanned = 1_000_000 // nodes, max(10_000_000 // nodes, 200), max(50_000_000 // nodes, 1_000)
+    looped, vectorized = sized((looped, vectorized), (20, 50))
     baselines = [
         Baseline("plain Python", looped, lambda: python_loop(cluster, workload, looped, "kube-default")()),
         Baseline("numpy", vectorized, lambda: numpy_scan(cluster, workload, vectorized, "kube-default")()),
@@ -80,11 +83,11 @@ PLUGINS: dict[str, tuple[SpecFactory, bool]] = {
 def test_against_plugins(benchmark: Any, name: str) -> None:
     """5,000 nodes and 20,000 pods of 100 Deployments. Each step activates one more plugin."""
     spec_of, tainted = PLUGINS[name]
-    inputs = deployments(5_000, 100, 20_000, spec_of, tainted=tainted)
+    inputs = deployments(sized(5_000, 100), 100, sized(20_000, 1_000), spec_of, tainted=tainted)
     baselines = [
         Baseline("plain Python", 5, lambda: inputs.place_by_reference(5), rounds=1),
         library_baseline("stepwise", inputs.cluster, inputs.workload, 50),
-        library_baseline("scan", inputs.cluster, inputs.workload, 2_000),
+        library_baseline("scan", inputs.cluster, inputs.workload, sized(2_000, 200)),
     ]
     placement = measure(benchmark, inputs.cluster, inputs.workload, baselines, classes=100, sweep="plugins", x=name)
-    assert placement.placed == 20_000
+    assert placement.placed == len(inputs.workload)

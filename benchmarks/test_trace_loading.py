@@ -12,10 +12,11 @@ import pytest
 
 from benchmarks.figures import publish_against
 from benchmarks.measuring import cpu_seconds, report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.datasets import load_trace
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-ROWS = 1_000_000
+ROWS = sized(1_000_000, 2_000)
 # A new process's peak includes the interpreter and Arrow's buffers, which tracemalloc does not see.
 PEAK_KIB = """
 import re, sys, k8slab
@@ -65,6 +66,7 @@ def test_million_rows_load_against_read_csv(tmp_path, kind) -> None:
     _, pandas_s = cpu_seconds(partial(pd.read_csv, path, sep=separator), rounds=2)
     trace, trace_s = cpu_seconds(partial(load_trace, path), rounds=2)
     assert (len(trace), trace.jobs["duration_s"].sum()) == (ROWS, run_s)
+    check_answer(trace.jobs[["submit_s", "duration_s", "gpu_milli"]])
     peak = int(subprocess.check_output([sys.executable, "-W", "ignore", "-c", PEAK_KIB, path])) * 1024
     result = f"{trace_s / pandas_s:.1f} times `pandas.read_csv` ({trace_s:.1f} s), peak {peak / 1e6:,.0f} MB"
     report(f"Load 1,000,000 rows ({kind}, {path.stat().st_size / 1e6:.0f} MB)", result)
@@ -72,5 +74,5 @@ def test_million_rows_load_against_read_csv(tmp_path, kind) -> None:
         case = f"Read a job trace of {ROWS:,} rows in the Helios format"
         publish_against("`pandas.read_csv`, which only parses it", case, trace_s, pandas_s, limit=6)
     # sacct's durations and resource lists are text, which takes longer to parse.
-    assert trace_s / pandas_s <= (12 if kind == "sacct" else 5)
-    assert peak < 1e9
+    assert_full_size(trace_s / pandas_s <= (12 if kind == "sacct" else 5))
+    assert_full_size(peak < 1e9)

@@ -12,9 +12,10 @@ import pytest
 
 from benchmarks.figures import publish_against
 from benchmarks.measuring import report
+from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.kernels.utilization import usage
 
-PODS, NODES, ZONES, NAMESPACES, RESOURCES = 1_000_000, 100_000, 3, 200, 3
+PODS, NODES, ZONES, NAMESPACES, RESOURCES = sized(1_000_000, 10_000), sized(100_000, 1_000), 3, 200, 3
 AMOUNTS, KEYS = ["cpu", "memory", "pods"], ("node", "zone", "namespace")
 
 
@@ -71,6 +72,7 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
         named = expected.reindex([f"{key}-{i}" for i in range(found.shape[1])], fill_value=0)
         np.testing.assert_array_equal(found, named.to_numpy().T)
 
+    check_answer(*sums)
     numbered = pods.assign(**{key: pods[key].str.rsplit("-").str[-1].astype("int32") for key in KEYS})
     ours, names, numbers = (
         benchmark.stats.stats.min,
@@ -82,5 +84,5 @@ def test_usage_of_a_million_pods(benchmark: Any, columns: dict[str, Any]) -> Non
     report("Requests of a million pods by node, zone and namespace, against pandas (wall time)", result)
     case = "Sum the requests of a million pods by node, zone and namespace (wall time)"
     publish_against("pandas, with integer keys", case, ours, numbers, limit=0.13)
-    assert ours < 0.020, f"{1000 * ours:.1f} ms for a million pods; expected less than 20"
-    assert names > 20 * ours, f"pandas took {names / ours:.1f} times as long; expected 20"
+    assert_full_size(ours < 0.020, f"{1000 * ours:.1f} ms for a million pods; expected less than 20")
+    assert_full_size(names > 20 * ours, f"pandas took {names / ours:.1f} times as long; expected 20")

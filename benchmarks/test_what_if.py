@@ -5,15 +5,16 @@ from __future__ import annotations
 import os
 import time
 from dataclasses import replace
+from fractions import Fraction
 from typing import Any
 
-import numpy as np
 import pytest
 
 import k8slab
 from benchmarks.measuring import digest
+from benchmarks.sizes import assert_full_size, check_answer, sized
 
-NODES, PODS, VARIANTS = 5_000, 100_000, 16
+NODES, PODS, VARIANTS = sized(5_000, 100), sized(100_000, 2_000), 16
 
 
 def variants(kind: str) -> dict[str, dict[str, Any]]:
@@ -32,7 +33,7 @@ def variants(kind: str) -> dict[str, dict[str, Any]]:
 def wall_seconds(run: Any, rounds: int = 3) -> tuple[Any, float]:
     """Return the result of `run` and its shortest wall-clock time in seconds."""
     found, times = None, []
-    for _ in range(rounds):
+    for _ in range(sized(rounds, 1)):
         start = time.perf_counter()
         found = run()
         times.append(time.perf_counter() - start)
@@ -60,15 +61,16 @@ def test_sixteen_variants_in_one_call(benchmark: Any, kind: str) -> None:
         hashes = [digest(each.node_rows) for each in separate]
         assert [digest(each.node_rows) for each in found.placements.values()] == hashes
         assert found.frame["placed"].tolist() == [each.placed for each in separate]
+    check_answer(hashes)
     assert len(set(hashes)) > VARIANTS // 2
     benchmark.extra_info.update(nodes=NODES, pods=PODS, variants=VARIANTS, seconds=timings, cores=cores)
     benchmark.pedantic(at_once, (cores,), rounds=1)
     ways = ", ".join(f"{way} {seconds:.2f} s" for way, seconds in timings.items())
     print(f"\n{VARIANTS} {kind} of {PODS:,} pods on {NODES:,} nodes: {ways}")
     # what_if() also computes the metrics frame, which schedule() does not.
-    assert timings["1 at a time"] < 1.4 * separate_s
+    assert_full_size(timings["1 at a time"] < 1.4 * separate_s)
     if cores > 1:
-        assert timings[f"{cores} at a time"] < 0.7 * separate_s
+        assert_full_size(timings[f"{cores} at a time"] < 0.7 * separate_s)
 
 
 def schedule_variant(cluster: k8slab.Cluster, workload: k8slab.Workload, changes: dict[str, Any]) -> k8slab.Placement:
@@ -79,7 +81,8 @@ def schedule_variant(cluster: k8slab.Cluster, workload: k8slab.Workload, changes
     for resource, factor in changes.get("requests", {}).items():
         requests = workload.requests.copy()
         row = workload.schema.index(resource)
-        requests[:, row] = np.ceil(requests[:, row] * factor)
+        exact = Fraction(factor).limit_denominator(40)  # A product of floats can round up one unit too far.
+        requests[:, row] = -(-requests[:, row] * exact.numerator // exact.denominator)
         workload = replace(workload, requests=requests)
     return k8slab.schedule(
         cluster, workload, policy, seed=changes.get("seed", 0), ties=changes.get("ties"), progress=False

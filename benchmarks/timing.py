@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 from numba.core import event
 
+from benchmarks.sizes import sized
+
 
 class CompilerTime(event.Listener):
     """Sums the CPU time in which numba compiles or loads kernels."""
@@ -34,7 +36,7 @@ def cpu(job):
     """
     times = []
     gc.freeze()  # so that the inputs of earlier cases do not lengthen garbage collections
-    while len(times) < 3 and sum(times) < 1:
+    while len(times) < sized(3, 1) and sum(times) < 1:
         with event.install_listener("numba:compiler_lock", CompilerTime()) as compiler:
             start = time.process_time()
             result = job()
