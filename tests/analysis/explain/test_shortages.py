@@ -40,3 +40,10 @@ def test_gang_needs_a_piece_for_each_pod():
 def test_list_counts_the_names_beyond_three_unless_there_is_only_one():
     assert listed("abcd") == "a, b, c and d"
     assert listed("abcde") == "a, b, c and 2 more"
+
+
+def test_wait_reaches_the_end_of_the_run_only_if_the_pod_never_starts():
+    workload = pods(name=list("abc"), cpu=4, duration_s=[60, 500, 500])
+    run = k8slab.Simulation(nodes(1), workload).run(100)
+    assert "from 0s to 1m." in run.explain("b").text
+    assert "from 0s to the end of the run" in run.explain("c").text

@@ -29,3 +29,11 @@ def test_drain_that_stops_at_a_budget_has_no_second_finding():
     answer = k8slab.ClusterWhatIf(objects, progress=False).drain(["a", "b"], one_by_one=True)
     assert answer.stopped_at == "a"
     assert [finding.key for finding in answer.untested_findings] == [("default/web", "blocked")]
+
+
+def test_later_drain_names_its_own_blocker():
+    held = [*running("Deployment", "web", "a"), *running("Deployment", "api", "b")]
+    budgets = [budget(app, maxUnavailable=0) for app in ("web", "api")]
+    cluster = k8slab.ClusterWhatIf([*map(node, "abc"), *held, *budgets], progress=False)
+    answer = cluster.drain(["a", "b"], one_by_one=True)
+    assert answer.later_blockers[["workload", "from_node"]].to_numpy().tolist() == [["default/api", "b"]]

@@ -1,4 +1,4 @@
-"""A pod of kube-system keeps its node, unless a disruption budget covers it."""
+"""The pods of kube-system that keep their nodes."""
 
 from datetime import UTC, datetime
 
@@ -22,3 +22,10 @@ def test_budget_decides_for_the_system_pod_that_it_selects(app, allowed, expecte
     reason = frame.set_index("node")["reason"]["a"]
     assert expected in reason
     assert bool(reason) == bool(expected)
+
+
+@pytest.mark.parametrize(("namespace", "expected"), [("kube-system", True), ("default", False)])
+def test_api_server_marks_a_control_plane_node_only_in_kube_system(namespace, expected):
+    pod = live_pod("api", "a", owner=("ReplicaSet", "api"), labels={"component": "kube-apiserver"}, namespace=namespace)
+    frame = k8slab.removable_nodes(k8slab.Cluster.from_kubernetes([node("a"), node("b"), pod]), progress=False).frame
+    assert ("control-plane" in frame.set_index("node")["reason"]["a"]) == expected
