@@ -104,7 +104,7 @@ def test_table(benchmark: Any, name: str, ties: Any) -> None:
     print(f"pods/s: {rates}; {memory / 2**20:,.0f} MiB; {found}")
     if (name, ties) == HEADLINE:
         case = f"Place {row.pods:,} pods of {row.classes} sizes on {row.nodes:,} nodes with `kube-default`"
-        publish_duration(case, benchmark.stats.stats.median, limit=42)
+        publish_duration(case, benchmark.stats.stats.median, limit=26)
 
 
 # The prototype's seconds for the first three rows, on the machine for which the targets were set.
