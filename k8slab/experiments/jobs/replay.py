@@ -229,7 +229,7 @@ def _trace_and_cluster(
         return second, None
     raise InputError(
         f"cluster has type {type(second).__name__}; expected a k8slab.Cluster. "
-        "Read a file of nodes with Cluster.load, and name queue policies with queues="
+        "Read nodes with Cluster.load or Cluster.from_kubernetes, and name queue policies with queues="
     )
 
 
