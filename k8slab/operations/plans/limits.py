@@ -67,7 +67,7 @@ def limits_frame(causes: Mapping[int, Cause], names: Sequence[str]) -> pd.DataFr
 def _stranded(model: Model, packing: Packing, fleet: Fleet) -> dict[int, int]:
     """Return by node the first pod that finds no other node. Each node of the fleet is a failure domain."""
     search = new_search(fleet, packing)
-    found = {}
+    found: dict[int, int] = {}
     node = -1
     while True:
         pod = first_stranded(model, packing, fleet, search, node + 1, np.zeros(0, dtype=np.int64))
