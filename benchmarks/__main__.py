@@ -62,9 +62,10 @@ def main() -> None:
     progress = Progress(earlier.get("passed", []))
     with TemporaryDirectory() as folder:
         output = Path(folder, "run.json")
-        output.touch()  # It stays empty if no benchmark of the run uses the fixture `benchmark`.
-        arguments = ["-m", "published", "-s", "-rfEs", f"--benchmark-json={output}", *pytest_arguments]
-        status = pytest.main([str(ROOT / "benchmarks"), *arguments], plugins=[progress])
+        output.touch()
+        # If no benchmark of the run uses the fixture `benchmark`, its plugin warns and leaves the file empty.
+        arguments = ["-m", "published", "-s", "-rfEs", f"--benchmark-json={output}", "-W", "ignore:Not saving anything"]
+        status = pytest.main([str(ROOT / "benchmarks"), *arguments, *pytest_arguments], plugins=[progress])
         later = json.loads(output.read_text() or "{}") | {"figures": FIGURES, "passed": sorted(progress.passed)}
     RESULTS.parent.mkdir(exist_ok=True)
     RESULTS.write_text(json.dumps(merged(earlier, later)))
