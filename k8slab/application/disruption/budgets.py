@@ -96,7 +96,6 @@ class DisruptionBudgets:
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by: dict[int, tuple[int, ...]] = {}
         self._is_protected: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
-        self._has_bare_pods = False
         self._matched_count = 0
         # Cached status per budget, as of state version `_seen`.
         self._status_cache: dict[int, _CachedStatus] = {}
@@ -173,12 +172,6 @@ class DisruptionBudgets:
         """Return bool[n]: whether a budget covers each pod, including pods yet to arrive."""
         self._match_new_pods()
         return self._is_protected[pod_rows] if self.budgets else np.zeros(len(pod_rows), dtype=np.bool_)
-
-    @property
-    def protect_bare_pods(self) -> bool:
-        """Whether a budget covers any pod without a workload, including future arrivals."""
-        self._match_new_pods()
-        return self._has_bare_pods
 
     def group_by_budget(self, pod_rows: Ints) -> dict[int, list[int]]:
         """Map each budget number, ascending, to the indices in `pod_rows` of the pods that it covers."""
@@ -272,7 +265,6 @@ class DisruptionBudgets:
         self._is_protected = with_room(self._is_protected, count)
         for number, matched in self._matches(rows):
             self._is_protected[matched] = True
-            self._has_bare_pods |= bool(np.count_nonzero(self._state.pod_owner[matched] < 0))
             self._members[number] = np.concatenate([self._members[number], matched])
             for row in matched.tolist():
                 self._protected_by[row] = (*self._protected_by.get(row, ()), number)

@@ -1,9 +1,7 @@
 """The cluster-autoscaler controller, which adds nodes for pending pods and removes unneeded nodes.
 
-During a fast-forward interval, scans are either skipped, because they provably have no effect, or deferred. Deferred
-scans are replayed from the journal when the interval ends, which is before any node that they request can join and
-before any node is due for deletion. In any run, a scan that had no effect is not repeated until one of its inputs
-changes or a timer expires. Results are the same as in a step-by-step run.
+During a fast-forward interval, scans that provably have no effect are skipped. In any run, a scan that had no effect is
+not repeated until one of its inputs changes or a timer expires. Results are the same as in a step-by-step run.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBacko
 from k8slab.domain.node_autoscaling.cluster_autoscaler.expanders import ExpansionOption
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.runtime.fast_paths import SCANS
-from k8slab.kernels.runtime.fast_forward_columns import NO_DEFERRED_SCANS, NO_SCANS, DeferredScans, ScanSchedule
+from k8slab.kernels.runtime.fast_forward_columns import ScanSchedule
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
@@ -156,9 +154,8 @@ class ClusterAutoscaler:
         self._requested: dict[int, int] = {}
         self._cooldown_until_ns = 0
         self._halted = False
-        # Whether the state is unchanged since unneeded nodes were last computed, and whether scans are deferred.
-        self._is_unneeded_current = self._defers_scans = False
-        self._deferred = NO_DEFERRED_SCANS
+        # Whether the state is unchanged since unneeded nodes were last computed.
+        self._is_unneeded_current = False
         # The time, state version and other inputs at the start of the last scan; None if time alone can change it.
         self._last_scan: tuple[int, int, tuple[object, ...]] | None = None
 
@@ -183,7 +180,7 @@ class ClusterAutoscaler:
         return tick_ns if deletion_ns is None else min(tick_ns, deletion_ns)
 
     def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
-        """Return the schedule of the next scans if they can be deferred or skipped, and None otherwise.
+        """Return the schedule of the next scans if they can be skipped, and None otherwise.
 
         A scan can be skipped while no pod is pending and no node is eligible for scale-down.
         """
@@ -197,10 +194,6 @@ class ClusterAutoscaler:
             self._provider.next_failure_ns(self._config.provision_ns),
             next_ns + _MAX_SCANS_AHEAD * every_ns,
         )
-        # A soft taint affects the next placement, so a scan that may set one cannot be deferred.
-        self._defers_scans = self._down.can_defer and not self._tainter.limit
-        if self._defers_scans:
-            return self._deferred_schedule(before_ns)
         thresholds = self._down.eligibility_thresholds(self._up.sizes()) if self._is_idle() else None
         if thresholds is not None:
             return ScanSchedule(next_ns, every_ns, min(before_ns, self._down.next_recheck_ns()), *thresholds)
@@ -212,58 +205,14 @@ class ClusterAutoscaler:
         has_work = len(self._unschedulable()) or self._deletion.in_progress()[1] or self._tainter.any_tainted
         return self._is_unneeded_current and not has_work
 
-    def _deferred_schedule(self, before_ns: int) -> ScanSchedule | None:
-        """Return a schedule of deferred scans, or None if they cannot be deferred.
-
-        Until a node is due for deletion, the only effect of a scan is to request nodes that join later.
-        """
-        next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
-        cooldown_ns = max(next_ns, self._cooldown_until_ns)
-        if cooldown_ns < before_ns:
-            due_ns = self._down.earliest_deletion_ns(next_ns, self._up.sizes(), self._deletion.by_group())
-            due_ns = max(cooldown_ns, due_ns)
-            before_ns = min(before_ns, due_ns + (next_ns - due_ns) % every_ns)
-        if before_ns <= next_ns:
-            return ScanSchedule(next_ns, every_ns, before_ns, NO_SCANS.threshold, NO_SCANS.resources)
-        # The scale-down cooldown caps the deferral, because a group that grows above its minimum may shrink again. An
-        # atomic group rules deferral out, because it can request more than one node per pod.
-        boot_ns = np.minimum(self._provider.min_boot_times(), self._config.delay_after_add_ns)
-        if not self._config.delay_after_add_ns or any(group.all_or_nothing for group in self._provider.groups):
-            boot_ns = boot_ns[:0]
-        displaced = len(self._deletion.displaced())
-        if len(self._unschedulable()) + displaced > len(boot_ns):
-            return None
-        self._deferred = DeferredScans(boot_ns, displaced, np.zeros((2, len(boot_ns)), dtype=np.int64))
-        return ScanSchedule(
-            next_ns,
-            every_ns,
-            before_ns,
-            NO_SCANS.threshold,
-            NO_SCANS.resources,
-            upcoming=self._up.upcoming(),
-            deferred=self._deferred,
-        )
-
     def skip_scans(self, before_ns: int) -> None:
-        """Skip the scans before `before_ns`, or replay them if they were deferred."""
+        """Skip the scans before `before_ns`."""
         self._deletion.skip_polls(before_ns)
         skipped = range(self._ticks.next_ns, before_ns, self._ticks.period_ns)
         if not len(skipped):
             return
         self._ticks.take(before_ns - 1)
         self._last_scan = None
-        if not self._defers_scans:
-            return
-        at_ns, pending = self._deferred.pending[0], self._deferred.pending[1]
-        for now_ns, changed in zip((*skipped, NEVER), self._snapshot.replay(skipped), strict=True):
-            self._update_nodes(changed)
-            if now_ns == NEVER:
-                continue
-            has_requested = len(at_ns) and 0 < at_ns.item(0) <= now_ns
-            if self._deferred.other_pods or has_requested:
-                self._evaluate(pending[at_ns == now_ns], now_ns)
-            elif self._config.scale_down:
-                self._update_unneeded(now_ns, None)
 
     def skip_repeated_scans(self, before_ns: int) -> bool:
         """Skip the scans before `before_ns` that would repeat the last one. Return whether there were any."""
@@ -301,9 +250,7 @@ class ClusterAutoscaler:
 
     def _catch_up(self) -> None:
         """Apply new journal events to the snapshot."""
-        self._update_nodes(self._snapshot.sync())
-
-    def _update_nodes(self, changed: Ints | None) -> None:
+        changed = self._snapshot.sync()
         if changed is not None:
             self._down.update_nodes(changed)
             self._is_unneeded_current = False
@@ -334,10 +281,10 @@ class ClusterAutoscaler:
             self._is_unneeded_current = False  # The next scan sees the new nodes.
         return plan
 
-    def _update_unneeded(self, now_ns: int, pending: PendingPlacement | None) -> None:
+    def _update_unneeded(self, now_ns: int, pending: PendingPlacement) -> None:
         # The result is unchanged unless the state changed or an unremovable node is due for a recheck.
         if not self._is_unneeded_current or self._down.next_recheck_ns() <= now_ns:
-            self._down.update_unneeded(now_ns, pending or self._snapshot.without_pending_pods(), self._up.sizes())
+            self._down.update_unneeded(now_ns, pending, self._up.sizes())
             self._is_unneeded_current = True
 
     # -- scale-up -----------------------------------------------------------------------
@@ -357,7 +304,7 @@ class ClusterAutoscaler:
 
     def _reset_backoffs(self, failing: set[int]) -> None:
         """Reset the backoff of groups whose requested nodes all joined (upstream: updateScaleRequests)."""
-        upcoming = self._snapshot.upcoming()
+        upcoming = self._provider.upcoming()
         for group in [number for number in self._requested if number not in failing and not upcoming[number]]:
             if self._requested.pop(group) > 0:
                 self._backoff.record_success(self._provider.groups[group].name)

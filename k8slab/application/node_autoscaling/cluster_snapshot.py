@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, cached_property
-from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
@@ -24,7 +23,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
-from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS, ClusterStatePort, Record
+from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS, ClusterStatePort
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.trial import Trial
 
@@ -119,15 +118,14 @@ class ClusterSnapshot:
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
         self._pods = PodsByNode(state)
         self._is_initialized = False
-        # Nodes that joined after the time that is being replayed.
-        self._future_nodes: Ints = _NO_PODS[0]
 
     def sync(self) -> Ints | None:
         """Apply new journal events. Return the affected nodes, possibly with duplicates, or None if no event."""
         state, feasibility = self._state, self._feasibility
         if self._version == state.version and self._is_initialized:
             return None
-        record = self._read_journal()
+        record = state.record(self._version)
+        self._version = state.version
         event_types = set(record.event_type.tobytes())
         if event_types <= _CONTAINER_EVENTS and self._is_initialized:
             return record.node[:0]
@@ -143,35 +141,7 @@ class ClusterSnapshot:
         kernels.cluster_snapshot.refresh_nodes(nodes, self._condition, self._arrays)
         return nodes
 
-    def replay(self, times_ns: Sequence[int]) -> Iterator[Ints | None]:
-        """Apply the journal in parts, and yield the result of a `sync` at each of `times_ns` and at its end.
-
-        Supports only pod arrivals, bindings and completions, and node additions. No pod may be expendable.
-        """
-        record = self._read_journal()
-        self._grow()
-        self._future_nodes = (
-            record.node[record.event_type == _NODE_ADDED] if _NODE_ADDED in record.event_type.tobytes() else _NO_PODS[0]
-        )
-        for first, stop in pairwise([0, *record.at_ns.searchsorted(times_ns).tolist(), len(record.event_type)]):
-            if first == stop:
-                yield None
-                continue
-            part = record.part(first, stop)
-            if joined := part.event_type.tobytes().count(_NODE_ADDED):
-                self._read_nodes(self._future_nodes[:joined], 0)
-                self._future_nodes = self._future_nodes[joined:]
-            self._pods.apply_events(part, self._free)
-            nodes = part.node[part.node >= 0]
-            kernels.cluster_snapshot.refresh_nodes(nodes, self._condition, self._arrays)
-            yield nodes
-
-    def _read_journal(self) -> Record:
-        """Return the journal events since the previous call."""
-        record, self._version = self._state.record(self._version), self._state.version
-        return record
-
-    def _read_nodes(self, nodes: Ints, requested: Ints | int) -> None:
+    def _read_nodes(self, nodes: Ints, requested: Ints) -> None:
         """Read the allocatable and condition of these nodes, given their requests, int64[K, R]."""
         state = self._state
         self._allocatable[nodes] = allocatable = state.allocatable.T[nodes]
@@ -194,17 +164,10 @@ class ClusterSnapshot:
             self._cached_counts = NodeCounts(sum(total), sum(unready), total[:-1], unready[:-1])
         return self._cached_counts
 
-    def upcoming(self) -> Ints:
-        """Return the number of upcoming nodes per group, int64[G], at the time of the snapshot."""
-        requested = self._provider.upcoming()
-        if not len(self._future_nodes):
-            return requested
-        return requested + np.bincount(self._provider.group_of()[self._future_nodes], minlength=len(requested))
-
     def upcoming_templates(self) -> list[NodeTemplate]:
         """Return the template of each upcoming node, by group."""
         groups = self._provider.groups
-        return [groups[k].template for k, count in enumerate(self.upcoming().tolist()) for _ in range(count)]
+        return [groups[k].template for k, count in enumerate(self._provider.upcoming().tolist()) for _ in range(count)]
 
     def without_pending_pods(self) -> PendingPlacement:
         """Return the placement of a scan that has no pending pods."""

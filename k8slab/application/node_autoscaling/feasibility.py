@@ -86,12 +86,8 @@ class FeasibilityCache:
 
     def class_of(self, pod_rows: Ints) -> Codes32:
         """Return the class of each of these pods, int32[n]."""
-        return np.asarray(self.classes()[pod_rows])
-
-    def classes(self) -> Codes32:
-        """Return the class of every pod row, int32[>= P]."""
         self.sync()
-        return self._class_of
+        return np.asarray(self._class_of[pod_rows])
 
     def any_relational(self, classes: Codes32) -> bool:
         """Return whether any of these classes is `relational`."""

@@ -101,11 +101,5 @@ class NodeProviderPort(Protocol):
         Returns 0 if a failure is already waiting, and NEVER if no node is upcoming.
         """
 
-    def min_boot_times(self) -> Ints:
-        """Return lower bounds on boot times in ns, as far as they are known.
-
-        Entry k is a lower bound for each of the next k + 1 launches.
-        """
-
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Remove a node, with the DaemonSet pods that remain on it."""

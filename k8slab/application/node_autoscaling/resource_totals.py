@@ -34,6 +34,7 @@ class ResourceTotals:
         snapshot: ClusterSnapshot,
         ranges: Sequence[ResourceRange],
     ) -> None:
+        self._provider = provider
         self._snapshot = snapshot
         self._names = [item.resource for item in ranges]
         self._rows = [state.schema.index(name) for name in self._names]
@@ -51,7 +52,7 @@ class ResourceTotals:
         """Return how much may still be added, int64[K]. Upcoming nodes count as present."""
         if not self._rows:
             return self._maximum
-        return np.asarray(self._maximum - self._total() - self._snapshot.upcoming() @ self._of_group)
+        return np.asarray(self._maximum - self._total() - self._provider.upcoming() @ self._of_group)
 
     def exceeded_by(self, group: int, count: int, room: Ints) -> list[str]:
         """Return the resources of which `count` nodes of a group have more than `room`."""

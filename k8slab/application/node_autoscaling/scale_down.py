@@ -238,17 +238,6 @@ class ScaleDownPlanner:
         node_thresholds[self._excluded_nodes()] = -1.0
         return node_thresholds, self._resource_rows
 
-    @property
-    def can_defer(self) -> bool:
-        """Whether a deferred `update_unneeded` gives the same result after bare pods arrive and finish.
-
-        This holds if it depends only on what the snapshot can replay.
-        """
-        by_policy = self._policy.scores or np.count_nonzero(self._feasibility.relational)
-        return not (
-            by_policy or self._budgets.protect_bare_pods or self._ignores_pods or self._classifier.has_expendable
-        )
-
     def _find_removable(self, candidates: Ints, pending: PendingPlacement, now_ns: int) -> Ints:
         """Simulate drains in order and return the removable candidates. Delay the recheck of the others."""
         candidates, rows, offsets = self._snapshot.list_pods_to_evict(candidates, pending.reserved)
@@ -351,14 +340,6 @@ class ScaleDownPlanner:
             if group.all_or_nothing
         }
         return crop_to_budget(self._rules.budget, empty, drain, atomic, *in_progress)
-
-    def earliest_deletion_ns(self, next_ns: int, sizes: Ints, ongoing: Ints) -> int:
-        """Return the earliest time at which scans from `next_ns` on can delete a node, at these group sizes."""
-        can_shrink = sizes - ongoing > self._min_size
-        expiry_ns = self._expiry_ns()[can_shrink.take(self._provider.group_of()[self._unneeded])]
-        return 1 + int(
-            expiry_ns.min(initial=next_ns + self._unneeded_times_ns[can_shrink].min(initial=NEVER - 1 - next_ns))
-        )
 
     def _split_by_group(self, nodes: Ints, remaining: list[int]) -> tuple[list[GroupNodes], list[GroupNodes]]:
         """Split nodes by group into empty nodes and nodes to drain. Batch form of the domain's `removable`.

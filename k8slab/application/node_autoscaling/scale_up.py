@@ -26,7 +26,6 @@ from k8slab.application.node_autoscaling.resource_totals import ResourceRange, R
 from k8slab.application.node_autoscaling.similar_groups import BalancingRules, SimilarGroups
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes32
-from k8slab.domain.devices import has_device_resources
 from k8slab.domain.node_autoscaling.cluster_autoscaler.backoff import GroupBackoff
 from k8slab.domain.node_autoscaling.cluster_autoscaler.balancing import balance
 from k8slab.domain.node_autoscaling.cluster_autoscaler.estimator import decreasing_order
@@ -35,7 +34,6 @@ from k8slab.domain.node_autoscaling.cluster_autoscaler.limiter import GroupSize,
 from k8slab.domain.node_autoscaling.cluster_autoscaler.snapshot import NodeShape, PodShape
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
-from k8slab.kernels.runtime.fast_forward_columns import NO_UPCOMING_NODES, UpcomingNodes
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.packing import EquivalentPods, fit_new_node, pack_on_new_nodes
 from k8slab.policies.trials.trial import Trial
@@ -145,7 +143,6 @@ class ScaleUpPlanner:
         self._totals = totals
         self._similar = SimilarGroups(state, provider, snapshot, limits.balancing)
         self._pod_delay = pod_delay
-        self._has_devices = has_device_resources(state.schema.names)
         self._resource_rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
         self._node_shapes = [self._node_shape(group, group.template.allocatable) for group in provider.groups]
         self._capacities = [self._node_shape(group, group.template.capacity) for group in provider.groups]
@@ -179,19 +176,6 @@ class ScaleUpPlanner:
 
     # -- pods that need new nodes -------------------------------------------------------
 
-    def upcoming(self) -> UpcomingNodes:
-        """Return the upcoming nodes and the pods that may use them, or none if GPU devices are tracked."""
-        if self._has_devices:
-            return NO_UPCOMING_NODES
-        feasibility = self._feasibility
-        return UpcomingNodes(
-            self._snapshot.upcoming(),
-            self._available,
-            feasibility.classes(),
-            feasibility.request,
-            feasibility.on_template,
-        )
-
     def _split_nominated(self, pods: Ints) -> tuple[Ints, Reservations]:
         """Return the pods without a live nominated node, and reservations for those that have one."""
         nodes = self._state.pod_nominated[pods].astype(np.int64)
@@ -208,7 +192,7 @@ class ScaleUpPlanner:
             with self._snapshot.trial(pods, templates, nominated) as trial:
                 nodes = trial.place(pods)
         else:
-            upcoming = np.arange(len(self._provider.groups)).repeat(self._snapshot.upcoming())
+            upcoming = np.arange(len(self._provider.groups)).repeat(self._provider.upcoming())
             nodes = self._snapshot.simulate_first_fit(classes, nominated, upcoming, self._available)
         on_upcoming = nodes >= self._state.node_count
         on_existing = (nodes >= 0) & ~on_upcoming
@@ -259,7 +243,7 @@ class ScaleUpPlanner:
 
     def sizes(self) -> Ints:
         """Return the target size of each group, int64[G], which includes upcoming nodes."""
-        return self._snapshot.upcoming() + self._snapshot.counts().by_group
+        return self._provider.upcoming() + self._snapshot.counts().by_group
 
     def _skip_reason(self, number: int, sizes: Ints, room: Ints, now_ns: int) -> str:
         """Return why a group cannot grow now, or ""."""
@@ -287,7 +271,7 @@ class ScaleUpPlanner:
 
     def _max_nodes_in_scan(self) -> int:
         """Return the most nodes that this scan may add, in the terms of `min_limit`."""
-        cluster_size = self._snapshot.counts().total + sum(self._snapshot.upcoming().tolist())
+        cluster_size = self._snapshot.counts().total + sum(self._provider.upcoming().tolist())
         cluster_limit = cluster_capacity_limit(self._limits.max_nodes_total, cluster_size)
         return min_limit(self._limits.max_nodes_per_scale_up, cluster_limit)
 

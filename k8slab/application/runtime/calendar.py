@@ -98,7 +98,7 @@ class ScanningController(ControllerPort, Protocol):
         """
 
     def skip_scans(self, before_ns: int) -> None:
-        """Skip the scans before `before_ns`. Any deferred scans run now, with their original results."""
+        """Skip the scans before `before_ns`."""
 
 
 class FastForwardPort(Protocol):

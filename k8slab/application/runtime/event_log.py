@@ -13,7 +13,7 @@ from k8slab.domain.run_tables import TABLES
 
 _DTYPES: Final = {"int": np.int64, "float": np.float64, "bool": np.bool_, "text": object}
 _SEQUENCE_TYPES: Final = frozenset((np.ndarray, list))
-# Deferred autoscaler scans emit rows to these tables late, so they must be sorted by time.
+# These tables are read in time order, in whichever order their rows were emitted.
 _NEEDS_SORTING: Final = ("events", "node_scaling")
 _ROW_GETTERS: Final = {table: itemgetter(*fields) for table, fields in TABLES.items()}
 

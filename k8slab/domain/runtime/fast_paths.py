@@ -76,7 +76,7 @@ PREEMPTIVE_LOOP: Final = FastPath(
     **{**FAST_FORWARD.supported, "Parts": "evictor health lives node_faults scaling progress"},
     QueuePolicy="order when_blocked name preemption timer",
 )
-# Skipped and deferred scans of cluster-autoscaler, and Karpenter's batching during a fast-forward interval.
+# Skipped scans of cluster-autoscaler, and Karpenter's batching during a fast-forward interval.
 SCANS: Final = FastPath(
     AutoscalerConfig="scan_ns new_pod_delay_ns scoring scale_down delay_after_add_ns delay_after_failure_ns "
     "delay_after_delete_ns provision_ns max_unready_percent ok_unready limits rules times soft_taint_count",

@@ -26,7 +26,6 @@ from typing import NamedTuple
 import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
-from k8slab.kernels.node_autoscaling.cluster_snapshot import request_fits
 from k8slab.kernels.runtime.fast_forward_columns import (
     ADDED,
     BOUND,
@@ -34,7 +33,6 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     JOINED,
     BatchingWindow,
     Completions,
-    DeferredScans,
     EventBuffer,
     FastForwardInput,
     IntervalPods,
@@ -42,7 +40,6 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     RetryRules,
     ScanSchedule,
     Successors,
-    UpcomingNodes,
 )
 from k8slab.kernels.runtime.timers import pop, sift_up
 from k8slab.kernels.scheduling.gpu_fit import Gpus, charge_gpus, request_limit
@@ -60,15 +57,12 @@ from k8slab.kernels.scheduling.score_index import (
 MAX = np.int64(2**63 - 1)
 # Indices into LoopBuffers.counts: events emitted, input completions and arrivals consumed, heap size, nodes freed and
 # pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
-# underutilized nodes, and the next scan time. For deferred scans: the maximum number of nodes requested, the pods
-# recorded, and the earliest time at which a requested node can join. For Jobs: the pods to create in this step, and the
-# next pod row. For the settled pods: their number, their position in the queue, the time of their last attempt, the
-# sequence number of the first, and the number of retries, which is subtracted from their failures.
+# underutilized nodes, and the next scan time. For Jobs: the pods to create in this step, and the next pod row. For the
+# settled pods: their number, their position in the queue, the time of their last attempt, the sequence number of the
+# first, and the number of retries, which is subtracted from their failures.
 EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = range(11)
-UNDERUTILIZED, SCAN_NS, NODES_REQUESTED, RECORDED, JOIN_NS, CREATED, NEXT_ROW = range(11, 18)
-SETTLED, SETTLED_AT, SETTLED_NS, SETTLED_SEQUENCE, RETRIES, COUNTERS = range(18, 24)
-# With more pending pods, leave the scan to the autoscaler, which tests nodes once per class instead of once per pod.
-MAX_PENDING = 256
+UNDERUTILIZED, SCAN_NS, CREATED, NEXT_ROW = range(11, 15)
+SETTLED, SETTLED_AT, SETTLED_NS, SETTLED_SEQUENCE, RETRIES, COUNTERS = range(15, 21)
 # With more freed nodes, updating `LoopBuffers.fits` after each binding costs more than the tests that it saves.
 MAX_REMARKED = 4
 
@@ -85,7 +79,6 @@ class LoopBuffers(NamedTuple):
     created   : int64[n + W]     the indices of the pods that Jobs create in this step, ascending
     freed     : int64[D + n + W + J]  the nodes that joined, or on which a pod completed, in this step
     node, pod_class, gpu_row : int64[K]  the index node, index column and GPU row of each event
-    free      : int64[R]         the free resources of the upcoming node that is being filled
     fits      : bool[C]          the classes that may still fit a freed node
     settled   : int64[n + W]     the indices of the settled pods, last in the queue first. They have one priority
     settled_by_class : int64[C]  their number in each class
@@ -102,7 +95,6 @@ class LoopBuffers(NamedTuple):
     node: np.ndarray
     pod_class: np.ndarray
     gpu_row: np.ndarray
-    free: np.ndarray
     fits: np.ndarray
     settled: np.ndarray
     settled_by_class: np.ndarray
@@ -223,7 +215,7 @@ def _settle(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue
     count[SEQUENCE] += count[SETTLED]
     count[ATTEMPTS] += count[SETTLED]
     count[RETRIES] += 1
-    # Scans read the whole queue.
+    # Settled pods are not in PENDING, which decides whether a scan can be skipped.
     while count[PENDING] > 0 and interval.scans.period_ns == 0:
         pod_index = queue[count[PENDING] - 1]
         is_longest = backoff_ns[min(pods.failures[pod_index], backoff_ns.shape[0] - 1)] == backoff_ns[-1]
@@ -310,75 +302,14 @@ def _is_underutilized(index, node, row, scans):
 
 
 @no_refcount_kernel
-def _fill_upcoming(group, upcoming, rows, batch, count, free):
-    """Pack the first `count` pods of `batch` onto an empty node. Move the rest to the front; return their number."""
-    for r in range(free.shape[0]):
-        free[r] = upcoming.capacity[group, r]
-    remaining = 0
-    for i in range(count):
-        pod_class = upcoming.pod_class[rows[batch[i]]]
-        if upcoming.allowed[pod_class, group] and request_fits(upcoming.request[pod_class], free):
-            for r in range(free.shape[0]):
-                free[r] -= upcoming.request[pod_class, r]
-        else:
-            batch[remaining] = batch[i]
-            remaining += 1
-    return remaining
-
-
-@no_refcount_kernel
-def _may_need_scale_up(interval, buffers, queue):
-    """Return whether some pending pod might not fit the upcoming nodes.
-
-    Filling node by node gives the same result as first fit pod by pod.
-    """
-    upcoming, remaining = interval.scans.upcoming, buffers.counts[PENDING]
-    if remaining == 0 or remaining > MAX_PENDING:
-        return remaining > 0
-    for i in range(remaining):
-        buffers.batch[i], buffers.window[queue[i]] = queue[i], -1
-    _sort_batch(buffers.batch, remaining, buffers.window, interval.pods)
-    for group in range(upcoming.nodes.shape[0]):
-        nodes = upcoming.nodes[group]
-        for k in range(buffers.counts[NODES]):
-            nodes -= interval.joins.group[k] == group
-        for _ in range(min(nodes, remaining)):
-            remaining = _fill_upcoming(group, upcoming, interval.pods.row, buffers.batch, remaining, buffers.free)
-    return remaining > 0
-
-
-@no_refcount_kernel
-def _defer_scan(deferred, rows, queue, count):
-    """Record the pending pods for the next scan. Return False if the scan cannot be deferred."""
-    count[NODES_REQUESTED] += count[PENDING] + deferred.other_pods
-    if count[NODES_REQUESTED] > deferred.boot_ns.shape[0]:
-        return False
-    count[JOIN_NS] = min(count[JOIN_NS], count[SCAN_NS] + deferred.boot_ns[count[NODES_REQUESTED] - 1])
-    for i in range(count[PENDING]):
-        deferred.pending[0, count[RECORDED]], deferred.pending[1, count[RECORDED]] = count[SCAN_NS], rows[queue[i]]
-        count[RECORDED] += 1
-    return True
-
-
-@no_refcount_kernel
-def _advance_scans(limit_ns, interval, buffers, queue):
-    """Skip or defer the scans up to `limit_ns`, and return the time at which the interval must end, or MAX.
-
-    That is the first scan that must run, or the earliest time at which a node from a deferred scan can join.
-    """
-    scans, count = interval.scans, buffers.counts
-    while scans.period_ns > 0 and count[SCAN_NS] <= min(limit_ns, count[JOIN_NS]):
+def _advance_scans(limit_ns, scans, count):
+    """Skip the scans up to `limit_ns`, and return the time of the first one that must run, or MAX."""
+    while scans.period_ns > 0 and count[SCAN_NS] <= limit_ns:
         # A scan that coincides with another event needs the normal event loop.
-        if count[UNDERUTILIZED] > 0 or count[SCAN_NS] == limit_ns:
-            return count[SCAN_NS]
-        # After a deferred scan, the set of upcoming nodes is unknown.
-        may_scale_up = (
-            count[NODES_REQUESTED] > 0 or scans.deferred.other_pods > 0 or _may_need_scale_up(interval, buffers, queue)
-        )
-        if may_scale_up and not _defer_scan(scans.deferred, interval.pods.row, queue, count):
+        if count[UNDERUTILIZED] > 0 or count[PENDING] > 0 or count[SCAN_NS] == limit_ns:
             return count[SCAN_NS]
         count[SCAN_NS] += scans.period_ns
-    return count[JOIN_NS]
+    return MAX
 
 
 @no_refcount_kernel
@@ -642,7 +573,7 @@ def _allocate_buffers(interval, index, events):
     pod_count = interval.pods.row.shape[0]
     counts = np.zeros(COUNTERS, dtype=np.int64)
     counts[PENDING], counts[SEQUENCE] = interval.queue.shape[0], interval.sequence
-    counts[SCAN_NS], counts[JOIN_NS], counts[NEXT_ROW] = interval.scans.next_ns, MAX, interval.successors.first_row
+    counts[SCAN_NS], counts[NEXT_ROW] = interval.scans.next_ns, interval.successors.first_row
     return LoopBuffers(
         counts,
         np.empty((3, pod_count), dtype=np.int64),
@@ -655,7 +586,6 @@ def _allocate_buffers(interval, index, events):
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(events.pod.shape[0], dtype=np.int64),
         np.empty(events.pod.shape[0], dtype=np.int64),
-        np.empty(interval.scans.upcoming.capacity.shape[1], dtype=np.int64),
         np.zeros(index.allowed.shape[1], dtype=np.bool_),
         np.empty(pod_count, dtype=np.int64),
         np.zeros(index.allowed.shape[1], dtype=np.int64),
@@ -689,10 +619,10 @@ def fast_forward(input_tuples, index_tuple, rows, tie_break, event_tuple, queue,
         first,
         rules,
         joins,
-        (scan_fields, batches, upcoming, deferred),
+        (scan_fields, batches),
         successors,
     ) = input_tuples
-    scans = ScanSchedule(*scan_fields, BatchingWindow(*batches), UpcomingNodes(*upcoming), DeferredScans(*deferred))
+    scans = ScanSchedule(*scan_fields, BatchingWindow(*batches))
     interval = FastForwardInput(
         before_ns,
         at_ns,
@@ -724,7 +654,7 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
         now_ns = _due_ns(interval, buffers)
         pending = count[PENDING] + count[SETTLED]
         stop_ns = min(min(interval.before_ns, flush_ns), _batch_deadline_ns(interval.scans.batches, pending))
-        stop_ns = min(stop_ns, _advance_scans(min(now_ns, stop_ns), interval, buffers, queue))
+        stop_ns = min(stop_ns, _advance_scans(min(now_ns, stop_ns), interval.scans, count))
         if now_ns >= stop_ns:
             break
         first_event, nodes = count[EVENTS], count[NODES]

@@ -50,20 +50,18 @@ class NodeJoins(NamedTuple):
     """Empty nodes that join, in time order. No pod is placed on a node before it joins.
 
     at_ns, row : int64[J]    the time, and the row that the node will have in the state, ascending
-    group      : int64[J]    see UpcomingNodes
     node       : int64[J]    its position in the score index; filled by the placer
     allowed    : bool[J, C]  whether each class may use it; filled by the placer
     """
 
     at_ns: Ints
     row: Ints
-    group: Ints
     node: Ints
     allowed: Mask
 
 
 _EMPTY: Final = np.zeros(0, dtype=np.int64)
-NO_JOINS: Final = NodeJoins(_EMPTY, _EMPTY, _EMPTY, _EMPTY, np.zeros((0, 0), dtype=np.bool_))
+NO_JOINS: Final = NodeJoins(_EMPTY, _EMPTY, _EMPTY, np.zeros((0, 0), dtype=np.bool_))
 
 
 class RetryRules(NamedTuple):
@@ -106,54 +104,11 @@ class BatchingWindow(NamedTuple):
 NO_BATCH_WINDOW: Final = BatchingWindow(0, 0, 0, _EMPTY)
 
 
-class UpcomingNodes(NamedTuple):
-    """Nodes that were requested but have not joined, in G node groups. The K pod classes are the autoscaler's.
-
-    nodes     : int64[G]
-    capacity  : int64[G, R]  the free resources of an empty node
-    pod_class : int32[>= P]  by the pod's row in the state
-    request   : int64[K, R]
-    allowed   : bool[K, G]
-    """
-
-    nodes: Ints
-    capacity: Ints
-    pod_class: npt.NDArray[np.int32]
-    request: Ints
-    allowed: Mask
-
-
-NO_UPCOMING_NODES: Final = UpcomingNodes(
-    _EMPTY, _EMPTY.reshape(0, 0), _EMPTY.astype(np.int32), _EMPTY.reshape(0, 0), NO_JOINS.allowed
-)
-
-
-class DeferredScans(NamedTuple):
-    """Cluster-autoscaler scans that are deferred until the fast-forward interval ends.
-
-    Each scan requests at most one node per pending pod. Deferring is safe because the interval ends before any
-    requested node can join.
-
-    boot_ns    : int64[M]     boot_ns[k] is the shortest boot time among the next k + 1 requested nodes; at most M nodes
-                 may be requested
-    other_pods : the number of pods that each scan considers in addition to the pending ones
-    pending    : int64[2, M]  output: the scan time and the pod row of each pending pod at each deferred scan, in order.
-                 The remaining columns are unchanged
-    """
-
-    boot_ns: Ints
-    other_pods: int
-    pending: Ints
-
-
-NO_DEFERRED_SCANS: Final = DeferredScans(_EMPTY, 0, _EMPTY.reshape(2, 0))
-
-
 class ScanSchedule(NamedTuple):
     """The periodic scans of a node autoscaler, and the conditions under which they can be skipped.
 
-    A scan has no effect if no node has become underutilized and all pending pods fit the `upcoming` nodes by first fit.
-    The interval ends before the first scan that can be neither skipped nor deferred.
+    A scan has no effect if no node has become underutilized and no pod is pending. The interval ends before the first
+    scan that cannot be skipped.
 
     next_ns, period_ns : the next scan and the scan period. If no scan can be skipped, period_ns is 0 and next_ns is the
                 time at which the controller is currently due
@@ -162,7 +117,6 @@ class ScanSchedule(NamedTuple):
                 negative to ignore the node. A node that joins is underutilized. Empty to ignore all nodes
     resources : int64[.]    resource rows
     batches   : the interval ends before a batch closes, or before the controller opens one itself
-    deferred  : the scans that the interval may pass and leave for later
     """
 
     next_ns: int
@@ -171,8 +125,6 @@ class ScanSchedule(NamedTuple):
     threshold: npt.NDArray[np.float64]
     resources: Ints
     batches: BatchingWindow = NO_BATCH_WINDOW
-    upcoming: UpcomingNodes = NO_UPCOMING_NODES
-    deferred: DeferredScans = NO_DEFERRED_SCANS
 
 
 NO_SCANS: Final = ScanSchedule(2**63 - 1, 0, 2**63 - 1, np.zeros(0), _EMPTY)
@@ -240,7 +192,7 @@ class FastForwardInput(NamedTuple):
         Numba types them five times faster, because for a NamedTuple it reads all field names on every call.
         """
         before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans, jobs = self
-        scan_tuples = scans[:-3], scans.batches[:], scans.upcoming[:], scans.deferred[:]
+        scan_tuples = scans[:-1], scans.batches[:]
         return before_ns, at_ns, pods[:], completions[:], queue, sequence, rules[:], joins[:], scan_tuples, jobs[:]
 
 

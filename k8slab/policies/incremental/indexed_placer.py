@@ -429,7 +429,7 @@ class IndexedPlacer:
         positions = table.position[joins.row]
         if len(table.index.class_bonus):
             table.index.class_bonus[positions] = [class_bonus for _, class_bonus in results]
-        return NodeJoins(joins.at_ns, joins.row, joins.group, positions, np.array([allowed for allowed, _ in results]))
+        return NodeJoins(joins.at_ns, joins.row, positions, np.array([allowed for allowed, _ in results]))
 
     def _template_results(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
         """Return the static results, (bool[C], int64[C]), for an empty node of a template; None if unsupported."""

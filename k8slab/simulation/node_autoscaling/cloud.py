@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
-from functools import lru_cache, reduce
+from functools import lru_cache
 from operator import is_
 from typing import Final, NamedTuple
 
@@ -30,7 +30,6 @@ from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
 _DRAW_BATCH: Final = 64
-_BOOT_LOOKAHEAD: Final = 256
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
 TIMED_OUT: Final = "the node did not register in time"
 
@@ -56,7 +55,6 @@ class JoiningNode(NamedTuple):
     """An upcoming node and the time at which it joins."""
 
     at_ns: int
-    group: int
     template: NodeTemplate
 
 
@@ -73,16 +71,12 @@ class _LaunchSampler:
 
     def take(self) -> tuple[int, bool]:
         """Return the boot time of the next launch, and whether it fails."""
-        draw = self.peek_boot_times(1).item(), self._fails.item(0)
+        if not len(self._boot_ns):
+            self._boot_ns = np.asarray(self._boot.draw(_DRAW_BATCH, self._rng))
+            self._fails = self._rng.random(_DRAW_BATCH) < self._failure
+        draw = self._boot_ns.item(0), self._fails.item(0)
         self._boot_ns, self._fails = self._boot_ns[1:], self._fails[1:]
         return draw
-
-    def peek_boot_times(self, count: int) -> Ints:
-        """Return the boot times of the next `count` launches, without consuming them."""
-        while len(self._boot_ns) < count:
-            self._boot_ns = np.concatenate([self._boot_ns, self._boot.draw(_DRAW_BATCH, self._rng)])
-            self._fails = np.concatenate([self._fails, self._rng.random(_DRAW_BATCH) < self._failure])
-        return self._boot_ns[:count]
 
 
 class Cloud:
@@ -114,7 +108,6 @@ class Cloud:
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
         self._failures: list[LaunchFailure] = []
         self._order = 0
-        self._min_boot_ns: Ints | None = None
         self.leases: list[Lease] = []
         self._lease_by_node: dict[int, Lease] = {}
         self._group_of = self._initial_groups()
@@ -173,7 +166,7 @@ class Cloud:
 
     def launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
         """Request nodes. Each one either boots or fails at once; cluster-autoscaler sees failures at its next scan."""
-        failed, leases, self._min_boot_ns = 0, [], None
+        failed, leases = 0, []
         for _ in range(count):
             boot_ns, fails = self._samplers[group].take()
             if fails:
@@ -218,13 +211,6 @@ class Cloud:
             return 0
         return min((lease.launched_ns + after_ns for _, _, lease in self._booting), default=NEVER)
 
-    def min_boot_times(self) -> Ints:
-        """Return lower bounds on boot times in ns. Entry k holds for each of the next k + 1 launches."""
-        if self._min_boot_ns is None:
-            boots = [sampler.peek_boot_times(_BOOT_LOOKAHEAD) for sampler in self._samplers]
-            self._min_boot_ns = np.minimum.accumulate(reduce(np.minimum, boots))
-        return self._min_boot_ns
-
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Remove a node with its DaemonSet pods and any other pods that remain on it."""
         remove_node_with_pods(self._state, node_row, lambda rows: is_node_bound(self._state.pod_specs(rows)))
@@ -251,7 +237,7 @@ class Cloud:
                 name = self._new_name(lease.group, counters)
                 node = row + len(joins), name, {**template.labels, HOSTNAME: name}, at_ns
                 before_ns = min(before_ns, *(watcher.predict(*node) for watcher in self._world.on_join))
-            joins.append(JoiningNode(at_ns, lease.group, template))
+            joins.append(JoiningNode(at_ns, template))
         return joins, before_ns
 
     def join_ahead(self, count: int) -> None:

@@ -179,9 +179,7 @@ class FastForwarder:
             at, rows = self._arrivals.ahead(before_ns)
         stop_ns, version = before_ns, self._state.version
         joining = [item for item in joining if item.at_ns < before_ns]
-        may_scale_up = (
-            scans is not None and scans.period_ns > 0 and (self._scheduler.waiting or scans.deferred.other_pods)
-        )
+        may_scale_up = scans is not None and scans.period_ns > 0 and self._scheduler.waiting
         if len(rows) or len(ends.row) or joining or may_scale_up:
             scheduler = self._scheduler
             prepared, successors = (jobs and jobs.prepare(rows, scheduler.waiting_rows, ends.row)) or _NO_JOBS
@@ -232,8 +230,7 @@ class FastForwarder:
         if not joining:
             return NO_JOINS
         new = np.arange(self._state.node_count, self._state.node_count + len(joining))
-        at_ns, groups, _ = zip(*joining, strict=True)
-        return NodeJoins(np.array(at_ns), new, np.array(groups), new, NO_JOINS.allowed)
+        return NodeJoins(np.array([node.at_ns for node in joining]), new, new, NO_JOINS.allowed)
 
     def _is_eligible(self, rows: Ints, lifetime_ns: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: the pods that can be fast-forwarded."""

@@ -35,12 +35,10 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     NO_JOINS,
     NO_SCANS,
     Completions,
-    DeferredScans,
     FastForwardInput,
     IntervalPods,
     NodeJoins,
     RetryRules,
-    UpcomingNodes,
 )
 from k8slab.kernels.scheduling.score_index import put_amounts
 from k8slab.policies import policy
@@ -396,7 +394,7 @@ def test_fast_forward_opens_joined_nodes_and_drops_later_ones():
     a, b, c = work.add_to(state).tolist()
     like = NodeTemplate("big", np.array([2000, 1000, 5]), np.zeros(3, dtype=np.int64))
     small, there = NodeTemplate("small", np.array([100, 10, 5]), np.zeros(3, dtype=np.int64)), state.node_count
-    joins = NodeJoins(np.array([3, 5, 9]), np.arange(there, there + 3), np.arange(3), np.full(3, -1), NO_JOINS.allowed)
+    joins = NodeJoins(np.array([3, 5, 9]), np.arange(there, there + 3), np.full(3, -1), NO_JOINS.allowed)
     come = make_interval([(1, a, 50), (2, b, 50), (6, c, 50)], may_wait=np.array([True, True, False]))._replace(
         joins=joins
     )
@@ -418,67 +416,12 @@ def test_fast_forward_opens_joined_nodes_and_drops_later_ones():
     assert not indexed._built.index.allowed[len(indexed._built.rows) :].any()
 
 
-def naive_all_fit(pods: list[Any], groups: list[tuple[int, int]]) -> bool:
-    """First fit by descending priority. pods : (request, priority, excluded group); groups : (nodes, capacity)"""
-    nodes = [[group, room] for group, (count, room) in enumerate(groups) for _ in range(count)]
-    for request, _, shunned in sorted(pods, key=lambda one: -one[1]):
-        node = next((one for one in nodes if one[0] != shunned and one[1] >= request), None)
-        if node is None:
-            return False
-        node[1] -= request
-    return True
-
-
-@given(
-    st.lists(st.tuples(st.integers(1, 5), st.integers(0, 1), st.integers(-2, 2)), min_size=1, max_size=6),
-    st.lists(st.tuples(st.integers(0, 3), st.integers(3, 7)), min_size=1, max_size=3),
-)
-@example([(2, 0, -1), (2, 0, -1), (3, 0, -1), (3, 0, -1)], [(2, 5)])
-@example([(2, 0, -1), (2, 0, -1), (3, 1, -1), (3, 1, -1)], [(2, 5)])
-def test_fast_forward_stops_at_scan_unless_pending_pods_fit_upcoming_nodes(pods, groups):
+@pytest.mark.parametrize(("cpu", "end_ns"), [(100, 25), (10**6, 20)])
+def test_fast_forward_stops_at_the_first_scan_with_a_pending_pod(cpu, end_ns):
     state = NODES.new_state()
-    rows = [pod(state, f"p{k}", 10**6).item() for k in range(len(pods))]
-    (request, priority, shunned), (nodes, room) = np.array(pods).T.copy(), np.array(groups).T.copy()
-    allowed = shunned[:, None] != np.arange(len(groups))
-    upcoming = UpcomingNodes(nodes, room[:, None], np.arange(len(pods), dtype=np.int32), request[:, None], allowed)
-    come = make_interval(
-        [(1 + row, row, 50) for row in rows], priority=priority, may_wait=np.ones(len(rows), dtype=np.bool_)
-    )
-    come = come._replace(before_ns=25, scans=NO_SCANS._replace(next_ns=10, period_ns=10, upcoming=upcoming))
-    actual = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
-    assert actual is not None
-    assert actual.before_ns == (25 if naive_all_fit(pods, groups) else 10)
-
-
-def naive_deferred_scans(arrivals: list[int], others: int, boots: list[int]) -> tuple[int, list[list[int]]]:
-    """Scan every 10 ns until 95 with pods that never fit. Return the interval's end and each scan's pending pods."""
-    stop, requested, waited = 95, 0, []
-    for scan_ns in range(10, 95, 10):
-        rows = [row for row, at in enumerate(arrivals) if at < scan_ns]
-        requested += len(rows) + others
-        if requested > len(boots):
-            stop = min(stop, scan_ns)
-        elif requested:
-            stop = min(stop, scan_ns + boots[requested - 1])
-        waited += [[scan_ns, row] for row in rows if scan_ns < stop]
-    return stop, waited
-
-
-@given(
-    st.sets(st.sampled_from([3, 7, 15, 33, 58]), min_size=1).map(sorted),
-    st.integers(0, 2),
-    st.lists(st.integers(0, 60), max_size=12).map(lambda boots: sorted(boots, reverse=True)),
-)
-def test_fast_forward_defers_scans_until_requested_node_could_join(came, others, boots):
-    state = NODES.new_state()
-    pods = [(at, pod(state, f"p{at}", 10**6).item(), 50) for at in came]
-    deferred = DeferredScans(np.array(boots, dtype=np.int64), others, np.zeros((2, len(boots)), dtype=np.int64))
-    come = make_interval(pods, may_wait=np.ones(len(pods), dtype=np.bool_))
-    come = come._replace(before_ns=95, scans=NO_SCANS._replace(next_ns=10, period_ns=10, deferred=deferred))
-    actual = IndexedPlacer(policy("most-allocated"), state).fast_forward(come)
-    assert actual is not None
-    waited = [[at, row] for at, row in deferred.pending.T.tolist() if 0 < at < actual.before_ns]
-    assert (actual.before_ns, waited) == naive_deferred_scans(came, others, boots)
+    come = make_interval([(13, pod(state, "p", cpu).item(), 50)], may_wait=np.ones(1, dtype=np.bool_))
+    come = come._replace(before_ns=25, scans=NO_SCANS._replace(next_ns=10, period_ns=10))
+    assert IndexedPlacer(policy("most-allocated"), state).fast_forward(come).before_ns == end_ns
 
 
 def test_index_follows_added_and_removed_nodes():

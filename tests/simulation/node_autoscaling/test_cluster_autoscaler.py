@@ -13,7 +13,6 @@ import pytest
 import k8slab
 from k8slab.analysis.node_autoscaling.node_frames import _mean_count
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as Loop
-from k8slab.application.node_autoscaling.scale_down import ScaleDownPlanner
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.instants import SECOND_NS as S
@@ -42,7 +41,6 @@ from k8slab.simulation import (
 from k8slab.simulation.health.faults import ListedFailures, NodeFailures
 from k8slab.simulation.health.specs import DisruptionBudget, Drain, Health
 from k8slab.simulation.node_autoscaling.cloud import Cloud
-from k8slab.simulation.runtime.assembly import assemble
 
 FOUR = InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=0.2, boot="90s")
 EIGHT = InstanceType(name="eight", resources={"cpu": 8, "memory": "32Gi"}, price_per_hour=0.5, boot="120s")
@@ -652,18 +650,6 @@ def test_scoring_gives_same_cost_as_first_fit():
     assert first_fit.metrics["cost"] == scored.metrics["cost"]
 
 
-def test_min_boot_times_match_earliest_joins():
-    kind = InstanceType(name="x", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, boot=Uniform(10, 100))
-    groups = [NodeGroup(name=name, instance_type=kind, initial=1, max_size=200) for name in "ab"]
-    scalers = [ClusterAutoscaler(groups=groups)]
-    world = assemble(k8slab.Simulation(cluster_of(groups), Deployment("app", ONE_CORE), autoscalers=scalers), 200 * S)
-    cloud = world.parts.cloud
-    predicted = cloud.min_boot_times()[:100].tolist()
-    leases = [cloud.launch(group, 100, 0) for group in (0, 1)]
-    world.calendar.run_until(200 * S)
-    assert predicted == [min(one.joined_ns for each in leases for one in each[: k + 1]) for k in range(100)]
-
-
 @pytest.mark.long
 def test_pod_stream_scales_up_and_down_deterministically():
     groups = [
@@ -693,17 +679,14 @@ def test_pod_stream_scales_up_and_down_deterministically():
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("every", "least", "later", "joins", "scans"),
-    [("8s", 0, True, 20, 1.0), ("50s", 0, True, 1, 0.5), ("50s", 0, False, 1, 0.95), ("50s", 4, True, 0, 0.3)],
+    ("every", "least", "joins", "scans"),
+    [("8s", 0, 20, 1.0), ("50s", 0, 1, 0.95), ("50s", 4, 0, 0.3)],
 )
-def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, least, later, joins, scans):
+def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, least, joins, scans):
     """Scans are skipped while no pod is pending and no node can be removed.
 
     scans : the maximum fraction of scans that still run
-    later : whether the search for unneeded nodes may be deferred; otherwise, skipping requires that no node is idle
     """
-    if not later:
-        monkeypatch.setattr(ScaleDownPlanner, "can_defer", False)
     kinds = [
         InstanceType(name=f"x{cpu}", resources={"cpu": cpu, "memory": "16Gi"}, price_per_hour=cpu, boot=Uniform(1, 60))
         for cpu in (4, 6)

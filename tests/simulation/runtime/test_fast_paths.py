@@ -64,7 +64,7 @@ def random_node_autoscaler(random: Random) -> sim.ClusterAutoscaler | sim.Karpen
     quick, whole = replace(KINDS[0], name="quick", boot=sim.Exponential("40s")), random.random() < 0.2
     late = sim.NodeGroup(name="c", instance_type=quick, zone="c", initial=0, max_size=4, all_or_nothing=whole)
     groups += some(random, [late])
-    # Scans are deferred only without soft taints. A copy of the generator leaves the other draws unchanged.
+    # A copy of the generator leaves the other draws unchanged.
     soft_taints = Random(copy(random).random()).choice([0, 0, 1, 10])
     extras = Random(copy(random).random() + 1)
     groups += some(extras, [replace(groups[0], name="twin", zone="b", initial=0, max_size=3)])
