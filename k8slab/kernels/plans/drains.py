@@ -19,6 +19,8 @@ from k8slab.kernels.plans.packing import EFFORT, Model, Packing, admits, move, u
 
 # The entries of `Scoring.weights`.
 LEAST_ALLOCATED, MOST_ALLOCATED, BALANCE, BALANCE_IMPROVEMENT, SPREAD = range(5)
+# The entries of `Scoring.resources`, and the columns of `Scoring.capacity`.
+CPU, MEMORY = range(2)
 # The sum of maxSkew - 1 over the default constraints, by hostname and by zone.
 _SPREAD_OFFSET: Final = 6
 # The feasible nodes that are scored. Like kube-scheduler, the estimate looks at only a part of a large cluster.
@@ -28,6 +30,8 @@ _LENIENCE: Final = 0.8
 # The shares of the changes that concern a node whose pods fail, and that replace the node.
 _GUIDED: Final = 0.3
 _REPLACING: Final = 0.5
+# The share of the replacements that leave the new node in the place of the old one.
+_KEEPING_PLACE: Final = 0.5
 
 
 class Scoring(NamedTuple):
@@ -166,7 +170,7 @@ def _change(packing: Packing, drain: Drain) -> None:
     if size < len(drain.sequence) and uniform(packing) < _REPLACING:
         other = _draw(packing, size, len(drain.sequence))
         drain.sequence[index], drain.sequence[other] = drain.sequence[other], drain.sequence[index]
-        if uniform(packing) < 0.5:
+        if uniform(packing) < _KEEPING_PLACE:
             return
     _shift(drain.sequence, index, _draw(packing, 0, index + 1 if is_guided else size))
 
@@ -322,12 +326,12 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
 @inlined_kernel
 def _resource_score(model: Model, packing: Packing, scoring: Scoring, pod_class: int, node: int) -> float:
     weights = scoring.weights
-    cpu = scoring.capacity[node, 0]
-    memory = scoring.capacity[node, 1]
-    cpu_before = cpu - packing.free[node, scoring.resources[0]]
-    memory_before = memory - packing.free[node, scoring.resources[1]]
-    cpu_used = cpu_before + model.request[pod_class, scoring.resources[0]]
-    memory_used = memory_before + model.request[pod_class, scoring.resources[1]]
+    cpu = scoring.capacity[node, CPU]
+    memory = scoring.capacity[node, MEMORY]
+    cpu_before = cpu - packing.free[node, scoring.resources[CPU]]
+    memory_before = memory - packing.free[node, scoring.resources[MEMORY]]
+    cpu_used = cpu_before + model.request[pod_class, scoring.resources[CPU]]
+    memory_used = memory_before + model.request[pod_class, scoring.resources[MEMORY]]
     balance = _balance(cpu_used / cpu, memory_used / memory)
     score = weights[BALANCE] * balance
     if weights[BALANCE_IMPROVEMENT]:

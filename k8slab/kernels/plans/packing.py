@@ -19,6 +19,9 @@ from k8slab.kernels.choice import mix
 # The kinds of rules about the count in a node's domain. It is at most the limit; it exceeds the lowest count by at most
 # the limit; or it is positive, which a limit of 1 waives while the counter is empty.
 AT_MOST, SKEW, NEAR = range(3)
+# The columns of `Model.gains`, and of `Model.rules`.
+GAIN_COUNTER, GAIN_AMOUNT = range(2)
+RULE_COUNTER, RULE_KIND, RULE_LIMIT = range(3)
 # The entries of `Packing.totals`. EFFORT counts the nodes and pods that were looked at, and CLOCK the moves.
 EFFORT, CLOCK = range(2)
 # The feasible nodes among which `best_node` chooses.
@@ -80,12 +83,12 @@ def charge(model: Model, packing: Packing, pod: int, node: int, sign: int) -> No
     for resource in range(model.request.shape[1]):
         packing.free[node, resource] -= sign * model.request[pod_class, resource]
     for gain in range(model.gain_start[pod_class], model.gain_start[pod_class + 1]):
-        counter = model.gains[gain, 0]
+        counter = model.gains[gain, GAIN_COUNTER]
         slot = model.slot[model.layout_of[counter], node]
         if slot > 0:
             start = model.counter_start[counter]
-            packing.counts[start] += sign * model.gains[gain, 1]
-            packing.counts[start + slot] += sign * model.gains[gain, 1]
+            packing.counts[start] += sign * model.gains[gain, GAIN_AMOUNT]
+            packing.counts[start + slot] += sign * model.gains[gain, GAIN_AMOUNT]
 
 
 @no_refcount_kernel
@@ -114,7 +117,7 @@ def move(model: Model, packing: Packing, pod: int, node: int) -> None:
     packing.totals[CLOCK] += 1
     pod_class = model.class_of[pod]
     for gain in range(model.gain_start[pod_class], model.gain_start[pod_class + 1]):
-        packing.changed_at[model.gains[gain, 0]] = packing.totals[CLOCK]
+        packing.changed_at[model.gains[gain, GAIN_COUNTER]] = packing.totals[CLOCK]
 
 
 @no_refcount_kernel
@@ -139,9 +142,9 @@ def has_room(model: Model, packing: Packing, pod_class: int, node: int) -> bool:
 def obeys_rules(model: Model, packing: Packing, pod_class: int, node: int) -> bool:
     """Return whether the counters admit another pod of a class on a node."""
     for rule in range(model.rule_start[pod_class], model.rule_start[pod_class + 1]):
-        counter = model.rules[rule, 0]
-        kind = model.rules[rule, 1]
-        limit = model.rules[rule, 2]
+        counter = model.rules[rule, RULE_COUNTER]
+        kind = model.rules[rule, RULE_KIND]
+        limit = model.rules[rule, RULE_LIMIT]
         slot = model.slot[model.layout_of[counter], node]
         if slot == 0:
             continue

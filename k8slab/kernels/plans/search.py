@@ -16,6 +16,7 @@ from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.plans.packing import (
     CLOCK,
     EFFORT,
+    RULE_COUNTER,
     Model,
     Packing,
     admits,
@@ -30,7 +31,18 @@ from k8slab.kernels.plans.packing import (
 
 # The entries of `Search.sizes`. CHECKED_AT is the CLOCK at which all pods were last known to obey their rules.
 POOL, JOURNAL, CHECKED_AT = range(3)
-MAX_TOGGLED: Final = 6
+# The most nodes that a step closes, and opens.
+_MAX_CLOSED: Final = 3
+_MAX_OPENED: Final = 3
+MAX_TOGGLED: Final = _MAX_CLOSED + _MAX_OPENED
+# A pass over all pods costs one unit of effort for this many of them. It is slower if it checks their rules.
+_PODS_PER_EFFORT: Final = 8
+_PODS_PER_EFFORT_WITH_RULES: Final = 4
+# An ejection multiplies the weight of each pod and of each set of victims by a random factor: FLOOR plus up to SPAN.
+_POD_NOISE_FLOOR: Final = 0.7
+_POD_NOISE_SPAN: Final = 0.6
+_SET_NOISE_FLOOR: Final = 0.9
+_SET_NOISE_SPAN: Final = 0.2
 _EJECTION_NODES: Final = 24  # the nodes among which an ejection chooses
 _EJECTIONS: Final = 60  # per step
 _UNTOUCHED: Final = -2
@@ -140,8 +152,8 @@ def anneal(model: Model, packing: Packing, fleet: Fleet, search: Search, tempera
     opened, total = _list_choices(packing, fleet, search)
     while packing.totals[EFFORT] < end and opened > 0:
         packing.totals[EFFORT] += 2 * MAX_TOGGLED
-        closing = min(1 + int(uniform(packing) ** 2 * 3), opened)
-        opening = min(int(uniform(packing) * 4), total - opened)
+        closing = min(1 + int(uniform(packing) ** 2 * _MAX_CLOSED), opened)
+        opening = min(int(uniform(packing) * (_MAX_OPENED + 1)), total - opened)
         change = 0.0
         for index in range(closing + opening):
             # A partial shuffle of each part of `choices` draws distinct nodes.
@@ -301,7 +313,7 @@ def _return_home(model: Model, packing: Packing, search: Search, node: int) -> N
     for pod in range(len(model.home)):
         if model.home[pod] == node:
             _record_move(model, packing, search, pod, node)
-    packing.totals[EFFORT] += len(model.home) // 8
+    packing.totals[EFFORT] += len(model.home) // _PODS_PER_EFFORT
 
 
 @no_refcount_kernel
@@ -361,7 +373,7 @@ def _pool_rule_breakers(model: Model, packing: Packing, search: Search) -> None:
     search.sizes[CHECKED_AT] = packing.totals[CLOCK]
     if len(model.rules) == 0:
         return
-    packing.totals[EFFORT] += len(model.home) // 4
+    packing.totals[EFFORT] += len(model.home) // _PODS_PER_EFFORT_WITH_RULES
     for pod in range(len(model.home)):
         node = packing.node_of[pod]
         if node < 0 or node == model.home[pod]:
@@ -369,7 +381,7 @@ def _pool_rule_breakers(model: Model, packing: Packing, search: Search) -> None:
         pod_class = model.class_of[pod]
         is_affected = False
         for rule in range(model.rule_start[pod_class], model.rule_start[pod_class + 1]):
-            is_affected = is_affected or packing.changed_at[model.rules[rule, 0]] > checked_at
+            is_affected = is_affected or packing.changed_at[model.rules[rule, RULE_COUNTER]] > checked_at
         if is_affected:
             charge(model, packing, pod, node, -1)
             obeys = obeys_rules(model, packing, pod_class, node)
@@ -417,7 +429,7 @@ def _try_ejection(model: Model, packing: Packing, search: Search, pod: int, node
     other = packing.head[node]
     while other >= 0:
         if model.home[other] != node:
-            weight = _weight(model, search, other) * (0.7 + 0.6 * uniform(packing))
+            weight = _weight(model, search, other) * (_POD_NOISE_FLOOR + _POD_NOISE_SPAN * uniform(packing))
             index = count
             while index > 0 and search.weights[index - 1] < weight:
                 search.weights[index] = search.weights[index - 1]
@@ -433,4 +445,4 @@ def _try_ejection(model: Model, packing: Packing, search: Search, pod: int, node
     total = 0.0
     for other in search.members[:ejected]:
         total += _weight(model, search, other)
-    return total * (0.9 + 0.2 * uniform(packing)), ejected
+    return total * (_SET_NOISE_FLOOR + _SET_NOISE_SPAN * uniform(packing)), ejected

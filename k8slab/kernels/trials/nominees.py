@@ -13,7 +13,7 @@ from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.inter_pod import ANTI_AFFINITY
 from k8slab.kernels.scheduling.scan import SELECTOR_KEY
 from k8slab.kernels.trials.placement import BY_ANTI_AFFINITY, IS_PORT, node_refusals
-from k8slab.kernels.trials.tables import Tables, add_pod, count_domains, undo
+from k8slab.kernels.trials.tables import COUNTER, Tables, add_pod, count_domains, undo
 
 
 class Nominees(NamedTuple):
@@ -50,7 +50,7 @@ def skipped_refusals(tables: Tables, nominees: Nominees, pod: int) -> int:
     rows = tables.inter_pod.rows
     key = tables.classes.key[SELECTOR_KEY, nominees.incoming_class[pod]]
     for j in range(tables.inter_pod.start[ANTI_AFFINITY, key], tables.inter_pod.start[ANTI_AFFINITY, key + 1]):
-        if not rows[j, IS_PORT] and tables.totals[rows[j, 0]] > 0:
+        if not rows[j, IS_PORT] and tables.totals[rows[j, COUNTER]] > 0:
             return 0
     return BY_ANTI_AFFINITY
 

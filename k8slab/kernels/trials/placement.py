@@ -14,10 +14,26 @@ from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.scheduling.inter_pod import AFFINITY, ANTI_AFFINITY, HARD_SPREAD
 from k8slab.kernels.scheduling.scan import ALLOWED_ROW, REQUEST, SELECTOR_KEY
-from k8slab.kernels.trials.tables import MAX_COUNT, POD, PREVIOUS, Tables, add_pod, change_node, count_domains, undo
+from k8slab.kernels.trials.tables import (
+    COUNTER,
+    DOMAINS,
+    FIRST_SLOT,
+    LAYOUT,
+    MAX_COUNT,
+    MAY_BE_FIRST,
+    POD,
+    PREVIOUS,
+    Tables,
+    add_pod,
+    change_node,
+    count_domains,
+    undo,
+)
 
 # The results of `check_spread`.
 SPREAD_MET, SKEWED, MISSING_KEY = range(3)
+# The count of a node that lacks the topology key.
+NO_DOMAIN = -1
 # The column of an ANTI_AFFINITY row that is 1 if the row stands for a host port.
 IS_PORT = 2
 # The bits of `refusals`.
@@ -62,8 +78,9 @@ def has_room(tables: Tables, c: int, node: int) -> bool:
 def _count_at(tables: Tables, row: int, node: int) -> int:
     """Return the count that a row of the inter-pod tables reads on a node, or -1 if the node has no domain."""
     inter_pod = tables.inter_pod
-    slot = inter_pod.layout[inter_pod.rows[row, 1], node]
-    return tables.counts[inter_pod.counter[inter_pod.rows[row, 0], 1] + slot] if slot > 0 else -1
+    counter = inter_pod.rows[row, COUNTER]
+    slot = inter_pod.layout[inter_pod.rows[row, LAYOUT], node]
+    return tables.counts[inter_pod.counter[counter, FIRST_SLOT] + slot] if slot > 0 else NO_DOMAIN
 
 
 @inlined_kernel
@@ -92,7 +109,7 @@ def _meets_affinity(tables: Tables, c: int, node: int) -> bool:
         count = _count_at(tables, j, node)
         if count < 0:
             return False
-        is_first = is_first and rows[j, 2] == 1 and tables.totals[rows[j, 0]] == 0
+        is_first = is_first and rows[j, MAY_BE_FIRST] == 1 and tables.totals[rows[j, COUNTER]] == 0
         has_matches = has_matches and count > 0
     return is_first or has_matches
 
@@ -160,15 +177,17 @@ def _skip_full_nodes(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, c]
     row = inter_pod.start[HARD_SPREAD, key]
-    if row == inter_pod.start[HARD_SPREAD, key + 1] or inter_pod.counter[inter_pod.rows[row, 0], 2] >= STARTS:
+    if row == inter_pod.start[HARD_SPREAD, key + 1]:
+        return int(start[0])
+    counter = inter_pod.counter[inter_pod.rows[row, COUNTER]]
+    if counter[DOMAINS] >= STARTS:
         return int(start[0])
     # The first hard spread constraint has few domains. Without their starts, each pod would pass all nodes of the
     # zones that it may not use.
-    counter = inter_pod.counter[inter_pod.rows[row, 0]]
-    slots = inter_pod.layout[inter_pod.rows[row, 1]]
+    slots = inter_pod.layout[inter_pod.rows[row, LAYOUT]]
     first = nodes.shape[0]
-    for slot in range(1, 1 + counter[2]):
-        if tables.counts[counter[1] + slot] <= inter_pod.rows[row, MAX_COUNT]:
+    for slot in range(1, 1 + counter[DOMAINS]):
+        if tables.counts[counter[FIRST_SLOT] + slot] <= inter_pod.rows[row, MAX_COUNT]:
             i = max(start[slot], start[0])
             while i < first and not (slots[nodes[i]] == slot and has_room(tables, c, nodes[i])):
                 i += 1

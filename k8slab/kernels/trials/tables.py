@@ -19,6 +19,14 @@ from k8slab.kernels.scheduling.scan import HELD, NONZERO, REQUEST, SELECTOR_KEY,
 # Columns of Log.entries. An entry adds (sign 1) or removes (sign -1) a pod, or a node if its class is NO_CLASS.
 CLASS, NODE, SIGN, PREVIOUS, POD = range(5)
 NO_CLASS = -1
+# Columns of InterPodTables.counter.
+COUNTER_LAYOUT, FIRST_SLOT, DOMAINS = range(3)
+# Columns of InterPodTables.rows. An INCREMENTS row has its AMOUNT where the others have their LAYOUT.
+COUNTER, LAYOUT = range(2)
+AMOUNT = 1
+# Further columns of a HARD_SPREAD row, and of an AFFINITY row.
+MAX_SKEW, MIN_DOMAINS = 2, 3
+MAY_BE_FIRST = 2
 # Columns of a HARD_SPREAD row that `count_domains` fills.
 ELIGIBLE_DOMAINS, MAX_COUNT = 4, 5
 
@@ -73,11 +81,11 @@ def _count_pod(tables: Tables, c: int, node: int, sign: int, first_counter: int)
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, c]
     for j in range(inter_pod.start[INCREMENTS, key], inter_pod.start[INCREMENTS, key + 1]):
-        counter = inter_pod.rows[j, 0]
-        slot = inter_pod.layout[inter_pod.counter[counter, 0], node]
+        counter = inter_pod.rows[j, COUNTER]
+        slot = inter_pod.layout[inter_pod.counter[counter, COUNTER_LAYOUT], node]
         if slot > 0 and counter >= first_counter:
-            tables.counts[inter_pod.counter[counter, 1] + slot] += sign * inter_pod.rows[j, 1]
-            tables.totals[counter] += sign * inter_pod.rows[j, 1]
+            tables.counts[inter_pod.counter[counter, FIRST_SLOT] + slot] += sign * inter_pod.rows[j, AMOUNT]
+            tables.totals[counter] += sign * inter_pod.rows[j, AMOUNT]
 
 
 @no_refcount_kernel
@@ -131,17 +139,17 @@ def count_domains(tables: Tables, c: int) -> None:
     rows = inter_pod.rows
     key = tables.classes.key[SELECTOR_KEY, c]
     for j in range(inter_pod.start[HARD_SPREAD, key], inter_pod.start[HARD_SPREAD, key + 1]):
-        layout = inter_pod.counter[rows[j, 0], 0]
-        first = inter_pod.counter[rows[j, 0], 1]
+        layout = inter_pod.counter[rows[j, COUNTER], COUNTER_LAYOUT]
+        first = inter_pod.counter[rows[j, COUNTER], FIRST_SLOT]
         eligible = 0
         min_count = 2**31 - 1
-        for slot in range(1, 1 + inter_pod.counter[rows[j, 0], 2]):
+        for slot in range(1, 1 + inter_pod.counter[rows[j, COUNTER], DOMAINS]):
             inter_pod.seen[first + slot] = tables.members[layout, slot] > 0
             if inter_pod.seen[first + slot]:
                 eligible += 1
                 min_count = min(min_count, tables.counts[first + slot])
         rows[j, ELIGIBLE_DOMAINS] = eligible
-        rows[j, MAX_COUNT] = rows[j, 2] + (min_count if eligible >= rows[j, 3] else 0)
+        rows[j, MAX_COUNT] = rows[j, MAX_SKEW] + (min_count if eligible >= rows[j, MIN_DOMAINS] else 0)
 
 
 @no_refcount_kernel

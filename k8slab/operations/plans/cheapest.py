@@ -17,7 +17,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.kernels.plans.packing import SKEW, Packing
+from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
@@ -168,7 +168,7 @@ class CheapestNodes:
         zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
         found = self._demands(one_of_each, kinds, can_run, zones[model.mask_of[model.class_of]] < 2)
         totals = found[: len(one_of_each.exact)]
-        if (model.rules[:, 1] == SKEW).any():
+        if (model.rules[:, RULE_KIND] == SKEW).any():
             found += self._even_shares(one_of_each, totals)
         needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
         # What all pods would cost on nodes of one kind.

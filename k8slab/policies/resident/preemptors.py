@@ -17,7 +17,7 @@ from k8slab.kernels.scheduling.preemption import ConstraintSearch
 from k8slab.kernels.scheduling.scan import SELECTOR_KEY
 from k8slab.kernels.trials import placement
 from k8slab.kernels.trials.nominees import next_feasible, skipped_refusals
-from k8slab.kernels.trials.tables import Tables
+from k8slab.kernels.trials.tables import COUNTER, Tables
 from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.nominees import prepare_nominees
@@ -93,5 +93,5 @@ def _has_shared_port(tables: Tables, pod_class: int) -> bool:
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, pod_class]
     rows = inter_pod.rows[inter_pod.start[ANTI_AFFINITY, key] : inter_pod.start[ANTI_AFFINITY, key + 1]]
-    counters = inter_pod.counter[rows[rows[:, placement.IS_PORT] > 0, 0]]
+    counters = inter_pod.counter[rows[rows[:, placement.IS_PORT] > 0, COUNTER]]
     return any((tables.counts[first : first + size + 1] > 1).any() for _, first, size in counters.tolist())

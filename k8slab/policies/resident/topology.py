@@ -16,7 +16,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, with_room
 from k8slab.kernels.scheduling.inter_pod import INCREMENTS, TABLES, InterPodTables
-from k8slab.kernels.trials.tables import MAX_COUNT
+from k8slab.kernels.trials.tables import DOMAINS, MAX_COUNT
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.constraints import ClassConstraints, Row
 from k8slab.policies.resident.layouts import LayoutRule, Layouts, with_spare
@@ -170,7 +170,7 @@ class Topology:
         stops = np.cumsum(capacities + 1)
         firsts = stops - capacities - 1
         size = int(stops.max(initial=0))
-        if size > len(self.counts) or (capacities[:known] != self._allocated[:, 2]).any():
+        if size > len(self.counts) or (capacities[:known] != self._allocated[:, DOMAINS]).any():
             counts = np.zeros(with_spare(size), dtype=np.int64)
             for (_, old_first, capacity), first in zip(self._allocated.tolist(), firsts.tolist(), strict=False):
                 counts[first : first + capacity + 1] = self.counts[old_first : old_first + capacity + 1]
