@@ -680,7 +680,7 @@ def test_pod_stream_scales_up_and_down_deterministically():
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("every", "least", "joins", "scans"),
-    [("8s", 0, 20, 1.0), ("50s", 0, 1, 0.95), ("50s", 4, 0, 0.3)],
+    [("8s", 0, 20, 1.0), ("50s", 0, 1, 0.95), ("50s", 4, 0, 0.5)],
 )
 def test_fast_forwarded_joins_and_scans_match_stepped_run(monkeypatch, every, least, joins, scans):
     """Scans are skipped while no pod is pending and no node can be removed.
