@@ -14,13 +14,16 @@ from hypothesis import settings
 from tests.servers.control_plane import ControlPlane
 from tests.servers.databases import Postgres, Redis
 from tests.servers.prometheus import Prometheus
+from tests.support.kernel_cache import share_kernel_cache
 
 # Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"
 # Other pytest workers use the remaining cores, so experiments run in one process by default.
 os.environ.setdefault("LOKY_MAX_CPU_COUNT", "1")
-# Tests have small inputs, and must run the compiled kernels on them.
-os.environ.setdefault("K8SLAB_INTERPRET", "0")
+share_kernel_cache()
+# CI runs every test with compiled kernels. Elsewhere, see `_compile_kernels`.
+if os.environ.get("CI"):
+    os.environ.setdefault("K8SLAB_INTERPRET", "0")
 
 # No deadline: a kernel's first call compiles it. The default and CI profiles draw the same examples in every run.
 # `--hypothesis-profile=random` searches for new failures.
@@ -50,6 +53,7 @@ gc.disable()
 
 def pytest_collection_finish() -> None:
     gc.freeze()
+    gc.set_threshold(50_000, 20, 100)
     gc.enable()
 
 
@@ -66,6 +70,19 @@ class _Doctests:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(_Doctests())
+
+
+@pytest.fixture(autouse=True)
+def _compile_kernels(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Compile all kernels in their own tests, and in those that are not run every day.
+
+    Other tests run a kernel as users do: as Python while that is cheaper than compiling it.
+    """
+    markers = {marker.name for marker in request.node.iter_markers()}
+    with pytest.MonkeyPatch.context() as patch:
+        if markers & {"long", "servers"} or request.node.nodeid.startswith("tests/kernels/"):
+            patch.setenv("K8SLAB_INTERPRET", os.environ.get("K8SLAB_INTERPRET", "0"))
+        yield
 
 
 @pytest.fixture(autouse=True)

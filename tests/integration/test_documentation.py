@@ -53,14 +53,8 @@ def test_output_is_only_a_text_block_that_follows_directly():
     assert found == [Block("python", "a\n", 1, "1\n"), Block("python", "b\n", 8, None)]
 
 
-@pytest.mark.parametrize(
-    "page",
-    [
-        pytest.param(page, marks=[] if page == "README.md" else [pytest.mark.long])
-        for page in pages_with("python")
-        if page != ADAPTERS_PAGE
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("page", [page for page in pages_with("python") if page != ADAPTERS_PAGE])
 def test_python_examples_print_the_output_shown(page, tmp_path, monkeypatch, capsys):
     run_examples(page, blocks(read(page)), tmp_path, monkeypatch, capsys)
 

@@ -62,6 +62,14 @@ def test_call_over_budget_is_undone_compiled_and_then_cached(uncached, monkeypat
     assert again.stats.cache_hits
 
 
+def test_each_specialization_has_its_own_budget(uncached, monkeypatch):
+    monkeypatch.setattr(interpreter, "_budget_s", lambda function: 0.05)
+    count = uncached()
+    assert count(np.array([0, 3]), 10**8) == (10**8, 9)
+    assert count(np.array([0.0, 1.5]), 2) == (2.0, 2.25)
+    assert len(count.signatures) == 1
+
+
 def test_overflow_of_narrow_integer_gives_compiled_result(uncached):
     assert uncached()(np.array([0, 2**20], dtype=np.int32), 2) == (2, 2**40)
 

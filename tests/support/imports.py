@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -46,8 +47,14 @@ def layer_of_file(file: str) -> str:
 
 @cache
 def sources() -> list[tuple[str, ast.Module]]:
-    files = sorted(PACKAGE.rglob("*.py"))
-    return [(f.relative_to(PACKAGE).as_posix(), ast.parse(f.read_text(encoding="utf-8"))) for f in files]
+    trees = [(file, ast.parse((PACKAGE / file).read_text(encoding="utf-8"))) for file in files()]
+    gc.freeze()  # the trees live until exit, and would slow down every later collection
+    return trees
+
+
+@cache
+def files() -> list[str]:
+    return sorted(file.relative_to(PACKAGE).as_posix() for file in PACKAGE.rglob("*.py"))
 
 
 def imports(file: str, tree: ast.Module) -> Iterator[Import]:
@@ -92,7 +99,7 @@ def module_of_file(file: str) -> str:
 
 @cache
 def modules() -> set[str]:
-    return {module_of_file(file) for file, _ in sources()}
+    return {module_of_file(file) for file in files()}
 
 
 @cache

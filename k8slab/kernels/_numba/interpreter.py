@@ -1,7 +1,7 @@
 """Running a kernel as plain Python while that is cheaper than compiling it.
 
-A kernel that is not in the disk cache gets a time budget of about a third of its compile time. A call that exhausts the
-budget, overflows, or raises any other exception is undone: its arrays are restored, and the compiled kernel repeats it.
+Each specialization that is not in the disk cache gets a budget of a third of its compile time. A call that exhausts
+it, overflows, or raises any other exception is undone: its arrays are restored, and the compiled kernel repeats it.
 So a small input compiles nothing, and a large one loses little. K8SLAB_INTERPRET=0 compiles every kernel.
 
 Only the kernels in `INTERPRETED` qualify, because Python and Numba differ without an error in some operations: sorting
@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
 from types import FunctionType
@@ -69,25 +69,25 @@ class Interpreter:
 
     def __init__(self, function: Function) -> None:
         self._function = function
-        self._spent_s = 0.0
+        self._spent_s: dict[Hashable, float] = {}  # by the types of the arguments
 
     def select(self, args: tuple[Any, ...], is_cached: Function, compile_for: Function) -> Any:
         """Return the function to call with `args`. `is_cached` and `compile_for` take the same arguments."""
         function = self._function
-        if (
-            _deadline.is_suspended
-            or os.environ.get("K8SLAB_INTERPRET") == "0"
-            or not _is_in(function, INTERPRETED)
-            or (self._spent_s >= _budget_s(function) if self._spent_s else is_cached(*args))
-        ):
+        if _deadline.is_suspended or os.environ.get("K8SLAB_INTERPRET") == "0" or not _is_in(function, INTERPRETED):
             return compile_for(*args)
-        return partial(self._call, compile_for)
+        types = _types_of(args)
+        if types not in self._spent_s:
+            self._spent_s[types] = np.inf if is_cached(*args) else 0.0
+        if self._spent_s[types] >= _budget_s(function):
+            return compile_for(*args)
+        return partial(self._call, compile_for, types)
 
-    def _call(self, compile_for: Function, *args: Any) -> Any:
+    def _call(self, compile_for: Function, types: Hashable, *args: Any) -> Any:
         start_s, arrays = time.thread_time(), list(_writable_arrays(args))
         if sum(array.nbytes for array in arrays) <= _MAX_BYTES:
             copies = [array.copy() for array in arrays]
-            _deadline.at_s = start_s + _budget_s(self._function) - self._spent_s
+            _deadline.at_s = start_s + _budget_s(self._function) - self._spent_s[types]
             try:
                 with np.errstate(all="ignore", over="raise", invalid="raise"):
                     result = _as_returned(_in_python(self._function)(*args))
@@ -97,10 +97,17 @@ class Interpreter:
                 if not isinstance(error, Exception):  # Ctrl-C
                     raise
             else:
-                self._spent_s += time.thread_time() - start_s
+                self._spent_s[types] += time.thread_time() - start_s
                 return result
-        self._spent_s = np.inf
+        self._spent_s[types] = np.inf
         return compile_for(*args)(*args)
+
+
+def _types_of(value: Any) -> Hashable:
+    """Return a key that tells specializations apart, at less cost than Numba's types."""
+    if isinstance(value, tuple):
+        return tuple(map(_types_of, value))
+    return value.dtype if isinstance(value, np.ndarray) else value is None
 
 
 def _is_in(function: Function, names: tuple[str, ...]) -> bool:
