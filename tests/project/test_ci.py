@@ -1,8 +1,13 @@
-"""CI runs the test command that the README gives."""
+"""CI runs the test command that the README gives, and reports every stage."""
 
 from __future__ import annotations
 
+import os
 import re
+import shutil
+import subprocess
+
+import pytest
 
 from tests.support.paths import ROOT
 
@@ -23,3 +28,41 @@ def test_ci_runs_readme_command():
     script = (ROOT / ".ci" / "run").read_text(encoding="utf-8")
     assert "<!-- test command -->" in script
     assert 'bash -euo pipefail -c "$test_command"' in script
+
+
+@pytest.fixture
+def run_ci(tmp_path):
+    """Run `.ci/run` in a project whose README has the given commands."""
+    if os.name != "posix" or not shutil.which("git"):
+        pytest.skip("needs bash and git")
+
+    def run(*stages, first="true", tests="true"):
+        shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+        readme = f"python3 -m venv --help >/dev/null && {first}\n<!-- test command -->\n```\ntrue && {tests}\n```\n"
+        (tmp_path / "README.md").write_text(readme, encoding="utf-8")
+        subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+        return subprocess.run([".ci/run", *stages], cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    return run
+
+
+def results(done):
+    return dict(re.findall(r"^(\w+) +\d+  (\w+)$", done.stdout, re.MULTILINE))
+
+
+def test_ci_runs_only_the_named_stage(run_ci):
+    done = run_ci("everyday", first="false")
+    assert results(done) == {"install": "passed", "everyday": "passed", "total": "passed"}
+    assert done.returncode == 0
+
+
+def test_ci_goes_on_after_a_failed_stage_and_then_fails(run_ci):
+    done = run_ci("example", "everyday", first="false")
+    assert results(done) == {"example": "FAILED", "install": "passed", "everyday": "passed", "total": "FAILED"}
+    assert done.returncode == 1
+
+
+def test_ci_rejects_an_unknown_stage(run_ci):
+    done = run_ci("lnit")
+    assert done.returncode == 2
+    assert "Unknown stage lnit" in done.stderr

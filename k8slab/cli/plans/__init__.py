@@ -1,1 +1,0 @@
-"""The options of `k8slab what-if` that ask for a plan."""
