@@ -136,6 +136,9 @@ def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     if page.startswith("_generated/"):
         return
     text = re.sub(r"\]\(((?:\.\./)*)\.\./notebooks/", r"](\1_generated/", source[0])
+    # The site does not hold the source tree, so a link into it becomes its path.
+    source_link = r"\[([^]]+)\]\((?:\.\./)+((?:k8slab|tests)/[^)]*)\)"
+    text = re.sub(source_link, lambda link: link[1] if link[1][0] == "`" else f"{link[1]} (`{link[2]}`)", text)
     if page in SECTIONS:
         children = re.findall(r"^\| \[[^]]+\]\(([\w/-]+)\.(?:md|ipynb)\)", text, re.MULTILINE)
         if page == "examples":

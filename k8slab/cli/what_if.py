@@ -13,10 +13,10 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
+from k8slab.cli import plan_options as plans
 from k8slab.cli.console import plain, report_spinner, warn
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import JsonOption, PolicyOption, out_option, seed_option
-from k8slab.cli.plans import options as plans
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
 

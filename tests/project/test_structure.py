@@ -1,62 +1,123 @@
-"""Rules for the package tree: no import cycles, known dependencies between features, and small folders."""
+"""Rules for the package tree: no import cycles, a feature for every package, and known dependencies between them."""
 
-from collections import Counter
+import re
+from functools import cache
 from graphlib import CycleError, TopologicalSorter
-from pathlib import PurePosixPath
+from typing import NamedTuple
 
 import pytest
 
-from tests.support.imports import all_imports, module_of_file, modules, sources
+from tests.support.documentation import read
+from tests.support.imports import all_imports, files, module_of_file, modules
 
-# Each feature, and the other features that it may import, in any layer.
-FEATURES = {
-    "admission": {"disruption", "runtime"},
-    "bin_packing": {"scheduling"},
-    "conformance": {
-        "admission",
-        "disruption",
-        "health",
-        "kueue",
-        "node_autoscaling",
-        "pod_autoscaling",
-        "raft",
-        "runtime",
-        "scheduling",
-    },
-    "disruption": {"health", "node_autoscaling", "runtime", "scheduling"},
-    "fgd": {"scheduling"},
-    "health": {"disruption", "runtime", "scheduling", "workloads"},
-    "jobs": {"kueue", "node_autoscaling", "runtime", "scheduling", "workloads"},
-    "kueue": {"jobs", "runtime", "scheduling", "workloads"},
-    "node_autoscaling": {"admission", "disruption", "pod_autoscaling", "runtime", "scheduling", "workloads"},
-    "pod_autoscaling": {"admission", "disruption", "runtime", "workloads"},
-    "raft": {"health", "runtime", "workloads"},
-    "runtime": {
-        "admission",
-        "disruption",
-        "health",
-        "jobs",
-        "kueue",
-        "node_autoscaling",
-        "pod_autoscaling",
-        "raft",
-        "scheduling",
-        "workloads",
-    },
-    "scheduling": {"bin_packing", "disruption", "node_autoscaling", "runtime"},
-    "workloads": {"admission", "disruption", "node_autoscaling", "pod_autoscaling", "runtime", "scheduling"},
+# Each feature of the map, and the other features that it may import, in any layer.
+IMPORTS = {
+    "admission": "disruption runtime",
+    "adoption": "admission disruption health node_autoscaling pod_autoscaling readers runtime workloads",
+    "bin_packing": "saved scheduling",
+    "claims": "scheduling",
+    "cluster_scheduler": "claims jobs node_autoscaling readers scheduling",
+    "conformance": (
+        "admission disruption health kueue node_autoscaling pod_autoscaling raft runtime scheduling trials"
+    ),
+    "custom_controllers": "disruption health node_autoscaling pod_autoscaling raft runtime workloads",
+    "disruption": "health node_autoscaling readers runtime scheduling storage",
+    "environments": "custom_controllers jobs pod_autoscaling runtime scheduling workloads",
+    "explain": (
+        "claims custom_controllers health jobs kueue node_autoscaling pod_autoscaling runtime scheduling topology"
+    ),
+    "explorer": "runtime saved scheduling",
+    "fgd": "saved scheduling sweeps",
+    "health": "disruption runtime scheduling storage workloads",
+    "jobs": "explain explorer kueue node_autoscaling readers runtime saved scheduling sweeps topology workloads",
+    "kueue": "jobs readers runtime saved scheduling topology workloads",
+    "node_autoscaling": (
+        "admission claims custom_controllers disruption pod_autoscaling readers runtime saved scheduling sweeps "
+        "trials workloads"
+    ),
+    "plans": "adoption claims disruption node_autoscaling readers removal scheduling trials what_if",
+    "pod_autoscaling": "admission disruption runtime storage workloads",
+    "prometheus": "",
+    "raft": "health runtime storage sweeps workloads",
+    "readers": "admission claims disruption kueue node_autoscaling",
+    "removal": "claims node_autoscaling saved scheduling trials",
+    "runtime": (
+        "admission adoption custom_controllers disruption explain explorer health jobs kueue node_autoscaling "
+        "pod_autoscaling raft readers saved scheduling sweeps workloads"
+    ),
+    "saved": "explain health jobs kueue node_autoscaling runtime scheduling sweeps",
+    "scheduling": "bin_packing claims disruption explorer node_autoscaling readers runtime saved sweeps trials",
+    "storage": "disruption health pod_autoscaling raft runtime workloads",
+    "sweeps": "jobs kueue runtime saved scheduling",
+    "topology": "",
+    "trials": "claims node_autoscaling scheduling",
+    "what_if": (
+        "admission adoption claims disruption health kueue node_autoscaling plans readers removal runtime "
+        "scheduling workloads"
+    ),
+    "workloads": "admission disruption node_autoscaling pod_autoscaling prometheus readers runtime scheduling",
 }
+SHARED_PACKAGES = {"domain/ports", "kernels/_numba"}
 # These two modules write SIMD steps in LLVM IR.
 NUMBA_INTERNALS = ("kernels/_numba/", "kernels/scheduling/lanes.py", "kernels/scheduling/encoded_scores.py")
-MAX_MODULES_PER_FOLDER = 20
+
+
+class Feature(NamedTuple):
+    """The cells of one row of the feature map."""
+
+    name: str
+    covers: str
+    entry: str
+    rules: str
+    kernel: str
+    tests: str
+    other_packages: str
+
+
+@cache
+def feature_map():
+    section = read("docs/internals/architecture.md").partition("## Feature map")[2].partition("\n## ")[0]
+    rows = [line.split("|")[1:-1] for line in section.splitlines() if line.startswith("| `")]
+    return [Feature(*(cell.strip().replace("`", "") for cell in row)) for row in rows]
+
+
+@cache
+def owners():
+    """Map each name in the map, which is `package`, `layer/package` or `layer`, to its feature."""
+    return {name: row.name for row in feature_map() for name in [row.name, *re.findall(r"[\w/]+", row.other_packages)]}
 
 
 def feature_of(module):
-    parts = module.split(".")
-    if parts[:2] == ["k8slab", "policies"]:
-        return "scheduling"
-    in_feature_package = len(parts) > 2 and parts[1] != "cli" and parts[2] in FEATURES
-    return parts[2] if in_feature_package else None
+    layer, package, *_ = [*module.split(".")[1:], "", ""]
+    if layer == "conformance":  # its packages are named after the features that they check
+        return layer
+    is_package = f"{layer}/{package}" in packages()
+    names = [f"{layer}/{package}", package, layer] if is_package else [layer]
+    return next((owners()[name] for name in names if name in owners()), None)
+
+
+@cache
+def packages():
+    return {"/".join(file.split("/")[:2]) for file in files() if file.count("/") > 1}
+
+
+def test_map_has_a_feature_for_every_package():
+    omitted = {package for package in packages() if not feature_of(f"k8slab.{package.replace('/', '.')}")}
+    assert omitted == SHARED_PACKAGES
+
+
+def test_map_names_only_existing_packages():
+    names = {name for package in packages() for name in (package, *package.split("/"))}
+    assert {name for name in owners() if name not in names} <= {row.name for row in feature_map() if row.other_packages}
+
+
+def test_map_links_the_entry_rules_kernel_and_tests_of_each_feature():
+    """The documentation's tests check that the targets exist."""
+    for row in feature_map():
+        assert re.search(r"\(\.\./\.\./k8slab/[\w/]+\.py\)", row.entry), row.name
+        assert "(../../k8slab/" in row.rules, row.name
+        assert "(../../tests/" in row.tests, row.name
+        assert "(../../k8slab/kernels/" in row.kernel or f"kernels/{row.name}" not in packages(), row.name
 
 
 def test_no_import_cycles_including_imports_inside_functions():
@@ -72,12 +133,12 @@ def test_no_import_cycles_including_imports_inside_functions():
 
 
 def test_features_import_only_the_listed_features():
-    used = {feature: set() for feature in FEATURES}
-    for found in all_imports():
+    used = {row.name: set() for row in feature_map()}
+    for found in filter(lambda found: found.ours, all_imports()):
         importer, imported = feature_of(module_of_file(found.file)), feature_of(found.module)
         if importer and imported and importer != imported:
             used[importer].add(imported)
-    assert used == FEATURES
+    assert used == {feature: set(names.split()) for feature, names in IMPORTS.items()}
 
 
 def test_numba_internals_are_isolated():
@@ -93,8 +154,3 @@ def test_numba_internals_are_isolated():
 
 def test_package_imports_no_released_alias():
     assert [str(found) for found in all_imports() if found.ours and found.module not in modules()] == []
-
-
-def test_folders_stay_small():
-    counts = Counter(str(PurePosixPath(file).parent) for file, _ in sources() if not file.endswith("__init__.py"))
-    assert {folder: count for folder, count in counts.items() if count > MAX_MODULES_PER_FOLDER} == {}

@@ -38,6 +38,9 @@ from k8slab.errors import InputError, NotEnoughCapacity, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock, WallClock
 from k8slab.state import ClusterState
 
+# QueuedScheduler is frozen, and nothing else runs it.
+pytestmark = pytest.mark.long
+
 READY, CORDONED = NODE_STATES.index(NodeState.READY), NODE_STATES.index(NodeState.CORDONED)
 NOT_READY = NODE_STATES.index(NodeState.NOT_READY)
 SUCCEEDED, FAILED = POD_PHASES.index(PodPhase.SUCCEEDED), POD_PHASES.index(PodPhase.FAILED)
@@ -827,7 +830,6 @@ def busy_run(seed: int = 0) -> Harness:
     return harness
 
 
-@pytest.mark.long
 def test_run_is_deterministic_for_a_seed():
     frame = busy_run().scheduler.to_frame()
     assert set(frame["outcome"]) == {"bound", "unschedulable", "preempting"}
@@ -899,7 +901,6 @@ def apply_action(harness: Harness, action: str, what: Any) -> None:
                 harness.scheduler.run_once()
 
 
-@pytest.mark.long
 @given(deeds=st.lists(ACTION, max_size=12))
 def test_snapshot_sharing_does_not_change_decisions(deeds):
     frames = []
@@ -933,7 +934,6 @@ def test_consecutive_pods_share_a_snapshot(lab):
 # -- clocks, threads and display --------------------------------------------------------------------
 
 
-@pytest.mark.long
 def test_scheduler_runs_on_wall_clock(lab):
     harness = lab(clock=WallClock(), make_state=FailingBindState)
     harness.node("n")
