@@ -1,0 +1,204 @@
+"""The sentences about a pod or a job, in runs that are worked out by hand."""
+
+from dataclasses import replace
+
+import pytest
+
+import k8slab
+from k8slab import simulation as sim
+from k8slab.domain.columns import Codes
+from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodTerm, Requirement
+from k8slab.errors import InputError
+from tests.support.simulation.small_inputs import nodes, pods
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+FULL = "the cluster was full: the matching nodes together had less free than it requests."
+
+
+def history(explanation):
+    return [tuple(row) for row in explanation.history.to_numpy()]
+
+
+@pytest.fixture(scope="module")
+def overtaken():
+    """a runs until 100 s, and b waits for it from 10 s. c overtakes b. d never fits, and e arrives after the run."""
+    workload = pods(
+        name=[*"abcde", "twin"],
+        cpu=[3, 4, 1, 5, 1, 1],
+        arrival_s=[0, 10, 20, 30, 900, 10],
+        duration_s=[100, 50, 10, 10, 10, 5],
+    )
+    return k8slab.Simulation(nodes(1), workload).run(200)
+
+
+@pytest.fixture(scope="module")
+def preempted():
+    """low waits for first until 10 s, is preempted at 100 s, stops at 130 s, and runs again from 330 s."""
+    workload = pods(
+        name=["first", "low", "high"], cpu=4, priority=[0, 0, 9], arrival_s=[0, 5, 100], duration_s=[10, 1000, 200]
+    )
+    return k8slab.Simulation(nodes(1), workload).run(1000)
+
+
+def test_single_wait_with_one_cause(overtaken):
+    explanation = overtaken.explain("b")
+    assert explanation.answer == f"Pod b waited 1m 30s, from 10s to 1m 40s. It waited because {FULL}"
+    # Half of the wait has passed in the state that begins when c ends. The pod that arrived with b is not counted.
+    assert explanation.details[0].startswith("Full, for 1m 30s. At 30s: It requests 4 cores.")
+    assert (
+        explanation.details[1] == "The wait ended at 1m 40s on n0, when a ended. Meanwhile, 1 pod arrived and started."
+    )
+    assert len(explanation.details) == 3
+    assert history(explanation) == [
+        (10, "arrived"),
+        (10, "waited 1m 30s: full"),
+        (100, "was bound to n0"),
+        (150, "succeeded on n0"),
+    ]
+
+
+def test_pod_that_never_ran(overtaken):
+    explanation = overtaken.explain("d")
+    assert explanation.answer.startswith("Pod d waited 2m 50s, from 30s to the end of the run. It waited because the")
+    assert explanation.answer.endswith("DaemonSet pods. It never ran.")
+    assert explanation.details[-1] == "The wait had not ended when the run did."
+    assert history(explanation) == [(30, "arrived"), (30, "waited 2m 50s: too large")]
+    assert overtaken.explain("d", 200).cause == "too large"
+
+
+def test_pod_without_a_wait(overtaken):
+    assert overtaken.explain("c").answer == "Pod c did not wait. It ran on n0 from 20s."
+
+
+@pytest.mark.parametrize(
+    ("at", "answer"),
+    [
+        (10, f"At 10s, pod b was waiting because {FULL}"),
+        (100, "At 1m 40s, pod b was on n0, since 1m 40s."),
+        (150, "At 2m 30s, pod b neither waited nor ran. At 2m 30s: succeeded on n0."),
+    ],
+)
+def test_state_at_a_time_is_that_after_its_events(overtaken, at, answer):
+    assert overtaken.explain("b", at).answer == answer
+
+
+@pytest.mark.parametrize(("at", "name"), [(10, "b"), (100, "d"), (200, "d")])
+def test_default_subject_waits_at_that_time(overtaken, at, name):
+    assert overtaken.explain(at=at).name == name
+
+
+def test_default_subject_needs_a_wait(overtaken):
+    with pytest.raises(InputError, match="no pod waited at that time"):
+        overtaken.explain(at=9)
+    with pytest.raises(InputError, match="pass the name of the node"):
+        overtaken.explain(kind="node")
+
+
+def test_longest_of_several_waits_is_described(preempted):
+    explanation = preempted.explain("low")
+    assert explanation.answer == f"Pod low waited 3m 25s, in 2 waits. It waited because {FULL}"
+    assert explanation.details[1] == "The longest wait ended at 5m 30s on n0, when high ended."
+    assert explanation.waits.to_numpy().tolist() == [[5, 10, "full"], [130, 330, "full"]]
+    assert history(explanation) == [
+        (5, "arrived"),
+        (5, "waited 5s: full"),
+        (10, "was bound to n0"),
+        (100, "preemption began: preempted by high"),
+        (130, "was preempted on n0"),
+        (130, "waited 3m 20s: full"),
+        (330, "was bound to n0"),
+    ]
+
+
+def test_victim_is_terminating_and_runs_at_the_end(preempted):
+    assert preempted.explain("low", 110).answer == "At 1m 50s, pod low was on n0, since 10s. It was terminating."
+    assert preempted.explain("low", 1000).answer == "At 16m 40s, pod low was on n0, since 5m 30s."
+
+
+def test_preemptor_is_nominated_and_starts_when_its_victim_has_left(preempted):
+    explanation = preempted.explain("high")
+    assert explanation.details[:2] == (
+        "Preemption, for 30s. At 1m 40s: It was nominated to n0, and waited for low to stop.",
+        "The wait ended at 2m 10s on n0, when low left.",
+    )
+    assert [event for event in history(explanation) if "nominated" in event[1]] == [(100, "was nominated to n0")]
+
+
+def test_cluster_at_a_time_has_its_nominated_pods(preempted):
+    cluster = preempted.at(110)
+    assert (list(cluster.nominated.names), cluster.nominated_node.tolist()) == (["high"], [0])
+    assert (list(cluster.bound.names), cluster.bound_node.tolist(), cluster.notices) == (["low"], [0], ())
+    assert preempted.at(130).nominated is None
+
+
+def test_wait_that_ends_with_the_run_is_not_open_if_the_pod_starts_then():
+    run = k8slab.Simulation(nodes(1), pods(name=list("ab"), cpu=4, duration_s=100)).run(100)
+    assert run.explain("b", 100).answer == "At 1m 40s, pod b was on n0, since 1m 40s."
+
+
+def test_pod_that_is_deleted_while_pending():
+    web = sim.Deployment("web", {"cpu": 5}, replicas=1)
+    for until in (100, 200):
+        run = k8slab.Simulation(nodes(1), web, updates=[sim.WorkloadUpdate("web", at=100, replicas=0)]).run(until)
+        explanation = run.explain()
+        assert explanation.details[1] == "The wait ended at 1m 40s, when the pod was deleted."
+        assert history(explanation)[-1] == (100, "was deleted while pending")
+
+
+def test_earlier_wait_of_a_pod_that_has_not_ended_is_closed():
+    run = k8slab.Simulation(nodes(1), pods(name=list("ab"), cpu=4, duration_s=[60, 500])).run(100)
+    assert run.explain("b").answer.startswith("Pod b waited 1m, from 0s to 1m.")
+    assert run.explain("b", 80).answer == "At 1m 20s, pod b was on n0, since 1m."
+
+
+def test_constraint_that_no_filter_names_adds_no_sentence():
+    # The resource filter rejects the node first, for the nominated pod. Without that pod, the affinity would.
+    near = replace(PLAIN, affinity=(PodTerm(HOSTNAME, (Requirement("app", "In", ("db",)),), ("default",)),))
+    workload = pods(name=["low", "high", "a"], cpu=[2, 4, 1], priority=[0, 9, 0], arrival_s=[0, 40, 45])
+    run = k8slab.Simulation(nodes(1), replace(workload, specs=Codes.of([None, None, near]))).run(60)
+    assert run.explain("a").answer.endswith("such as pod affinity, spread, volumes or devices. It never ran.")
+
+
+def test_name_of_a_pod_and_a_node_gets_a_note():
+    run = k8slab.Simulation(nodes(1), pods(name=["n0"], cpu=1)).run(10)
+    assert run.explain("n0").details[1:] == ('For the node of this name, pass kind="node".',)
+    assert run.explain("n0", kind="node").kind == "node"
+
+
+@pytest.fixture(scope="module")
+def queued():
+    """a runs until 100 s. Then the gang g, which arrived at 10 s, and c start. c fit all the time, from 20 s."""
+    workload = pods(
+        name=["a", "g0", "g1", "c"],
+        cpu=[2, 1.5, 1.5, 1],
+        gang=[None, "g", "g", None],
+        arrival_s=[0, 10, 10, 20],
+        duration_s=[100, 50, 50, 500],
+    )
+    return k8slab.Simulation(nodes(1), workload, queue="fcfs").run(200)
+
+
+def test_job_behind_the_head_of_the_queue(queued):
+    explanation = queued.explain("c")
+    behind = "At 20s: It fit, but it was behind job g, which did not. Queue fcfs lets no job overtake."
+    assert explanation.answer.endswith(f"although it fit. {behind}")
+    assert explanation.details[:2] == (
+        f"Queue order, for 1m 20s. {behind} It was number 2 among the waiting jobs.",
+        "The wait ended at 1m 40s on n0, when a ended and job g started before it.",
+    )
+    assert explanation.rejection is None
+
+
+def test_gang_is_explained_as_a_whole(queued):
+    explanation = queued.explain("g")
+    assert explanation.details[0].startswith("Full, for 1m 30s. At 20s: It requests 3 cores in 2 pods.")
+    assert "message for its largest pod" in explanation.details[0]
+    assert "those of job a (2 cores). In all, 3 pods were pending, with requests for 4 cores." in explanation.details[0]
+    assert explanation.details[0].endswith("It was number 1 among the waiting jobs.")
+    assert explanation.details[1] == "The wait ended at 1m 40s on n0, when a ended."
+    assert history(explanation)[0] == (10, "2 pods arrived")
+
+
+def test_longest_waits_of_jobs(queued):
+    frame = queued.longest_waits("job")
+    assert frame[["name", "wait_s", "cause"]].to_numpy().tolist() == [["g", 90, "full"], ["c", 80, "queue order"]]
