@@ -1,0 +1,222 @@
+"""How the search for a drain reacts to estimates and simulations, and what a consolidation gives it."""
+
+from types import SimpleNamespace
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from k8slab.domain.notices import Notice
+from k8slab.operations.plans import drains
+from k8slab.operations.plans.bounds import Solution
+from k8slab.operations.plans.consolidation import Consolidation
+from k8slab.operations.plans.drains import DrainSearch
+from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.settled import Settled
+from tests.support.kubernetes.cluster_objects import budget, running
+from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
+from tests.support.scheduling.packings import ints, mask, record_calls
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+CASE = case_of("x" * 7, *(app(name, 3000 + 100 * number, name) for number, name in enumerate("abcdefg")))
+ALL = np.arange(7)
+
+
+def consolidation_of(cluster, prices=None):
+    return Consolidation(cluster, prices, Effort(1, 0, progress=False))
+
+
+def settled(case, *more):
+    return Settled(what_if(case, *more)._baseline())
+
+
+def search_of(found):
+    return DrainSearch(found._cluster, found._problem, found._rows, found._cost, found._is_optional, found._effort)
+
+
+@pytest.fixture(scope="module")
+def full():
+    """Seven nodes, each with a pod that fits on no other. The pods grow from node to node."""
+    return consolidation_of(settled(CASE))
+
+
+@pytest.fixture(scope="module")
+def mixed():
+    """Node a has two pods of a budget, b has a StatefulSet's pod and an urgent one, and c may not go."""
+    web, urgent = app("web", 2000, "aac"), app("urgent", 500, "b", spec={"priority": 9})
+    case = case_of("xxy", web, urgent, app("shell", 100, "c", bare=True))
+    case["nodes"][0]["size"] = [8000, 16000]
+    status = {"status": {"disruptionsAllowed": 2}}
+    return settled(case, *running("StatefulSet", "db", "b"), budget("web", maxUnavailable=2) | status)
+
+
+@pytest.fixture
+def search(full):
+    return search_of(full)
+
+
+def simulation(failed="", doubts=(), moved=()):
+    return SimpleNamespace(
+        ok=not (failed or doubts),
+        failed=pd.DataFrame({"from_node": list(failed)}),
+        moved=pd.DataFrame(map(tuple, moved), columns=["from_node", "to_node"]),
+        unevaluated=tuple(Notice(code, "Unknown.") for code in doubts),
+    )
+
+
+def test_a_third_of_the_blamed_nodes_is_given_up_at_a_time(search, monkeypatch):
+    calls = record_calls(monkeypatch, search._estimate, "blame")
+    assert len(search._promising(ALL, 7.0, 0)) == 0
+    assert [nodes.tolist() for nodes, _ in calls] == [list(range(count)) for count in (7, 5, 4, 3, 2, 1, 0)]
+
+
+@pytest.mark.parametrize(("count", "ceiling", "kept"), [(200, 201, 198), (199, 201, 198), (200, 200, 200)])
+def test_tight_drain_gives_up_one_node_in_a_hundred(count, ceiling, kept, search, monkeypatch):
+    search._cost = np.ones(count)
+    record_calls(monkeypatch, search._estimate, "blame", [np.zeros(count)])
+    assert search._promising(np.arange(count), ceiling, 0).tolist() == list(range(kept))
+
+
+def test_node_with_the_most_blame_for_its_cost_goes_first(search):
+    search._cost = np.array([4.0, 1, 2, 1])
+    assert search._reduced(ints(0, 1, 2, 3), np.array([4.0, 2, 0, 0]), 1).tolist() == [0, 2, 3]
+    assert search._reduced(ints(0, 1, 2, 3), np.array([4.0, 2, 0, 0]), 3).tolist() == [2]
+
+
+def test_nodes_with_the_largest_pods_come_first(search):
+    assert search._largest_pods_first(ints(1, 5, 3)).tolist() == [5, 3, 1]
+
+
+@pytest.mark.parametrize(("sizes", "floors"), [([3, 0, 4, 0], [1, 5, 3.5, 5]), ([6, 0, 7], [1, 6.5, 6.5])])
+def test_step_of_the_walks_grows_with_success_and_shrinks_to_a_quarter(sizes, floors, search, monkeypatch):
+    found = []
+
+    def walk(nodes, optional, cost, limits, orders, effort):
+        assert (effort, limits[1]) == (7 * 310_000 // 4 + 1, 7 + 1e-6)
+        found.append(limits[0])
+        search._estimate._packing.totals[0] += effort
+        return ALL[: sizes[len(found) - 1]] if sizes[len(found) - 1] else None
+
+    monkeypatch.setattr(search._estimate, "walk", walk)
+    assert len(search._enlarged(ints(0), 7.0, 4)) == max(sizes)
+    assert found == pytest.approx([floor + 5e-7 for floor in floors], abs=1e-9)
+
+
+@pytest.mark.parametrize(("walks", "shuffles"), [([ints(1)] * 4, [1, 4, 16, 64]), ([ints(1), None], [1, 4])])
+def test_drain_of_equal_cost_faces_ever_more_shuffled_orders(walks, shuffles, search, monkeypatch):
+    calls = record_calls(monkeypatch, search, "_walk", walks)
+    assert search._less_fragile(ints(0), 7.0).tolist() == [1]
+    assert [(floor, np.count_nonzero(~orders.is_simultaneous)) for _, floor, _, orders in calls] == [
+        (1 - 1e-6, count) for count in shuffles
+    ]
+
+
+@pytest.mark.parametrize(("pods", "shuffles", "small", "careful"), [(112, [1, 4, 16], 14, 6), (1, [1], 13, 0)])
+def test_large_cluster_gets_fewer_shuffles_and_simulations(pods, shuffles, small, careful, full, monkeypatch):
+    monkeypatch.setattr(drains, "_PODS_IN_ALL_SHUFFLES", pods)
+    monkeypatch.setattr(drains, "_SMALL_CLUSTER", small)
+    search = search_of(full)
+    assert (search._shuffles, search._careful_simulations) == (shuffles, careful)
+
+
+def test_order_dependent_nodes_are_blamed_in_the_64_shuffled_orders_alone(search, monkeypatch):
+    calls = record_calls(monkeypatch, search._estimate, "blame", [np.array([0, 0.1])])
+    assert search._order_dependent(ints(4, 2)).tolist() == [2]
+    assert set(calls[0][1].counts.tolist()) == {64}
+
+
+def test_failed_and_returning_pods_blame_their_nodes(search):
+    assert search._blame(simulation("aac", moved=["bc", "ag"]), ints(2, 1, 0)).tolist() == [1, 1, 2]
+
+
+@pytest.mark.parametrize(
+    ("careful", "failed", "rounds"),
+    [
+        (6, ["a", "b"], [(7, 12), (6, 2), (5, 2)]),
+        (1, ["a", "b", "c"], [(7, 12), (6, 2), (5, 0), (3, 0)]),
+        (0, ["a", "b", "c"], [(7, 12), (6, 0), (4, 0), (0, 0)]),
+        (6, ["abcdef"], [(7, 12), (5, 2)]),
+        (6, ["abcde"], [(7, 12), (6, 2)]),
+        # The nodes b and c fail twice.
+        (6, ["abc", "bc"], [(7, 12), (6, 2), (4, 2)]),
+    ],
+)
+def test_failed_simulations_give_up_ever_more_nodes(careful, failed, rounds, search, monkeypatch):
+    found = []
+
+    def promising(nodes, ceiling, walks):
+        found.append((len(nodes), walks))
+        return np.sort(nodes)
+
+    search._careful_simulations = careful
+    monkeypatch.setattr(search, "_promising", promising)
+    record_calls(monkeypatch, search, "_simulate", [*map(simulation, failed), simulation()])
+    record_calls(monkeypatch, search, "_order_dependent", [ints()])
+    before = len(search._orders.seeds)
+    assert len(search.run(mask("1111111")).nodes) == rounds[-1][0]
+    assert found == rounds
+    assert len(search._orders.seeds) - before == sum(range(min(careful, len(failed)) + 1))
+
+
+@pytest.mark.parametrize(
+    ("doubts", "nodes", "reported"),
+    [(["depends-on-order"], 6, []), (["quota"], 7, ["quota"]), (["quota", "b"], 6, ["quota"])],
+)
+def test_first_doubt_other_than_chance_is_reported_and_not_a_failure(doubts, nodes, reported, search, monkeypatch):
+    monkeypatch.setattr(search, "_promising", lambda nodes, *_: nodes)
+    record_calls(monkeypatch, search, "_simulate", [*(simulation(doubts=[code]) for code in doubts), simulation()])
+    drain = search.run(mask("1111111"))
+    assert (len(drain.nodes), [notice.code for notice in drain.unevaluated]) == (nodes, reported)
+
+
+def test_halving_keeps_only_the_nodes_of_unevaluated_workloads(search, monkeypatch):
+    cluster = search._cluster
+    monkeypatch.setattr(cluster, "unevaluated", lambda rows: [row for row in rows if cluster.pods[row].node in "bg"])
+    search._exclude_unevaluated()
+    assert search._is_optional.tolist() == mask("1011110").tolist()
+
+
+def test_drain_evicts_only_those_pods_of_a_fragile_job_that_the_plan_moves():
+    found = consolidation_of(settled(case_of("xxx", app("web", 100, "c")), *job("ab", backoffLimit=1)))
+    search = search_of(found)
+    search._protect_jobs(mask("100"))
+    assert search._is_optional.tolist() == [True, False, True]
+
+
+def test_orders_know_priorities_budgets_and_grace_periods(mixed):
+    # The pods by size are web, web, db and urgent.
+    orders = search_of(consolidation_of(mixed))._orders
+    assert (orders.rank_of.tolist(), orders.wait_of.tolist()) == ([1, 1, 1, 0], [0, 0, 30 // 5, 0])
+    assert (orders.budget_of.tolist(), orders.allowed.tolist()) == ([0, 0, -1, -1], [2])
+    assert (orders.node_start.tolist(), len(orders.counts)) == ([0, 2, 4, 4], 5)
+    assert orders.seeds.tolist() == list(range(len(orders.pods)))
+    owners = mixed.state.pod_owner[consolidation_of(mixed)._rows]
+    forward = [0, 1, 2, 3] if owners[2] < owners[3] else [0, 1, 3, 2]
+    assert orders.pods[:3].tolist() == [forward, [0, 1, forward[3], forward[2]], forward]
+
+
+def test_scores_know_capacities_zones_and_the_replicas_that_stay(mixed):
+    scoring = search_of(consolidation_of(mixed))._estimate._scoring
+    assert (scoring.capacity[:, 0].tolist(), scoring.zone_of.tolist()) == ([8000, 4000, 4000], [0, 0, 1])
+    web = scoring.workload_of[0]
+    assert scoring.replicas[scoring.workload_start[web] : scoring.workload_start[web + 1]].tolist() == [0, 1, ~2]
+    assert (scoring.weights[[0, 1, 4]].tolist(), scoring.weights[2:4].sum()) == ([1, 0, 2], 1)
+
+
+@pytest.mark.parametrize(("priced", "guide"), [(False, [0.65, 0.8, 0]), (True, [0.19 * 0.965, 0.19 * 0.98, 0])])
+def test_search_prefers_to_keep_large_and_busy_nodes(priced, guide, mixed):
+    found = consolidation_of(mixed, catalogue_of(CASE) if priced else None)
+    # Node b has about half the room of a, and as many pods.
+    assert found._fleet.guide == pytest.approx(guide, rel=0.02)
+    assert found._fleet.guide[0] == pytest.approx(guide[0])
+    assert [found._rounded(bound) for bound in (2 + 1e-7, 2.1)] == ([2 + 1e-7, 2.1] if priced else [2, 3])
+
+
+def test_verification_reopens_half_of_the_nodes_with_rejected_pods():
+    found = consolidation_of(settled(case_of("xxxx", app("web", 1000, "abcd"))))
+    solution, moved = found._verified(Solution(ints(0, 0, 0, 0), mask("0000")))
+    assert (solution.is_open.tolist(), solution.node_of.tolist()) == ([True, True, False, False], [0, 1, 0, 0])
+    assert moved.tolist() == [2, 3]
+    assert {node: cause.workload for node, cause in found._causes(solution).items()} == dict.fromkeys(
+        [0, 1], "default/web"
+    )

@@ -1,0 +1,69 @@
+"""The effort of a search, its cooling schedule, and Ctrl-C."""
+
+import pytest
+
+from k8slab.kernels.plans.packing import EFFORT
+from k8slab.kernels.plans.search import new_search
+from k8slab.operations.plans import effort as module
+from k8slab.operations.plans.effort import Effort
+from tests.support.scheduling.packings import fleet_of, ints, mask, packing_of, problem_of, record_calls
+
+
+def improve(monkeypatch, first, *, bound=0.0, spent=0, interrupted=False, **fields):
+    """Return the sizes and ejections of the batches to close, and the temperature and effort of each round."""
+    problem = problem_of([9] * 4, [1], [0])
+    packing = packing_of(problem)
+    fleet = fleet_of(problem, [1, 2, 6, 91], **{"is_optional": mask("1110"), **fields})
+    closed = []
+
+    def close(*arguments):
+        closed.append((len(arguments[-2]), arguments[-1]))
+        packing.totals[EFFORT] += spent
+
+    monkeypatch.setattr(module, "close_in_turn", close)
+    rounds = record_calls(monkeypatch, module, "anneal", [None] * 200)
+    effort = Effort(1, 0, progress=False)
+    effort.interrupted = interrupted
+    packing.totals[EFFORT] = 1000
+    effort.improve(problem.model, packing, fleet, new_search(fleet, packing), ints(*range(first)), bound)
+    return closed, [call[-2:] for call in rounds]
+
+
+@pytest.mark.parametrize(("factor", "pods", "limit"), [(1, 1, 310_000), (2, 100, 62_000_000), (0.5, 1000, 20_000_000)])
+def test_limit_grows_with_the_pods(factor, pods, limit):
+    assert Effort(factor, 0, progress=False).limit(pods) == limit
+
+
+@pytest.mark.parametrize(("first", "heat"), [(0, 1), (20, 1), (40, 0.5)])
+def test_temperature_falls_to_zero_five_times(first, heat, monkeypatch):
+    _, rounds = improve(monkeypatch, first)
+    cooling = [0.08 * 2 * heat * left / 20 for left in range(19, -1, -1)]
+    assert [temperature for temperature, _ in rounds] == pytest.approx(5 * cooling)
+    assert {effort for _, effort in rounds} == {3101}
+
+
+@pytest.mark.parametrize(
+    ("spent", "domains", "closed"),
+    [(155_049, 1, [(32, 20), (32, 20)]), (155_050, 0, [(32, 20), (32, 0), (1, 0)]), (155_050, 1, [(32, 20)])],
+)
+def test_first_pass_ejects_pods_only_during_half_of_the_effort(spent, domains, closed, monkeypatch):
+    assert improve(monkeypatch, 65, spent=spent, domains=domains)[0] == closed
+
+
+@pytest.mark.parametrize(("bound", "rounds"), [(100 - 1e-7, 0), (100 - 1e-5, 100)])
+def test_annealing_ends_at_the_bound(bound, rounds, monkeypatch):
+    assert len(improve(monkeypatch, 1, bound=bound)[1]) == rounds
+
+
+@pytest.mark.parametrize("fields", [{"interrupted": True}, {"is_optional": mask("0000")}])
+def test_nothing_is_tried_after_ctrl_c_or_without_optional_nodes(fields, monkeypatch):
+    assert improve(monkeypatch, 1, **fields) == ([], [])
+
+
+def test_second_ctrl_c_ends_the_question():
+    effort = Effort(1, 0, progress=False)
+    with effort.interruptible():
+        raise KeyboardInterrupt
+    assert effort.interrupted
+    with pytest.raises(KeyboardInterrupt), effort.interruptible():
+        raise KeyboardInterrupt

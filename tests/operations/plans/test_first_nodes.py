@@ -1,0 +1,136 @@
+"""The nodes that `cheapest_nodes` offers to its search, and those with which it starts."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab.operations.plans import cheapest
+from k8slab.operations.plans.cheapest import CheapestNodes, Survive
+from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.offers import ARCH, Offer, Offers, _label_keys, _node
+from k8slab.operations.plans.settled import Settled
+from k8slab.simulation import InstanceCatalogue
+from tests.support.kubernetes.packed import HOST, TYPE, ZONE, app, case_of, catalogue_of, objects_of, what_if
+from tests.support.scheduling.packings import ints, record_calls
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+CASE = case_of("xy", app("web", 1000, "aaabbb"))
+SMALL, MEDIUM, LARGE = catalogue_of(CASE).values()
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    return Settled(what_if(CASE)._baseline())
+
+
+def search_of(cluster, *types, survive=None):
+    """Return a search, and its problem with one node of each kind. The kinds of zone x come first."""
+    search = CheapestNodes(cluster, InstanceCatalogue(types), 0.0, survive, Effort(0.01, 0, progress=False))
+    return search, search._problem(np.arange(len(search._price)))
+
+
+def test_pods_that_can_use_two_zones_get_first_nodes_in_both(cluster, monkeypatch):
+    search, problem = search_of(cluster, SMALL, MEDIUM, survive=Survive.ZONE)
+    calls = record_calls(monkeypatch, search, "_filled")
+    candidates = search._first_solution(problem)
+    ((kinds, needed, economy),) = calls
+    assert (needed.tolist(), np.bincount(kinds).tolist()) == ([1] * 4, [5] * 4)
+    assert economy == pytest.approx([0.1 * 3, 0.19 * 1.5] * 2)
+    assert candidates.rank() == (0, 0, pytest.approx(0.58))
+    assert np.flatnonzero(candidates.packing.is_open).tolist() == [0, 5, 10, 15]
+    assert search._bound(candidates, problem) == pytest.approx(0.58)
+    assert (candidates.fleet.domains, candidates.fleet.failure_domain.tolist()) == (2, [0] * 10 + [1] * 10)
+
+
+def test_spare_nodes_grow_with_the_need_and_exhausted_kinds_are_tripled(cluster, monkeypatch):
+    search, problem = search_of(cluster, SMALL)
+    record_calls(monkeypatch, search, "_cover", [cheapest.Cover(0.0, np.array([47 - 1e-7, 3.0]))])
+    filled = search._filled
+    counts = []
+
+    def exhausting(kinds, *others):
+        counts.append(np.bincount(kinds).tolist())
+        candidates = filled(kinds, *others)
+        candidates.packing.is_open[kinds == 1] = len(counts) == 1
+        return candidates
+
+    monkeypatch.setattr(search, "_filled", exhausting)
+    search._first_solution(problem)
+    assert counts == [[47 + 4 + 11 + 1, 3 + 4 + 1], [63, 24]]
+
+
+def test_each_zone_is_offered_its_cheapest_and_most_economical_kind(cluster, monkeypatch):
+    dear = replace(MEDIUM, name="dear", price_per_hour=0.3)
+    search, problem = search_of(cluster, dear, SMALL, MEDIUM)
+    monkeypatch.setattr(cheapest, "_ECONOMICAL_KINDS", 0)
+    monkeypatch.setattr(cheapest, "_CHEAP_KINDS", 0)
+    assert set(search._first_solution(problem).kinds.tolist()) == {1, 2, 4, 5}
+    # Each zone is to supply 95% of half of the 6 CPUs.
+    shares = search._even_shares(problem, cheapest.demands(problem, np.ones(6, dtype=np.bool_))[:1])
+    supply = np.array([4, 2, 4]) / 2.85
+    assert np.array([item.supply for item in shares]) == pytest.approx(np.kron(np.eye(2), supply))
+
+
+def test_offers_skip_types_without_quota_in_other_zones_or_too_small_for_daemons():
+    cluster = Settled(what_if(CASE | {"daemon": [500, 0]})._baseline())
+    tiny = replace(SMALL, name="tiny", resources={"cpu": "400m", "memory": "1Gi"})
+    types = tiny, replace(SMALL, limit=0), replace(MEDIUM, limit=1), replace(LARGE, labels={ZONE: "y"})
+    offers = Offers(cluster, InstanceCatalogue(types), 0.1001)
+    assert [(kind.instance_type.name, kind.zone, kind.like) for kind in offers.kinds] == [
+        ("medium", "x", "a"),
+        ("medium", "y", "b"),
+        ("large", "y", "b"),
+    ]
+    offers.keep(["a"])
+    nodes = offers.nodes(ints(2, 2))
+    assert list(nodes.names) == nodes.labels[HOST].to_array().tolist() == ["new-node-0", "new-node-1", "a"]
+    assert (nodes.allocatable[0].tolist(), nodes.requested[0].tolist()) == ([7199, 7199, 4000], [500, 500, 3500])
+    assert (np.bincount(nodes.bound().node_rows).tolist(), len(offers.rows)) == ([1, 1, 4], 3)
+    assert offers.nodes(ints(2), with_headroom=False).allocatable[0].tolist() == [8000, 4000]
+
+
+@pytest.mark.parametrize("is_same_type", [False, True])
+def test_new_node_inherits_hardware_labels_only_from_its_own_type(is_same_type):
+    objects = objects_of(case_of("x"))
+    objects[0]["metadata"]["labels"] |= {"pool": "db", ARCH: "arm64", "nvidia.com/gpu.product": "T4"}
+    objects[0]["spec"] = {"taints": [{"key": key, "value": "old", "effect": "NoSchedule"} for key in ("db", "spot")]}
+    objects[0]["status"]["allocatable"]["ephemeral-storage"] = "9Gi"
+    like = k8slab.ClusterWhatIf(objects)._baseline().dump.get("Node", "a")
+    node = _node("n", Offer(replace(SMALL, taints="spot=new:NoSchedule"), "x", "a"), like, is_same_type=is_same_type)
+    labels = node["metadata"]["labels"]
+    assert (labels["pool"], labels[TYPE], "nvidia.com/gpu.product" in labels) == ("db", "small", is_same_type)
+    assert labels[ARCH] == labels[f"beta.{ARCH}"] == ("arm64" if is_same_type else "amd64")
+    assert [(taint["key"], taint["value"]) for taint in node["spec"]["taints"]] == [("db", "old"), ("spot", "new")]
+    assert node["status"]["allocatable"]["ephemeral-storage"] == "9Gi"
+
+
+def test_pools_differ_in_the_labels_of_hard_rules():
+    spread = [
+        {"topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": when, "labelSelector": {}}
+        for key, when in [("rack", "DoNotSchedule"), ("row", "ScheduleAnyway"), (HOST, "DoNotSchedule")]
+    ]
+    term = {"topologyKey": "room", "labelSelector": {"matchLabels": {"app": "db"}}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    spec = {"topologySpreadConstraints": spread, "nodeSelector": {"pool": "db"}, "affinity": affinity}
+    cluster = Settled(what_if(case_of("x", app("web", 100, "a", spec=spec)))._baseline())
+    assert _label_keys(cluster) == {ZONE, "kubernetes.io/os", "rack", "room", "pool"}
+
+
+def test_node_stays_for_a_pod_that_no_new_node_suits():
+    case = case_of("xx", app("db", 3000, "a"), app("web", 500, "b"), app("huge", 9000, [""]))
+    types = InstanceCatalogue([replace(SMALL, labels={ARCH: "arm64", "kubernetes.io/os": "windows"})])
+    plan = what_if(case).cheapest_nodes(types, effort=0.01)
+    assert (plan.kept, plan.replaced, plan.cost_per_hour, plan.ok) == (["a"], ["b"], 0.1, True)
+    assert plan.limits.set_index("example_node")["workload"]["a"] == "default/db"
+    assert plan.unplaced["reason"][0].startswith("With one empty node of each kind, 0/1 nodes")
+    own = {"windows-prices", "new-architecture", "no-requests", "fewer-zones", "drain-blocker", "assumed-attach-limits"}
+    assert {notice.code for notice in plan.notices} & own == {"windows-prices", "new-architecture"}
+
+
+def test_pod_beyond_the_limit_of_a_type_is_explained_on_the_nodes_of_the_plan(cluster):
+    plan = search_of(cluster, replace(MEDIUM, limit=1))[0].plan()
+    assert (len(plan.moves), len(plan.unplaced), plan.bound) == (4, 2, pytest.approx(0.19))
+    assert plan.unplaced["reason"].str.startswith("On the nodes of the plan, 0/1 nodes").all()
+    assert not {notice.code for notice in plan.notices} & {"windows-prices", "new-architecture", "no-requests"}

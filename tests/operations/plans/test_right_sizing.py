@@ -1,0 +1,76 @@
+"""Worked examples of usage tables as requests."""
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab.errors import InputError
+from k8slab.operations.plans.right_sizing import _read_table, _usage, overcommitted, resized
+from tests.support.kubernetes.cluster_objects import node, running
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+
+
+@pytest.fixture(scope="module")
+def baseline():
+    containers = [
+        {"name": name, "resources": {"requests": {"cpu": cpu}}} for name, cpu in [("main", "3"), ("log", "1")]
+    ]
+    web = running("StatefulSet", "web", "aa", {"containers": containers})
+    twins = [item for namespace in ("shop", "lab") for item in running("StatefulSet", "db", "a", namespace=namespace)]
+    return k8slab.ClusterWhatIf([node("a", cpu="16"), *web, *twins], progress=False)._baseline()
+
+
+def test_usage_of_a_pod_is_divided_by_the_requests_or_else_equally(baseline):
+    table = pd.DataFrame({"pod": ["web-0", "web-1", "gone"], "cpu": ["2", "1", "1"], "memory": ["4Mi", "", ""]})
+    result = resized(baseline, table)
+    assert result.frame.to_numpy().tolist() == [
+        ["default/web", "main", 2, 3000, 1500, 0, 2**21],
+        ["default/web", "log", 2, 1000, 500, 0, 2**21],
+    ]
+    assert result.notices[1].message == "Skipped 1 row without new requests for a running workload, such as gone."
+
+
+def test_row_of_a_container_changes_only_that_container(baseline):
+    rows = [("web", "log", "2"), ("web", "other", "2"), ("web", "main", "3")]
+    result = resized(baseline, pd.DataFrame(rows, columns=["workload", "name", "cpu"]))
+    assert result.frame[["container", "cpu_milli"]].to_numpy().tolist() == [["log", 2000]]
+    assert result.notices[1].message.endswith("such as web other.")
+
+
+@pytest.mark.parametrize(("name", "namespace"), [("db", "lab"), ("lab/db", "shop"), ("lab/db", "")])
+def test_namespace_tells_workloads_of_one_name_apart(name, namespace, baseline):
+    result = resized(baseline, pd.DataFrame({"workload": [name], "namespace": [namespace], "cpu": ["2"]}))
+    assert (result.frame["workload"].tolist(), len(result.notices)) == (["lab/db"], 1)
+
+
+def test_ambiguous_name_is_an_error_with_its_row(baseline):
+    with pytest.raises(InputError, match="row 2: 'db' could be any of lab/db, shop/db"):
+        resized(baseline, pd.DataFrame({"workload": ["web", "db"], "cpu": ["2", "2"]}))
+
+
+def test_headings_are_standardized():
+    assert list(_read_table(pd.DataFrame(columns=["NAME", "CPU(cores)"]))) == ["pod", "cpu"]
+    assert list(_read_table(pd.DataFrame(columns=["POD", "NAME", "MEMORY(bytes)"]))) == ["pod", "container", "memory"]
+
+
+@pytest.mark.parametrize("columns", [["pod"], ["cpu"], ["pod", "cpu", "CPU"]])
+def test_table_needs_one_name_and_one_amount(columns):
+    with pytest.raises(InputError, match="has the columns"):
+        _read_table(pd.DataFrame(columns=columns))
+
+
+def test_memory_is_zero_or_at_least_one_mebibyte():
+    assert [_usage("memory", text, "row") for text in ("0", "1Mi")] == [0, 2**20]
+    assert _usage("cpu", "1", "row") == 1
+    for text in ("1", "1048575", "-1"):
+        with pytest.raises(InputError):
+            _usage("memory", text, "row")
+
+
+def test_node_is_overcommitted_only_beyond_its_capacity_after_the_plan():
+    rows = [("before", "a", 5, 5), ("after", "b", 4, 4), ("after", "c", 5, 4), ("after", "d", 4, 5)]
+    usage = pd.DataFrame(rows, columns=["when", "node", "requested_cpu_milli", "requested_memory_bytes"])
+    usage = usage.assign(allocatable_cpu_milli=4, allocatable_memory_bytes=4)
+    assert overcommitted(usage)[0].message == "The new requests exceed the capacity of 2 nodes, such as c."
+    assert overcommitted(usage[:2]) == []
