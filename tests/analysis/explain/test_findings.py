@@ -1,5 +1,7 @@
 """The checks behind a cause, and the facts that are added to it."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -7,6 +9,9 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.explain.context import describe, fault_text
 from k8slab.analysis.explain.fit import Demand, Fit, amount_text
+from k8slab.domain.columns import Codes, Toleration
+from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.pod_spec import HostPort, PodSpec
 from tests.support.kubernetes.dumps import container, node, pod
 from tests.support.simulation.small_inputs import nodes, pods
 
@@ -30,14 +35,16 @@ def finding(diagnosis, name, end=100):
     [("1", "1", True), ("500m", "1", False), ("1", "500m", False), ("500m", "0", True)],
 )
 def test_amounts_decide_unless_a_device_is_shared(held, wanted, by_amount):
-    diagnosis = past(nodes(1, gpu=2), pods(name=["a", "b"], cpu=[1, 9], gpu=[held, wanted]))
+    # The pod c never runs, but its request makes the policy track devices.
+    diagnosis = past(nodes(1, gpu=2), pods(name=list("abc"), cpu=[1, 9, 9], gpu=[held, wanted, "500m"]))
     assert diagnosis.fit(1).depends_on_amounts == by_amount
 
 
 def test_amounts_decide_only_for_equal_pods():
-    filters = past(nodes(1), pods(name=list("abc"), cpu=[5, 5, 6])).filters
-    found = [Fit(filters, Demand(np.array(rows))).depends_on_amounts for rows in ([0, 1], [0, 2])]
-    assert found == [True, False]
+    tolerations = Codes.of([(), (), (), (Toleration("gpu", "Exists"),)])
+    filters = past(nodes(1), replace(pods(name=list("abcd"), cpu=[5, 5, 6, 5]), tolerations=tolerations)).filters
+    found = [Fit(filters, Demand(np.array([0, other]))).depends_on_amounts for other in (1, 2, 3)]
+    assert found == [True, False, False]
 
 
 @pytest.fixture(scope="module")
@@ -202,3 +209,38 @@ def test_gang_needs_its_minimum_at_first_and_then_one_pod_at_a_time():
     diagnosis.state.seek(20 * SECOND)
     demand = diagnosis.queue.demand(0)
     assert (demand.pods.tolist(), *demand[1:]) == ([2], 1, "", 0)
+
+
+def test_pod_fits_if_one_node_passes_the_filters():
+    specs = Codes.of([PodSpec(ports=(HostPort(80),))] * 2)
+    diagnosis = past(nodes(2), replace(pods(name=list("ab"), cpu=1), specs=specs))
+    journal = diagnosis.run.world.state.journal.to_frame()
+    diagnosis.state.seek(0, int(np.flatnonzero(journal["verb"] == "BOUND")[1]))
+    assert (diagnosis.fit(1).evaluation.feasible.sum(), diagnosis.fit(1).fits) == (1, True)
+
+
+def test_terminating_pod_is_stuck_only_on_a_node_that_is_not_ready():
+    workload = pods(name=["low", "other", "high"], cpu=2, priority=[0, 9, 9], arrival_s=[0, 0, 40])
+    diagnosis = past(nodes(1), workload)
+    assert diagnosis.filters.stuck_pods().tolist() == []
+    diagnosis.state.node_state[0] = NODE_STATES.index(NodeState.UNKNOWN)
+    assert diagnosis.filters.stuck_pods().tolist() == [0]
+
+
+def test_capacity_leaves_out_what_other_schedulers_hold():
+    cluster = replace(nodes(1), foreign=np.array([[1000], [0], [0]]))
+    assert finding(past(cluster, pods(name=["a"], cpu=4)), "a").detail.startswith(
+        "It requests 4 cores. The node that it could use had 3 cores for pods."
+    )
+
+
+def test_incomplete_gang_does_not_block_the_queue():
+    workload = pods(
+        name=["a", "g0", "head", "last", "g1"],
+        cpu=[2, 3, 4, 1, 1],
+        gang=[None, "g", None, None, "g"],
+        min_count=[None, 2, None, None, 2],
+        arrival_s=[0, 1, 2, 3, 90],
+        duration_s=500,
+    )
+    assert "behind job head" in finding(past(nodes(1), workload, queue="fcfs"), "last").detail

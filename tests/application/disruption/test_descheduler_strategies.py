@@ -1,12 +1,13 @@
 """The pods that one cycle of the descheduler protects, where it thinks that they fit, and which it evicts."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
 import k8slab
-from k8slab.application.disruption.descheduler_cycle import Cycle
+from k8slab.application.disruption.descheduler_cycle import Cycle, _has_volume_claim
 from k8slab.application.disruption.descheduler_strategies import STRATEGIES
 from k8slab.application.disruption.evictor import CORDONED, DELETED
 from k8slab.domain.columns import Codes, Taint, Toleration
@@ -335,3 +336,27 @@ def test_underutilized_node_is_emptied_if_a_fuller_one_has_room():
     assert evicted(cycle, names.HIGH_UTILIZATION, thresholds={"cpu": 20}) == [1, 0]
     assert evicted(cycle, names.HIGH_UTILIZATION, thresholds={"cpu": 20}, only_thresholded_resources=True) == [0]
     assert evicted(cycle, names.HIGH_UTILIZATION, thresholds={"cpu": 1, "pods": 50}) == []
+
+
+def test_no_strategy_evicts_a_protected_pod():
+    rules = {"anti_affinity": APART, "node_required": (NodeTerm(in_zone("b")),)}
+    cycle = cycle_of(*[pod(0, 1, priority=names.SYSTEM_CRITICAL, **rules)] * 2, taints={0: (GPU_TAINT,)})
+    for name in names.DESCHEDULE:
+        settings = {"affinity_types": (names.REQUIRED_AFFINITY,)}
+        assert evicted(cycle, name, **settings) == []
+        assert evicted(cycle, name, protections=Protections(priority=None), **settings)[0] == 0
+
+
+def test_spread_also_fills_the_first_domain():
+    assert evicted(cycle_of(*[pod(2, spread=spread())] * 2), names.SPREAD) == [1]
+
+
+def test_cordon_is_not_added_to_its_own_taint():
+    taints = (Taint("node.kubernetes.io/unschedulable", "", "NoSchedule"),)
+    assert cycle_of(pod(0), taints={0: taints}, cordoned=[0]).taints(0) == taints
+
+
+@pytest.mark.parametrize(("ephemeral", "expected"), [([], False), ([True], False), ([True, False], True)])
+def test_only_a_claim_that_outlives_its_pod_protects_it(ephemeral, expected):
+    claims = SimpleNamespace(volumes=[SimpleNamespace(ephemeral=value) for value in ephemeral])
+    assert _has_volume_claim(SimpleNamespace(claims=claims)) == expected

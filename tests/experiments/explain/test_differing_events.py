@@ -97,3 +97,13 @@ def decision(chosen, nominated=False, **changes):
 def test_reason_for_another_node(first, sentence):
     (text,) = difference._score_leads({"one": first, "two": decision("y")})
     assert text.startswith(f"Under one, {sentence} Under two, y tied with x")
+
+
+def test_run_gives_a_reason_up_to_its_last_moment(runs):
+    found = difference.first_difference({"short": record(100), "quick": record(duration_s=100)})
+    assert [text.partition(":")[0] for text in found.details] == ["Under short", "Under quick"]
+
+
+def test_event_of_another_pod_at_that_time_is_not_the_counterpart(runs):
+    found = difference.first_difference({"one": runs["equal"], "two": record(name=["low", "other"])})
+    assert found.answer.endswith("pod high arrived under one, but not under two.")

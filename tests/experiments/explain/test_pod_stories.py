@@ -202,3 +202,10 @@ def test_gang_is_explained_as_a_whole(queued):
 def test_longest_waits_of_jobs(queued):
     frame = queued.longest_waits("job")
     assert frame[["name", "wait_s", "cause"]].to_numpy().tolist() == [["g", 90, "full"], ["c", 80, "queue order"]]
+
+
+def test_job_that_arrives_as_the_wait_ends_is_not_named():
+    workload = pods(name=list("abc"), cpu=[4, 2, 2], arrival_s=[0, 10, 100], duration_s=[100, 50, 5])
+    run = k8slab.Simulation(nodes(1), workload, queue="sjf").run(200)
+    assert run.frames.pod_intervals["pod"].tolist() == list("acb")
+    assert run.explain("b").details[1] == "The wait ended at 1m 40s on n0, when a ended."

@@ -48,6 +48,7 @@ def test_decision_counts_from_its_own_time(scaled, rescale):
     before, after = (scaled.explain("web", time_s).answer for time_s in (at_s - 1, at_s))
     assert "2 pods on nodes, of 2 desired." in before
     assert "scaled it" not in before
+    assert scaled.explain("web", at_s).details[1].startswith("In the sample of 22s, with 2 of 2 replicas ready")
     assert "3 pods on nodes, of 3 desired. At " in after
     assert after.endswith("scaled it from 2 to 3 replicas.")
 
@@ -96,6 +97,13 @@ def test_waits_of_the_pods_of_a_workload():
     longest = f"in total, by cause: full (100 %). The longest wait, 1m 30s, was that of {last}."
     assert run.explain("web").details[-1] == f"Its pods waited 1m 50s {longest}"
     assert run.explain("web", 10).details[-1] == f"The pods that were pending then waited 1m 50s {longest}"
+    assert not any("waited" in text for text in run.explain("web", 9).details)
     later = run.explain("web", 30)
     assert later.details[-1] == f"The pods that were pending then waited 1m 30s {longest}"
     assert later.answer.startswith("At 30s, Deployment web had 1 pod on nodes and 1 pending.")
+
+
+def test_terminating_replica_is_not_counted():
+    web = sim.Deployment("web", {"cpu": 4}, replicas=1)
+    run = k8slab.Simulation(nodes(1), [web, pods(name=["high"], cpu=4, priority=9, arrival_s=10)]).run(20)
+    assert run.explain("web").answer.endswith("had 0 pods on nodes and 1 pending, of 1 desired.")

@@ -93,3 +93,8 @@ def test_fractions_of_time(speeds, job_gpus, type_gpus, expected):
     shares = time_shares(*(np.array(values, dtype=float) for values in (speeds, job_gpus, type_gpus)))
     is_unique = np.not_equal(expected, None)
     assert shares[is_unique].tolist() == pytest.approx(np.array(expected)[is_unique].tolist())
+
+
+def test_tie_break_does_not_outweigh_fairness_among_many_jobs():
+    # All of the GPU time costs 1e-3, and gives each job a service of 1.
+    assert time_shares(np.ones((50, 1)), np.ones(50), np.array([50.0])).ravel() == pytest.approx(np.ones(50))
