@@ -1,0 +1,58 @@
+"""The boundaries of the quotas on objects and storage."""
+
+import pytest
+
+from k8slab.operations.what_if.checks.object_quotas import check_object_quotas, device_quotas
+from tests.support.kubernetes.cluster_objects import manifest, pod_spec, quota
+from tests.support.kubernetes.parsed import api_object, dump_of, reported
+
+SETS = "count/replicasets.apps"
+
+
+def claim(name, size=3):
+    return api_object("PersistentVolumeClaim", name, resources={"requests": {"storage": size}}).content
+
+
+def database(replicas, size=3):
+    return manifest("StatefulSet", "db", replicas=replicas, volumeClaimTemplates=[claim("data", size)])
+
+
+def limit_range(kind="PersistentVolumeClaim", **limits):
+    return api_object("LimitRange", limits=[{"type": kind, **{key: {"storage": size} for key, size in limits.items()}}])
+
+
+@pytest.mark.parametrize(
+    ("existing", "applied", "is_refused"),
+    [
+        ([quota({"requests.storage": 9})], [database(3)], False),
+        ([quota({"requests.storage": 8})], [database(3)], True),
+        ([quota({"requests.storage": 8}, scopes=["BestEffort"])], [database(3)], False),
+        ([quota({"requests.storage": 8}, scopeSelector={"matchExpressions": []})], [database(3)], False),
+        ([quota({"persistentvolumeclaims": 3}), claim("data-db-0"), claim("other")], [database(2)], False),
+        ([quota({"persistentvolumeclaims": 2}), claim("data-db-0"), claim("other")], [database(2)], True),
+        ([quota({"persistentvolumeclaims": 0}), claim("data-db-0")], [database(1)], False),
+        ([quota({"persistentvolumeclaims": 1}), claim("data-db-0")], [database(0), claim("new")], True),
+        ([quota({"services": 5}) | {"status": {"used": {"services": 5}}}], [api_object("Service").content], True),
+        ([quota({SETS: 0})], [manifest("Deployment", "web")], True),
+        ([quota({SETS: 0})], [manifest("Deployment", "web", namespace="other")], False),
+        ([quota({SETS: 0}), manifest("Deployment", "web")], [manifest("Deployment", "web", replicas=2)], False),
+        ([quota({SETS: 0}), manifest("Deployment", "web")], [manifest("Deployment", "web", pod_spec("2"))], True),
+        ([limit_range(min=3, max=3), claim("old", 9)], [claim("new")], False),
+        ([limit_range(min=3)], [claim("new"), claim("small", 2)], True),
+        ([limit_range(min=3)], [claim("large", 9)], False),
+        ([limit_range(max=2)], [claim("new")], True),
+        ([limit_range("Container", max=2)], [claim("new")], False),
+    ],
+)
+def test_added_objects_must_fit(existing, applied, is_refused):
+    before = dump_of(*existing)
+    after = before.copy()
+    after.add_source(applied)
+    check_object_quotas(before, after)
+    assert bool(reported(after.report, "refused-manifest")) == is_refused
+
+
+def test_device_quotas_are_those_of_one_namespace():
+    dump = dump_of(quota({"cpu": 1, "count/resourceclaims.resource.k8s.io": 1}))
+    assert device_quotas(dump, "default") == ["count/resourceclaims.resource.k8s.io"]
+    assert device_quotas(dump, "other") == []

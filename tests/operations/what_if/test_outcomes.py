@@ -1,0 +1,152 @@
+"""The outcome of each pod in small changes, and the pairing of pods with their replacements."""
+
+import warnings
+
+import pytest
+
+import k8slab
+from k8slab.operations.what_if.outcomes import Pod, _match_replacements
+from k8slab.operations.what_if.reasons import Cause
+from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+
+def cluster(*objects, nodes="ab"):
+    return k8slab.ClusterWhatIf([*(node(name, name) for name in nodes), *objects], progress=False)
+
+
+def outcomes(answer):
+    return [(item.workload.removeprefix("default/"), item.outcome, *item.reason.causes) for item in answer.pod_outcomes]
+
+
+def pods(*rows, is_stateful=False):
+    return {name: Pod(0, name, workload, on, "running", is_stateful, False, False) for name, workload, on in rows}
+
+
+def pairs(before, after, known=None):
+    predecessors, departed = _match_replacements(before, after, known or {})
+    left = [pod.name for items in departed.values() for pod in items]
+    return {name: pod.name for name, pod in predecessors.items()}, left
+
+
+def test_replacement_is_the_known_one_or_first_one_on_the_same_node():
+    before = pods(("1", "web", "a"), ("2", "web", "b"), ("3", "web", "c"), ("stays", "web", "b"))
+    after = pods(("stays", "web", "b"), ("x", "web", "d"), ("y", "web", "b"))
+    assert pairs(before, after) == ({"y": "2", "x": "1"}, ["3"])
+    assert pairs(before, after, {"3": "y", "1": "gone too"}) == ({"y": "3", "x": "1"}, ["2"])
+
+
+def test_bare_and_stateful_pods_replace_no_other():
+    assert pairs(pods(("1", "", "a")), pods(("2", "", "a"))) == ({}, ["1"])
+    assert pairs(pods(("db-0", "db", "a")), pods(("db-1", "db", "a"), is_stateful=True)) == ({}, ["db-0"])
+
+
+def test_drain_treats_each_kind_of_pod():
+    tolerant = pod_spec("0", nodeSelector={"kubernetes.io/hostname": "a"}, tolerations=[{"operator": "Exists"}])
+    scratch = pod_spec("0", volumes=[{"name": "v", "emptyDir": {}}])
+    answer = cluster(
+        live_pod("bare", "a"),
+        *running("DaemonSet", "agent", "ab", scratch),
+        *running("Deployment", "cache", "a", scratch),
+        *running("Deployment", "held", "a"),
+        *running("Deployment", "huge", [None], pod_spec("9")),
+        *running("Deployment", "other", "b"),
+        *running("StatefulSet", "returns", "a", tolerant),
+        budget("held", maxUnavailable=0),
+    ).drain("a")
+    assert outcomes(answer) == [
+        ("held", "blocked", Cause.EVICTION_REFUSED),
+        ("", "deleted", Cause.NODE_DRAINED, Cause.NO_CONTROLLER_IN_DRAIN),
+        ("cache", "moved", Cause.NODE_DRAINED, Cause.LOSES_LOCAL_DATA),
+        ("returns", "moved", Cause.NODE_DRAINED, Cause.TOLERATES_CORDON),
+        ("huge", "already pending", Cause.PENDING),
+    ]
+    assert answer.outages == ["default/cache", "default/returns"]
+
+
+def test_lost_node_treats_each_kind_of_pod():
+    once = pod_spec("0", restartPolicy="Never")
+    answer = cluster(
+        live_pod("bare", "a"),
+        *running("DaemonSet", "agent", "ab", pod_spec("0")),
+        *running("StatefulSet", "db", "a"),
+        *running("Job", "patient", "a", once, podReplacementPolicy="Failed"),
+        *running("Job", "retried", "a", once),
+        *running("Job", "strict", "a", once, backoffLimit=0),
+        *running("Deployment", "tolerant", "a", pod_spec(tolerations=[{"operator": "Exists"}])),
+        *running("Deployment", "web", "ab"),
+    ).change(lose_node="a")
+    assert outcomes(answer) == [
+        ("db", "terminating", Cause.STATEFUL_SET_AWAITS_KUBELET),
+        ("patient", "terminating", Cause.JOB_AWAITS_KUBELET),
+        ("tolerant", "unreachable", Cause.TOLERATES_UNREACHABLE),
+        ("strict", "not created", Cause.JOB_FAILED),
+        ("", "deleted", Cause.NODE_LOST, Cause.NO_CONTROLLER),
+        ("retried", "moved", Cause.NODE_LOST),
+        ("web", "moved", Cause.NODE_LOST),
+    ]
+    assert answer.outages == ["default/db", "default/tolerant"]
+    web = answer.workloads.set_index("workload").loc["default/web"]
+    assert web[["ready_before", "min_ready", "ready_after"]].tolist() == [2, 1, 2]
+
+
+def test_no_pod_is_evicted_if_all_nodes_are_lost():
+    answer = cluster(*running("Deployment", "web", "a"), nodes="a").lose_zone("a")
+    assert outcomes(answer) == [("web", "unreachable", Cause.ALL_NODES_UNREACHABLE)]
+
+
+def test_controllers_say_why_they_create_no_pod():
+    limited = quota({"pods": 0}) | {"metadata": {"name": "none", "namespace": "full"}}
+    answer = cluster(limited, *running("Deployment", "web", "aa")).apply(
+        [
+            manifest("StatefulSet", "db", pod_spec("9"), replicas=3),
+            manifest("DaemonSet", "agent", namespace="full"),
+            manifest("Deployment", "web", replicas=1),
+        ]
+    )
+    assert outcomes(answer) == [
+        ("db", "pending", Cause.PENDING),
+        ("db", "not created", Cause.AWAITS_LOWER_ORDINALS),
+        ("db", "not created", Cause.AWAITS_LOWER_ORDINALS),
+        ("full/agent", "not created", Cause.ADMISSION_REFUSED),
+        ("web", "deleted", Cause.WORKLOAD_CHANGED),
+    ]
+
+
+def test_victim_of_a_preemption_is_pending():
+    high = {"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}
+    urgent = manifest("Deployment", "urgent", pod_spec("4", priorityClassName="high"))
+    answer = cluster(high, *running("Deployment", "web", "a"), nodes="a").apply(urgent)
+    assert outcomes(answer) == [
+        ("web", "pending", Cause.PREEMPTED, Cause.PENDING),
+        ("urgent", "scheduled", Cause.NEW_POD),
+    ]
+
+
+def test_new_taint_evicts_a_pod_and_a_new_node_takes_a_pending_one():
+    tainted = node("a", "a", taints=[{"key": "k", "effect": "NoExecute"}])
+    objects = [*running("Deployment", "web", "a"), *running("Deployment", "large", [None], pod_spec("5"))]
+    answer = cluster(*objects, nodes="a").apply([tainted, node("b", cpu="8")])
+    assert outcomes(answer) == [("web", "moved", Cause.NODE_TAINTED), ("large", "scheduled", Cause.WAS_PENDING)]
+
+
+def test_series_names_the_blocker_of_each_later_drain():
+    held = [item for name in "abc" for item in (*running("Deployment", name, name), budget(name, maxUnavailable=0))]
+    answer = cluster(*held, nodes="abc").drain(["a", "b", "c"], one_by_one=True)
+    assert answer.later_blockers[["workload", "from_node"]].to_numpy().tolist() == [
+        ["default/b", "b"],
+        ["default/c", "c"],
+    ]
+
+
+def test_change_does_not_repeat_the_warnings_about_the_dump():
+    with pytest.warns(k8slab.errors.InputWarning, match="unknown"):
+        found = cluster(live_pod("p", "a", pod_spec(nodeSelektor={"a": "b"})) | {"metadata": {"name": "p"}})
+    with warnings.catch_warnings(action="error"):
+        assert found.apply(node("c")).ok
+
+
+def test_replicas_are_counted_beyond_the_first_batch():
+    answer = cluster(*running("Deployment", "web", "a", pod_spec("250m"))).more_replicas("web")
+    assert answer.nodes.to_numpy().tolist() == [["b", 16], ["a", 15]]
