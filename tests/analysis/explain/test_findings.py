@@ -8,10 +8,11 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.explain.context import describe, fault_text
+from k8slab.analysis.explain.filters import PastFilters
 from k8slab.analysis.explain.fit import Demand, Fit, amount_text
 from k8slab.domain.columns import Codes, Toleration
 from k8slab.domain.models import NODE_STATES, NodeState
-from k8slab.domain.pod_spec import HostPort, PodSpec
+from k8slab.domain.pod_spec import HOSTNAME, HostPort, PodSpec, PodTerm
 from tests.support.kubernetes.dumps import container, node, pod
 from tests.support.simulation.small_inputs import nodes, pods
 
@@ -65,6 +66,7 @@ def racks():
         ([1, 2], 2, 2, False),
         ([0, 1], 2, -1, True),
         ([0, 4], 2, 2, False),
+        ([1, 4], 2, 2, True),
         ([0, 4], 1, 2, True),
         ([1, 2, 3], 3, -1, False),
         ([1, 2, 4], 3, -1, True),
@@ -244,3 +246,34 @@ def test_incomplete_gang_does_not_block_the_queue():
         duration_s=500,
     )
     assert "behind job head" in finding(past(nodes(1), workload, queue="fcfs"), "last").detail
+
+
+def test_scarcest_resource_is_that_with_the_largest_request_for_its_free_amount():
+    web = sim.Deployment("web", {"cpu": 3, "memory": "1Gi"}, replicas=2)
+    detail = finding(past(nodes(2), [web, pods(name=["a"], cpu=2, arrival_s=5)]), "a").detail
+    assert "were those of web (6 cores)." in detail
+
+
+def test_amounts_do_not_decide_with_a_custom_filter(racks):
+    def is_first(node, pod):
+        return node.usage_cpu_milli == 0
+
+    custom = racks.run.world.policy.with_filter(k8slab.node_filter(is_first))
+    one = racks.state.pod_columns(np.array([0]))
+    assert racks.filters.depend_on_amounts(one)
+    assert not PastFilters(racks.state, custom).depend_on_amounts(one)
+
+
+def test_amounts_do_not_decide_beside_a_pod_with_anti_affinity():
+    specs = Codes.of([PodSpec(anti_affinity=(PodTerm(HOSTNAME, (), ("default",)),)), None])
+    diagnosis = past(nodes(1), replace(pods(name=list("ab"), cpu=1), specs=specs))
+    assert diagnosis.find(1, 50 * SECOND, 100 * SECOND) == (
+        "constraints",
+        "InterPodAffinity rejected the 1 node with room.",
+    )
+
+
+def test_backlog_has_the_pods_that_fit_the_nodes_in_every_resource():
+    # n1 is left empty, and both pods are too large for it in CPU alone.
+    diagnosis = past(nodes(2, cpu=[4, 1]), pods(name=list("abc"), cpu=4))
+    assert diagnosis.fit(1)._holds_backlog(np.array([1]))

@@ -360,3 +360,21 @@ def test_cordon_is_not_added_to_its_own_taint():
 def test_only_a_claim_that_outlives_its_pod_protects_it(ephemeral, expected):
     claims = SimpleNamespace(volumes=[SimpleNamespace(ephemeral=value) for value in ephemeral])
     assert _has_volume_claim(SimpleNamespace(claims=claims)) == expected
+
+
+def test_cpu_limits_the_room_on_the_destinations_without_a_threshold():
+    # Only n1 is below 1 % of its 110 pods. Its free core is used up by the first eviction.
+    cycle = cycle_of(*[pod(0, 1)] * 4, pod(1, 3), selector=in_zone("a"))
+    assert evicted(cycle, names.LOW_UTILIZATION, thresholds={"pods": 1}, targets={"pods": 1.9}) == [0]
+
+
+def test_removed_node_is_not_ready():
+    state = state_of(pod(0))
+    state.remove_node(3)
+    assert rows(cycle_on(state).ready) == [0, 1, 2]
+
+
+def test_last_duplicate_decides_which_nodes_are_usable():
+    # The pod that is alone on its node may use one zone only. The duplicates may use all four nodes.
+    cycle = cycle_of(pod(2, node_selector=(("zone", "b"),)), pod(0), pod(0))
+    assert len(evicted(cycle, names.DUPLICATES)) == 1

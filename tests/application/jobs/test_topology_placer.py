@@ -136,3 +136,7 @@ def test_required_level_of_the_queue_makes_a_job_wait_for_one_rack():
     for settings, started in (({"required": "rack"}, 0), ({"preferred": "rack"}, 2)):
         queue = k8slab.QueuePolicy(topology=Topology(["rack"], **settings))
         assert len(k8slab.Simulation(cluster, workload, queue=queue).run(10).frames.pod_intervals) == started
+
+
+def test_elastic_job_gets_no_more_slices_than_it_has():
+    assert chosen([1] * 4, [20, 0, 0], PAIRS, needed=2) == [0] * 4

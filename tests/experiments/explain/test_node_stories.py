@@ -110,3 +110,17 @@ def test_node_without_an_autoscaler_has_its_own_events_only():
 def test_cluster_at_a_time_has_only_the_nodes_of_that_time(grown):
     assert [len(grown.at(time)) for time in (99, 100, 400)] == [1, 2, 1]
     assert (grown.at(100).bound_node.tolist(), grown.at(100).nominated) == ([0, 1], None)
+
+
+def test_utilization_can_leave_out_daemon_set_pods():
+    # Of the 3 cores that the DaemonSet leaves, 2 are requested.
+    workloads = [sim.DaemonSet("agent", {"cpu": 1}), sim.Deployment("web", {"cpu": 2}, replicas=1)]
+    run = autoscaled(workloads, 5, {"initial": 1, "max_size": 1}, ignore_daemonsets_utilization=True)
+    assert reason(run, 0, 5) == f"{KEPT}its utilization, 67 %, was above the threshold of 50 %."
+
+
+def test_one_node_with_room_suffices_for_a_replica():
+    workloads = [sim.Deployment("large", {"cpu": 4}, replicas=1), sim.Deployment("web", {"cpu": 1}, replicas=1)]
+    run = autoscaled(workloads, 5, {"initial": 3, "max_size": 3})
+    assert [TIMER in reason(run, node, 5) for node in range(3)].count(True) == 2
+    assert not any("no other node" in reason(run, node, 5) for node in range(3))

@@ -209,3 +209,10 @@ def test_job_that_arrives_as_the_wait_ends_is_not_named():
     run = k8slab.Simulation(nodes(1), workload, queue="sjf").run(200)
     assert run.frames.pod_intervals["pod"].tolist() == list("acb")
     assert run.explain("b").details[1] == "The wait ended at 1m 40s on n0, when a ended."
+
+
+def test_default_subject_has_the_longest_wait_and_not_the_latest():
+    # b waits from 0 s to 100 s, and c from 90 s to 150 s.
+    workload = pods(name=list("abc"), cpu=4, arrival_s=[0, 0, 90], duration_s=[100, 50, 10])
+    run = k8slab.Simulation(nodes(1), workload).run(200)
+    assert (run.explain().name, run.explain(at=100).name) == ("b", "c")

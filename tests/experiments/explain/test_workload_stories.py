@@ -80,6 +80,9 @@ def test_arithmetic_of_a_decision(scaled, rescale, changes, expected):
 
 def test_formula_falls_back_on_the_pods_that_were_ready_before_the_decision(scaled, rescale):
     assert _formula(scaled.diagnosis, rescale | {"replicas": 9}, 80).endswith("ceil(2 ready pods × 150 / 80) = 4.")
+    assert _formula(scaled.diagnosis, rescale | {"proposed": 6}, 50).endswith("ceil(2 replicas × 150 / 50) = 6.")
+    other = rescale | {"workload": "other", "proposed": 2}
+    assert _formula(scaled.diagnosis, other, 80).endswith("ceil(1 ready pod × 150 / 80) = 2.")
     assert _formula(scaled.diagnosis, rescale | {"proposed": 2}, 80).startswith("The proposal was 2, and not ceil(2 ×")
 
 
