@@ -1,5 +1,7 @@
 """How the search for a drain reacts to estimates and simulations, and what a consolidation gives it."""
 
+from contextlib import nullcontext
+from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
@@ -7,12 +9,14 @@ import pandas as pd
 import pytest
 
 from k8slab.domain.notices import Notice
-from k8slab.operations.plans import drains
-from k8slab.operations.plans.bounds import Solution
+from k8slab.errors import InputError
+from k8slab.operations.plans import consolidation, drain_estimate, drains
+from k8slab.operations.plans.bounds import Cover, Solution
 from k8slab.operations.plans.consolidation import Consolidation
 from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.what_if.caveats import NO_BUDGETS
 from tests.support.kubernetes.cluster_objects import budget, running
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
 from tests.support.scheduling.packings import ints, mask, record_calls
@@ -97,9 +101,13 @@ def test_step_of_the_walks_grows_with_success_and_shrinks_to_a_quarter(sizes, fl
         search._estimate._packing.totals[0] += effort
         return ALL[: sizes[len(found) - 1]] if sizes[len(found) - 1] else None
 
+    completed = []
+    bar = nullcontext(SimpleNamespace(set_completed=completed.append))
+    record_calls(monkeypatch, drains, "progress_bar", [bar])
     monkeypatch.setattr(search._estimate, "walk", walk)
     assert len(search._enlarged(ints(0), 7.0, 4)) == max(sizes)
     assert found == pytest.approx([floor + 5e-7 for floor in floors], abs=1e-9)
+    assert completed == list(range(1, len(sizes) + 1))
 
 
 @pytest.mark.parametrize(("walks", "shuffles"), [([ints(1)] * 4, [1, 4, 16, 64]), ([ints(1), None], [1, 4])])
@@ -220,3 +228,75 @@ def test_verification_reopens_half_of_the_nodes_with_rejected_pods():
     assert {node: cause.workload for node, cause in found._causes(solution).items()} == dict.fromkeys(
         [0, 1], "default/web"
     )
+
+
+def test_drain_with_a_returning_pod_is_not_confirmed(search, monkeypatch):
+    monkeypatch.setattr(search, "_promising", lambda nodes, *_: nodes)
+    record_calls(monkeypatch, search, "_simulate", [simulation(moved=["ab"]), simulation()])
+    assert search.run(mask("1100000")).nodes.tolist() == [1]
+
+
+@pytest.mark.parametrize(("walks", "interrupted", "calls"), [(1, False, 1), (0, False, 0), (1, True, 0)])
+def test_no_walk_starts_without_effort_or_after_ctrl_c(walks, interrupted, calls, search, monkeypatch):
+    monkeypatch.setattr(search._effort, "interrupted", interrupted)
+    enlarged = record_calls(monkeypatch, search, "_enlarged", [ints()])
+    walked = record_calls(monkeypatch, search, "_walk", [None])
+    search._promising(ints(), 7.0, walks)
+    assert (len(enlarged), walked) == (calls, [])
+    search._less_fragile(ints(0), 7.0)
+    assert len(walked) == (not interrupted)
+
+
+def test_drain_that_costs_nearly_the_ceiling_is_not_enlarged(search, monkeypatch):
+    calls = record_calls(monkeypatch, search, "_walk", [None])
+    assert (search._enlarged(ints(0), 1 + 1e-7, 1).tolist(), calls) == ([0], [])
+
+
+def test_walk_ends_after_its_effort_and_leaves_out_the_spare_nodes(search, monkeypatch):
+    estimate = search._estimate
+    estimate._packing.totals[0] = 100
+    calls = record_calls(monkeypatch, drain_estimate.kernels, "walk_to_drain", [True, False])
+    arguments = ints(4, 2), ints(1, 2, 4), search._cost, (0.0, 1.0), search._orders, 7
+    assert (estimate.walk(*arguments).tolist(), estimate.walk(*arguments)) == ([4, 2], None)
+    assert (calls[0][4][0].sequence.tolist(), calls[0][-1]) == ([4, 2, 1], 107)
+
+
+def test_bound_adds_the_gap_of_the_search_to_the_saving(full, monkeypatch):
+    record_calls(monkeypatch, full, "_search", [(Solution(full._problem.model.home, mask("1111111")), 5)])
+    assert (full.plan().bound, [notice.code for notice in full._caveats()]) == (2, [NO_BUDGETS.code])
+
+
+@pytest.mark.parametrize(("second", "removed"), [("011", ["a"]), ("111", [])])
+def test_search_runs_again_without_the_nodes_that_the_filters_keep(second, removed, monkeypatch):
+    found = consolidation_of(
+        settled(case_of("xxx", app("web", 500, "a"), app("db", 4000, "b"), app("big", 9000, [""])))
+    )
+    solutions = [(Solution(ints(0, 2), mask("101")), 1), (Solution(ints(1, 2), mask(second)), 1)]
+    verified = [(Solution(ints(1, 0), mask("111")), ints()), (solutions[1][0], ints(1)[: len(removed)])]
+    record_calls(monkeypatch, found, "_search", solutions)
+    record_calls(monkeypatch, found, "_verified", verified)
+    record_calls(monkeypatch, DrainSearch, "run", [drains.ConfirmedDrain(ints(), ints(), None, ())])
+    plan = found.plan()
+    assert (plan.removed, plan.bound, found._fleet.is_optional.tolist()) == (removed, 2, [True, False, True])
+    assert "no room for 1 pod that cannot be scheduled now" in plan.text
+
+
+@pytest.mark.parametrize(("cover", "exact", "lowest"), [(3.5, 4.5, 5), (4.5, 0, 5), (5.5, 99, 6)])
+def test_bound_is_the_larger_of_the_cover_and_the_exact_one(cover, exact, lowest, full, monkeypatch):
+    covers = record_calls(
+        monkeypatch, consolidation, "cheapest_cover", [Cover(cover, np.array([1, 0, 1, 0, 1, 1, 0.4]))]
+    )
+    record_calls(monkeypatch, consolidation, "exact_removal", [(exact, None)])
+    improved = record_calls(monkeypatch, full._effort, "improve", [None])
+    monkeypatch.setattr(full, "_fleet", full._fleet._replace(is_optional=mask("0011111")))
+    monkeypatch.setattr(full._cluster, "nodes", replace(full._cluster.nodes, alive=mask("1011111")))
+    assert full._search()[1] == lowest
+    assert [limit.tolist() for limit in covers[0][2:]] == [[1, 0, 0, 0, 0, 0, 0], [1, 0, 1, 1, 1, 1, 1]]
+    # The nodes that the cover leaves out come first, and among equal ones those with the least load.
+    assert improved[0][4].tolist() == [3, 6, 2, 4, 5]
+
+
+def test_only_nodes_that_may_go_need_a_price(mixed, monkeypatch):
+    monkeypatch.setattr(mixed, "label", lambda _: ["medium", "rare", "other"])
+    with pytest.raises(InputError, match=r"no price for rare\."):
+        consolidation_of(mixed, catalogue_of(CASE))

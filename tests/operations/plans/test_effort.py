@@ -50,7 +50,7 @@ def test_first_pass_ejects_pods_only_during_half_of_the_effort(spent, domains, c
     assert improve(monkeypatch, 65, spent=spent, domains=domains)[0] == closed
 
 
-@pytest.mark.parametrize(("bound", "rounds"), [(100 - 1e-7, 0), (100 - 1e-5, 100)])
+@pytest.mark.parametrize(("bound", "rounds"), [(100 - 1e-6, 0), (100 - 1.5e-6, 100)])
 def test_annealing_ends_at_the_bound(bound, rounds, monkeypatch):
     assert len(improve(monkeypatch, 1, bound=bound)[1]) == rounds
 
@@ -67,3 +67,9 @@ def test_second_ctrl_c_ends_the_question():
     assert effort.interrupted
     with pytest.raises(KeyboardInterrupt), effort.interruptible():
         raise KeyboardInterrupt
+
+
+def test_progress_is_counted_in_percent(monkeypatch):
+    bars = record_calls(monkeypatch, module, "progress_bar")
+    improve(monkeypatch, 1)
+    assert bars == [("searching for a plan (%)", 100)]

@@ -13,7 +13,7 @@ from k8slab.operations.plans.offers import ARCH, Offer, Offers, _label_keys, _no
 from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.packed import HOST, TYPE, ZONE, app, case_of, catalogue_of, objects_of, what_if
-from tests.support.scheduling.packings import ints, record_calls
+from tests.support.scheduling.packings import ints, mask, record_calls
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 CASE = case_of("xy", app("web", 1000, "aaabbb"))
@@ -66,6 +66,7 @@ def test_each_zone_is_offered_its_cheapest_and_most_economical_kind(cluster, mon
     search, problem = search_of(cluster, dear, SMALL, MEDIUM)
     monkeypatch.setattr(cheapest, "_ECONOMICAL_KINDS", 0)
     monkeypatch.setattr(cheapest, "_CHEAP_KINDS", 0)
+    record_calls(monkeypatch, search, "_cover", [cheapest.Cover(0.0, np.zeros(6))])
     assert set(search._first_solution(problem).kinds.tolist()) == {1, 2, 4, 5}
     # Each zone is to supply 95% of half of the 6 CPUs.
     shares = search._even_shares(problem, cheapest.demands(problem, np.ones(6, dtype=np.bool_))[:1])
@@ -134,3 +135,72 @@ def test_pod_beyond_the_limit_of_a_type_is_explained_on_the_nodes_of_the_plan(cl
     assert (len(plan.moves), len(plan.unplaced), plan.bound) == (4, 2, pytest.approx(0.19))
     assert plan.unplaced["reason"].str.startswith("On the nodes of the plan, 0/1 nodes").all()
     assert not {notice.code for notice in plan.notices} & {"windows-prices", "new-architecture", "no-requests"}
+
+
+def test_search_gets_the_36_most_economical_and_the_12_cheapest_kinds():
+    cluster = Settled(what_if(case_of("x", app("web", 1000, "aaaa")))._baseline())
+    cheap = [replace(SMALL, name=f"s{number}", price_per_hour=0.15 + number / 1000) for number in range(13)]
+    economical = [replace(MEDIUM, name=f"m{number}", price_per_hour=0.2 + number / 1000) for number in range(37)]
+    search, problem = search_of(cluster, *cheap, *economical)
+    assert set(range(50)) - set(search._first_solution(problem).kinds.tolist()) == {12, 49}
+
+
+def test_exempt_pods_need_no_room_in_the_other_zone(cluster):
+    search, problem = search_of(cluster, MEDIUM, survive=Survive.ZONE)
+    found = search._demands(problem, ints(0, 1), mask("111110"), mask("111000"))
+    supplies = [item.supply.tolist() for item in found]
+    assert supplies == [[0.8, 0.8], [0, 2], [0, 1], [2, 0], [1, 0]]
+
+
+def test_first_placements_take_the_largest_pods_first_with_growing_noise(monkeypatch):
+    apps = [app(f"app{number}", 500 - 20 * number, "a") for number in range(8)]
+    search, _ = search_of(Settled(what_if(case_of("x", *apps))._baseline()), MEDIUM)
+    calls = record_calls(monkeypatch, cheapest, "fill")
+    candidates = search._filled(ints(0, 0), ints(1), np.ones(1))
+    model, random = candidates.problem.model, np.random.default_rng(0)
+    noises = [np.exp(sigma * random.standard_normal(8)) for sigma in (0, 0.3, 0.6, 1)]
+    orders = [np.argsort(-model.size[model.class_of] * noise).tolist() for noise in noises]
+    # Each placement ends with a round that has nothing left to place.
+    assert [call[4].tolist() for call in calls] == [each for order in orders for each in (order, [])]
+    assert candidates.packing.is_open.tolist() == [True, False]
+
+
+@pytest.mark.parametrize(("added", "attempts", "calls"), [([0, *[-1] * 2], 2, 3), ([0] * 99, 12, 1 + 2 + 10 * 3)])
+def test_repairs_add_twice_as_many_nodes_each_time(added, attempts, calls, cluster, monkeypatch):
+    search, _ = search_of(cluster, LARGE)
+    candidates = search._filled(ints(0), ints(1, 0), np.ones(2))
+    placed = record_calls(monkeypatch, cheapest.Verifier, "place", [[0, 1, 2]] * 99)
+    opened = record_calls(monkeypatch, cheapest, "open_node_for", added)
+    search._verified(candidates)
+    assert (len(placed), len(opened), placed[0][1]) == (attempts, calls, list(range(6)))
+
+
+def test_loss_of_a_node_is_rehearsed_with_the_fallbacks_of_the_search(cluster, monkeypatch):
+    search, _ = search_of(cluster, LARGE, survive=Survive.NODE)
+    candidates = search._filled(ints(0, 0), ints(1, 0), np.ones(2))
+    verified = search._verified(candidates)
+    candidates.search.best_fallback[:3] = [0, -1, 1]
+    calls = record_calls(monkeypatch, verified.verifier, "rehearse", [[4], []])
+    assert search._stranded(candidates, verified) == [4]
+    assert [(pods, others.tolist()) for pods, _, others in calls] == [(list(range(6)), [1]), ([], [0])]
+    assert calls[0][1].tolist() == [0, -1, 1, 1, 1, 1]
+
+
+def test_offer_of_the_same_type_has_the_hardware_labels_and_nodes_take_given_names():
+    objects = objects_of(case_of("x", app("web", 100, "a")))
+    objects[0]["metadata"]["labels"]["nvidia.com/gpu.product"] = "T4"
+    cluster = Settled(k8slab.ClusterWhatIf(objects, progress=False)._baseline())
+    nodes = Offers(cluster, InstanceCatalogue([SMALL, MEDIUM]), 0.0).nodes(ints(0, 1), ["p", "q"])
+    assert (list(nodes.names), [nodes.labels["nvidia.com/gpu.product"][row] for row in (0, 1)]) == (
+        ["p", "q"],
+        [None, "T4"],
+    )
+
+
+def test_pod_without_either_request_is_noticed_and_a_used_zone_is_not():
+    case = case_of("xy", app("web", 100, "a", size=[100, 0], zone="x"), app("db", 100, "b"))
+    notices = {
+        notice.code: notice.message for notice in what_if(case).cheapest_nodes(catalogue_of(case), effort=0.01).notices
+    }
+    assert notices["no-requests"].startswith("Pods of default/web request")
+    assert notices["fewer-zones"].startswith("The plan has no new node in zone y.")

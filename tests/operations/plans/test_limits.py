@@ -64,3 +64,7 @@ def test_scarcest_resource_is_the_one_that_most_nodes_lack(others, wanted, resou
 def test_frame_lists_the_cause_with_the_most_nodes_first():
     frame = limits_frame({2: Cause("full"), 0: Cause("tied", "db"), 1: Cause("full")}, "abc")
     assert frame.to_numpy().tolist() == [[2, "", "full", "b"], [1, "db", "tied", "a"]]
+
+
+def test_closed_node_does_not_untie_a_pod():
+    assert causes(problem_of([9] * 3, [1], [0], allowed=["101"]), "110") == {0: Cause(TIED, "pod 0")}

@@ -1,5 +1,6 @@
 """Which pods `make_room` takes a name or a manifest to mean, and what it says about them."""
 
+import numpy as np
 import pytest
 
 from k8slab.errors import InputError, UnknownName
@@ -26,7 +27,7 @@ def cluster():
             pod_spec("3", nodeSelector=zone, priority=priority, preemptionPolicy="Never"),
             namespace=namespace,
         )
-        for namespace, name, priority in [("shop", "big", 1), ("lab", "big", 1), ("lab", "low", 0)]
+        for namespace, name, priority in [("shop", "big", 1), ("lab", "big", 1), ("lab", "low", 0), ("lab", "idle", 0)]
     ]
     return Settled(what_if(case, *pending)._baseline())
 
@@ -80,3 +81,25 @@ def test_workloads_beyond_the_third_are_counted(cluster):
     rows = cluster.relocating.tolist()
     assert cluster.listed(rows) == "default/shell-0, default/shell-1 and default/shell-2"
     assert cluster.listed([*rows, *cluster.pending[:2]]).endswith("default/shell-2 and 2 other workloads")
+
+
+def test_pod_competes_if_it_has_the_priority_of_any_new_pod(cluster):
+    named = {cluster.pods[row].name: row for row in cluster.pending}
+    request = make_room._Request("both", cluster, np.array([named["shop/big"], named["lab/low"]]), [])
+    assert [notice.count for notice in planner_of(request)._caveats()] == [2]
+
+
+def test_causes_are_about_the_new_pod_and_not_a_larger_one_that_may_move():
+    case = case_of(
+        "xy", app("web", 3000, "a", zone="x"), app("new", 2000, [""], zone="y"), app("shell", 2001, "b", bare=True)
+    )
+    cluster = Settled(what_if(case)._baseline())
+    causes = planner_of(make_room._named(cluster, "new", None))._causes()
+    assert {node: cause.workload for node, cause in causes.items()} == {0: "default/new", 1: "default/shell-0"}
+
+
+def test_pinned_pod_on_the_first_node_blocks_it():
+    cluster = Settled(
+        what_if(case_of("xx", app("db", 100, "a", spec={"nodeName": "a"}), app("web", 100, "b")))._baseline()
+    )
+    assert [(item.node, item.text) for item in cluster.blockers] == [(0, "its template names a node")]

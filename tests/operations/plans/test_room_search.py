@@ -141,3 +141,10 @@ def test_ctrl_c_restores_the_packing_and_takes_the_first_plan(monkeypatch):
 
     monkeypatch.setattr(search, "_displace", interrupted)
     assert search.run() == [(1, 1), (0, 0)]
+
+
+def test_node_whose_every_pod_must_go_is_tried_but_not_one_that_is_too_small(monkeypatch):
+    search = search_of([4, 3], [4, 1], [-1, 0])
+    record_calls(monkeypatch, search, "_victims_needed", [np.array([2, 3])])
+    calls = record_calls(monkeypatch, search, "_victim_sets", [[]] * 2)
+    assert ([*search._ever_shorter(0, math.inf, 0)], calls) == ([], [(0, 0, 0)])

@@ -1,6 +1,9 @@
 """Worked examples of demands, covers and exact removals."""
 
+import ctypes
+import os
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -106,3 +109,31 @@ def test_rounding_error_is_relative_to_a_cost_above_1(cost, error):
     assert checked_bound(cost + 0.99 * error, cost) == cost
     with pytest.raises(K8slabError):
         checked_bound(cost + 1.01 * error, cost)
+
+
+def test_rounding_ignores_the_errors_of_the_solver_and_limits_its_branching(monkeypatch):
+    calls = []
+
+    def milp(cost, bounds, integrality, options, **_):
+        calls.append((bounds.lb.tolist(), bounds.ub.tolist(), integrality, options["node_limit"]))
+        return SimpleNamespace(status=0, fun=1.0, x=np.array([60 - 1e-10, 60 + 1e-10, 60.5]))
+
+    monkeypatch.setattr(bounds, "milp", milp)
+    cheapest_cover(np.ones(3), np.ones((3, 1)), np.zeros(3), np.full(3, 99))
+    assert calls == [([0] * 3, [99] * 3, 0, 300), ([60] * 3, [60, 60, 61], 1, 300)]
+
+
+@pytest.mark.skipif(os.name != "posix", reason="needs the C library")
+def test_buffered_output_of_c_code_is_discarded(capfd):
+    library = ctypes.CDLL(None)
+    with bounds._silent_stdout():
+        library.printf(b"noise")
+    library.fflush(None)
+    assert capfd.readouterr().out == ""
+
+
+def test_exact_removal_adds_up_the_classes_that_arrive_on_a_node():
+    # Node 0 has room for either of the other pods, but not for both.
+    problem = problem_of([14, 5, 4], [6, 5, 4], [0, 1, 2])
+    bound, solution = exact_removal(problem, np.array([1.0, 4, 2]), mask("111"))
+    assert (bound, solution.node_of.tolist()) == (pytest.approx(3), [0, 0, 2])

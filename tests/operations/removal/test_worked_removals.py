@@ -10,6 +10,7 @@ from k8slab.application.node_autoscaling.running_pods import BARE, BLOCK_REASONS
 from k8slab.operations.removal.drain_blockers import BlockCause, DrainBlockers
 from k8slab.operations.removal.removable_nodes import RemovableNodes
 from tests.support.kubernetes.cluster_objects import budget, live_pod, node
+from tests.support.kubernetes.volume_claims import bound_claim, mounting_pod
 from tests.support.scheduling.small_states import add_pod, state_of, term
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
@@ -98,7 +99,35 @@ def test_text_counts_the_blockers_and_advises_on_bare_pods():
 def test_html_names_ten_nodes_and_lists_fifty_with_the_removable_ones_first():
     assert "n8, n9</p>" in result_of(10)._repr_html_()
     assert "Removable:" not in result_of(0, 1)._repr_html_()
+    assert "n9 and 1 more</p>" in result_of(11)._repr_html_()
     html = result_of(50, 1)._repr_html_()
     assert "n8, n9 and 40 more</p>" in html
     assert "Nodes (50 of 51)" in html
     assert "<td>b0</td>" not in html
+
+
+@pytest.mark.parametrize(
+    ("zone", "cpu", "claims", "held_by"),
+    [
+        ("y", "4", ["data"], "volume"),
+        ("x", "4", ["data"], ""),
+        ("x", "4", ["lost"], "missing objects"),
+    ],
+)
+def test_claims_are_blamed_only_if_their_filters_reject_a_node(zone, cpu, claims, held_by):
+    nodes = [node("a", "x", cpu), node("b", "y")]
+    pods = [mounting_pod("p", "b"), mounting_pod("q", "b", *claims)]
+    cluster = k8slab.Cluster.from_kubernetes([*nodes, *bound_claim("data", zone=zone), *pods])
+    result = k8slab.removable_nodes(cluster, progress=False)
+    assert result.frame["held_by"].tolist() == ["", held_by]
+    assert result.moves["target"].tolist() == ([] if held_by else ["a", "a"])
+    assert not held_by or result.frame["pod"][1].endswith("q")
+
+
+def test_reason_tells_one_scarce_resource_from_a_scarce_combination():
+    state = state_of("xxx", [4000, 999, 1000])
+    add_pod(state, 0)
+    for _ in range(20):
+        add_pod(state, 2, cpu=0)
+    reasons = k8slab.removable_nodes(state, bare_pods_move=True, progress=False).frame["reason"]
+    assert reasons[0] == "no other node has enough of everything"

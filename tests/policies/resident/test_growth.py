@@ -26,10 +26,15 @@ def prepare(tables, state, *rows):
     return tables.prepare(tables.find_classes(pods), pods)
 
 
+class OtherImageLocality(plugins.ImageLocality):
+    """A plugin that no kernel knows."""
+
+
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [
         ({}, True),
+        ({"scores": ((OtherImageLocality(), 1),)}, False),
         ({"scores": ((plugins.ImageLocality(), 1), (plugins.TaintToleration(), 1.5))}, False),
         ({"scores": ((plugins.ImageLocality(), 1), (plugins.ImageLocality(), 2))}, False),
         ({"filters": (plugins.NodeResourcesFit(), plugins.NodePorts(), plugins.NodePorts())}, False),
@@ -154,3 +159,46 @@ def test_repeated_term_counts_twice():
     added = SelectorClass(replace(PLAIN, near_preferred=((7, term()),) * 2), (), (("app", "web"),), False)
     assert groups.add_class(added) == {Carrying(("near", 7, term())): 2}
     assert (groups.terms_selecting(0), groups.carried) == ([("near", 7, term())], 1)
+
+
+def test_counters_lie_side_by_side_and_keep_their_counts_as_they_grow():
+    state = state_of("xy")
+    add_pod(state, 1, ports=(HostPort(80), HostPort(81)))
+    pending = add_pod(state, ports=(HostPort(80), HostPort(81)))
+    tables = tables_of(state, filters_only(DEFAULT, scoring=False))
+    prepare(tables, state, pending)
+    assert tables.arrays().inter_pod.counter.tolist() == [[0, 0, 5], [0, 6, 5]]
+    assert (np.flatnonzero(tables.arrays().counts).tolist(), len(tables.arrays().counts)) == ([2, 8], with_spare(12))
+    assert tables._topology.allocate() is None
+    state.add_nodes(list("cdef"), np.ones((3, 4), dtype=np.int64))
+    tables.sync(state.node_columns())
+    assert tables.arrays().inter_pod.counter.tolist() == [[0, 0, 11], [0, 12, 11]]
+    assert np.flatnonzero(tables.arrays().counts).tolist() == [2, 14]
+    logs = tables.arrays().inter_pod[3]
+    assert logs == pytest.approx(np.log(2 + np.arange(13)))
+    assert tables.arrays().inter_pod[3] is logs
+
+
+def test_only_a_new_term_or_port_makes_classes_be_encoded_again():
+    nodes, known = state_of("x").node_columns(), topology.Topology(DEFAULT, 1)
+    work = []
+    for app, spec in [("a", PLAIN), ("b", PLAIN), ("c", replace(PLAIN, ports=(HostPort(80),)))]:
+        known.class_number(SelectorClass(spec, (), (("app", app),), False))
+        work.append(known.encode([0], nodes))
+    assert work == [True, False, True]
+
+
+def test_replaced_rows_are_dropped_only_when_the_list_is_full():
+    lists = topology._Lists()
+    lists.put(0, 0, [(1,)])
+    rows = lists.rows
+    lists.put(1, 0, [(2,)])
+    lists.put(0, 0, [(3,)])
+    assert (lists.rows is rows, rows[:, 0].tolist()) == (True, [1, 2, 3])
+    lists.put(2, 0, [(4,)])
+    assert (lists.rows[:, 0].tolist(), lists.start[:3].tolist()) == ([3, 2, 4, 0, 0, 0, 0], [[0, 1], [1, 2], [2, 3]])
+    widths = []
+    for classes in (1, 2, 3, 20):
+        lists.make_room(classes)
+        widths.append(lists.start.shape[1])
+    assert widths == [2, 4, 8, 40]

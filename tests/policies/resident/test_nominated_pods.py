@@ -1,15 +1,36 @@
 """Worked examples of placement and of the filters of a preemptor on the resident tables."""
 
+from types import FunctionType, SimpleNamespace
+
 import numpy as np
 import pytest
 
 from k8slab.domain.pod_spec import ZONE, HostPort
 from k8slab.policies.engine.compiled import tie_break_args
+from k8slab.policies.plugins import NodeResourcesFit
+from k8slab.policies.resident import nominees, preemptors
 from k8slab.policies.resident.cache import TableCache
 from k8slab.policies.resident.nominees import decide_with_nominees
 from k8slab.policies.resident.preemptors import filter_pod
 from tests.support.scheduling.small_states import add_pod, spread, state_of, term
 from tests.support.scheduling.trials import DEFAULT
+
+
+def in_python(kernel):
+    """Return a kernel, with all that it calls, as plain Python."""
+    function = kernel.py_func
+    names = dict(function.__globals__)
+    names |= {
+        name: in_python(names[name]) for name in function.__code__.co_names if hasattr(names.get(name), "py_func")
+    }
+    return FunctionType(function.__code__, names, argdefs=function.__defaults__)
+
+
+@pytest.fixture(autouse=True)
+def _uncompiled_filters(monkeypatch):
+    """The long tests compile these kernels, which takes seconds."""
+    for module, name in [(nominees, "next_feasible"), (preemptors, "next_feasible"), (preemptors, "skipped_refusals")]:
+        monkeypatch.setattr(module, name, in_python(getattr(module, name)))
 
 
 def decide(state, *rows):
@@ -54,9 +75,9 @@ def test_two_pods_that_repel_a_preemptor_are_not_a_shared_port():
     assert filtered(state, add_pod(state, app="db", priority=9, anti_affinity=(term(),))) == (False, [0])
 
 
-@pytest.mark.parametrize(("nodes", "expected"), [((0, 1), (False, [0, 1])), ((1, 1), None), ((0,), (True, [0]))])
+@pytest.mark.parametrize(("nodes", "expected"), [((0, 1), (True, [0, 1])), ((10, 10), None), ((0, 0), None)])
 def test_port_that_two_pods_of_a_node_use_is_declined(nodes, expected):
-    state = state_of("xx")
+    state = state_of("x" * 11)
     for node in nodes:
         add_pod(state, node, ports=(HostPort(80),))
     assert filtered(state, add_pod(state, priority=9, ports=(HostPort(80),))) == expected
@@ -81,3 +102,12 @@ def test_only_a_hard_spread_over_a_terminating_victim_is_declined(priority, hard
     state = state_of("x")
     state.set_leaving(np.array([add_pod(state, 0, priority=priority)]), 1)
     assert (filtered(state, add_pod(state, priority=9, spread=(spread(hard=hard),))) is None) == is_declined
+
+
+def test_number_of_pods_and_ignored_resources_never_make_a_node_too_small():
+    state = state_of("xx", [999, 1000])
+    pod = state.pod_columns(np.array([add_pod(state)]))
+    pod.requests[0, 2] = 99
+    assert preemptors._exceeds_allocatable(NodeResourcesFit(), state, pod).tolist() == [True, False]
+    ignoring = SimpleNamespace(ignores=lambda name: name == "cpu")
+    assert preemptors._exceeds_allocatable(ignoring, state, pod).tolist() == [False, False]

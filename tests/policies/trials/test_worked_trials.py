@@ -5,6 +5,7 @@ from contextlib import nullcontext
 import numpy as np
 import pytest
 
+from k8slab.domain.columns import Codes
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.policies.trials.inputs import filters_only
@@ -12,6 +13,7 @@ from k8slab.policies.trials.packing import EquivalentPods, fit_new_node, pack_on
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import DRAINED, OVER_BUDGET, Drains
+from k8slab.state import ClusterState
 from tests.support.scheduling.packings import ints, mask
 from tests.support.scheduling.small_states import add_pod, spread, state_of
 from tests.support.scheduling.trials import DEFAULT
@@ -92,3 +94,29 @@ def test_pod_that_moves_twice_uses_its_budget_twice(allowed, exempt, room, expec
     drains = Drains(ints(0, 1), ints(0, 1, 2), pods, mask("10")[None], mask(exempt), ints(allowed))
     with trial_of(state, scoring) as trial:
         assert trial.drain_in_order(drains).tolist() == expected
+
+
+def test_first_node_of_an_empty_cluster_is_a_node_like_any_other(trial_of):
+    state = ClusterState()
+    groups = [
+        EquivalentPods(ints(*(add_pod(state, cpu=cpu) for cpu in sizes)), PodSpec()) for sizes in ([1, 1], [1, 1])
+    ]
+    with trial_of(state) as trial:
+        assert pack_on_new_nodes(trial, TEMPLATE, groups, 2) == (1, [2, 2])
+
+
+def test_placed_batch_holds_its_room(trial_of):
+    state = state_of("xx")
+    pods = ints(*(add_pod(state, cpu=3000) for _ in range(4)))
+    with trial_of(state) as trial:
+        assert trial.place(pods[:3]).tolist() == [0, 1, -1]
+        assert trial.feasible(pods[3]).tolist() == [False, False]
+
+
+@pytest.mark.parametrize("scoring", [False, True])
+def test_only_scores_of_images_need_the_reference(scoring):
+    state = state_of("x")
+    state.add_nodes(["cached"], [[1], [1], [1]], images=Codes.constant((("app:1", 2**30),), 1))
+    pods = ints(add_pod(state))
+    with TrialPlacement(filters_only(DEFAULT, scoring=scoring), state).trial(pods) as trial:
+        assert trial.is_compiled != scoring
