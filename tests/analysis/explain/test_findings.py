@@ -277,3 +277,15 @@ def test_backlog_has_the_pods_that_fit_the_nodes_in_every_resource():
     # n1 is left empty, and both pods are too large for it in CPU alone.
     diagnosis = past(nodes(2, cpu=[4, 1]), pods(name=list("abc"), cpu=4))
     assert diagnosis.fit(1)._holds_backlog(np.array([1]))
+
+
+def test_pods_are_placed_in_the_given_domain_only(racks):
+    fit = Fit(racks.filters, Demand(np.array([1, 2, 3]), 3, "rack"))
+    # The rack of n0 and n1 holds both pods of 3 cores, and that of n2 only one.
+    assert [fit._placed_in(fit._domain[row]) for row in (0, 2)] == [2, 1]
+
+
+def test_backlog_has_the_pods_that_fit_the_largest_of_the_nodes():
+    # n0 is full. The pending pod would fit n2, and no node that it may use has room.
+    cluster = nodes(3, cpu=[4, 1, 4], taints=["", "", "gpu:NoSchedule"])
+    assert not past(cluster, pods(name=list("ab"), cpu=4)).fit(1)._holds_backlog(np.array([1, 2]))

@@ -378,3 +378,9 @@ def test_last_duplicate_decides_which_nodes_are_usable():
     # The pod that is alone on its node may use one zone only. The duplicates may use all four nodes.
     cycle = cycle_of(pod(2, node_selector=(("zone", "b"),)), pod(0), pod(0))
     assert len(evicted(cycle, names.DUPLICATES)) == 1
+
+
+def test_pod_of_a_simulated_workload_is_not_bare():
+    state = state_of(*[pod(0, owner=None)] * 2)
+    state.pod_owner[0] = 0
+    assert rows(cycle_on(state).evictable(Strategy(""))) == [0]

@@ -124,3 +124,14 @@ def test_one_node_with_room_suffices_for_a_replica():
     run = autoscaled(workloads, 5, {"initial": 3, "max_size": 3})
     assert [TIMER in reason(run, node, 5) for node in range(3)].count(True) == 2
     assert not any("no other node" in reason(run, node, 5) for node in range(3))
+
+
+def test_expendable_pod_does_not_count_for_the_utilization():
+    workload = pods(name=list("ab"), cpu=[3, 1], priority=[0, -100])
+    run = autoscaled(workload, 5, {"initial": 1, "max_size": 1})
+    assert reason(run, 0, 5) == f"{KEPT}its utilization, 75 %, was above the threshold of 50 %."
+
+
+def test_events_of_pods_are_not_those_of_their_node():
+    workload = pods(name=["low", "high"], cpu=4, priority=[0, 9], arrival_s=[0, 10])
+    assert k8slab.Simulation(nodes(1), workload).run(20).explain("n0").history.empty

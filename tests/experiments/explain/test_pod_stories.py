@@ -9,6 +9,7 @@ from k8slab import simulation as sim
 from k8slab.domain.columns import Codes
 from k8slab.domain.pod_spec import HOSTNAME, PLAIN, PodTerm, Requirement
 from k8slab.errors import InputError
+from k8slab.experiments.explain import pods as pod_stories
 from tests.support.simulation.small_inputs import nodes, pods
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -216,3 +217,25 @@ def test_default_subject_has_the_longest_wait_and_not_the_latest():
     workload = pods(name=list("abc"), cpu=4, arrival_s=[0, 0, 90], duration_s=[100, 50, 10])
     run = k8slab.Simulation(nodes(1), workload).run(200)
     assert (run.explain().name, run.explain(at=100).name) == ("b", "c")
+
+
+def test_kind_of_the_longest_waits_can_differ_from_the_default(queued):
+    assert queued.longest_waits("pod")["name"].tolist() == ["g0", "g1", "c"]
+
+
+@pytest.mark.parametrize(("described", "others"), [(1, ["Other causes: full."]), (2, [])])
+def test_causes_beyond_the_described_ones_are_only_named(monkeypatch, described, others):
+    monkeypatch.setattr(pod_stories, "_CAUSES_DESCRIBED", described)
+    workload = pods(name=list("abcde"), cpu=[3, 3, 1, 1, 2], duration_s=[400, 400, 100, 100, 50])
+    details = k8slab.Simulation(nodes(2), workload).run(500).explain("e").details
+    assert [text for text in details if text.startswith("Other")] == others
+
+
+def test_name_of_several_pods_means_the_longest_wait_or_the_latest_arrival():
+    # The second pod db-0 arrives at 50 s, and waits for a until 130 s.
+    updates = [sim.WorkloadUpdate("db", at=10, replicas=0), sim.WorkloadUpdate("db", at=50, replicas=1)]
+    workloads = [sim.StatefulSet("db", {"cpu": 4}, replicas=1), pods(name=["a"], cpu=4, arrival_s=45, duration_s=85)]
+    run = k8slab.Simulation(nodes(1), workloads, updates=updates).run(200)
+    assert run.explain("db-0").answer.startswith("Pod db-0 waited 1m 20s")
+    assert run.explain("db-0").details[-1] == "2 pods had this name. This is the one that waited longest."
+    assert [run.explain("db-0", at).cause for at in (5, 50)] == [None, "full"]
