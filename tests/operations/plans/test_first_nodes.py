@@ -204,3 +204,37 @@ def test_pod_without_either_request_is_noticed_and_a_used_zone_is_not():
     }
     assert notices["no-requests"].startswith("Pods of default/web request")
     assert notices["fewer-zones"].startswith("The plan has no new node in zone y.")
+
+
+def test_hard_spread_among_other_rules_starts_with_nodes_in_each_zone(monkeypatch):
+    spread = {
+        "topologyKey": ZONE,
+        "maxSkew": 9,
+        "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app": "web"}},
+    }
+    web = app("web", 1000, "ab", spec={"topologySpreadConstraints": [spread]})
+    search, problem = search_of(
+        Settled(what_if(case_of("xy", web, app("db", 100, "a", apart=True)))._baseline()), LARGE
+    )
+    calls = record_calls(monkeypatch, search, "_filled")
+    search._first_solution(problem)
+    assert calls[0][1].tolist() == [1, 1]
+
+
+def test_limits_name_the_new_nodes(cluster):
+    plan = search_of(cluster, LARGE)[0].plan()
+    assert plan.limits.to_numpy().tolist() == [[1, "", "the pods need at least one node", "new-node-0"]]
+
+
+def test_each_new_node_has_the_daemon_pod_of_its_kind(cluster):
+    placed = Offers(cluster, InstanceCatalogue([SMALL]), 0.0).nodes(ints(1, 0, 1)).bound()
+    assert (len(placed.pods), placed.node_rows.tolist()) == (3, [0, 1, 2])
+    assert placed.pods.names[0] == placed.pods.names[2] != placed.pods.names[1]
+
+
+def test_only_an_offer_of_the_same_type_inherits_devices():
+    spec = {"driver": "gpu", "nodeName": "a", "pool": {"name": "a"}, "devices": [{"name": "gpu-0"}]}
+    devices = {"apiVersion": "resource.k8s.io/v1", "kind": "ResourceSlice", "metadata": {"name": "a-gpu"}, "spec": spec}
+    offers = Offers(Settled(what_if(case_of("x"), devices)._baseline()), InstanceCatalogue([SMALL, MEDIUM]), 0.0)
+    assert [item.spec.text("nodeName") for item in offers.cluster.baseline.dump.of("ResourceSlice")] == ["a", "offer-1"]

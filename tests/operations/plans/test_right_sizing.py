@@ -1,5 +1,7 @@
 """Worked examples of usage tables as requests."""
 
+from dataclasses import replace
+
 import pandas as pd
 import pytest
 
@@ -74,3 +76,38 @@ def test_node_is_overcommitted_only_beyond_its_capacity_after_the_plan():
     usage = usage.assign(allocatable_cpu_milli=4, allocatable_memory_bytes=4)
     assert overcommitted(usage)[0].message == "The new requests exceed the capacity of 2 nodes, such as c."
     assert overcommitted(usage[:2]) == []
+
+
+def test_autoscaler_needs_a_workload_and_a_recommendation_and_replaces_reported_resources():
+    controller, pod = running("StatefulSet", "db", "a")
+    pod["status"]["containerStatuses"] = [{"name": "main", "ready": True, "allocatedResources": {"cpu": "1"}}]
+    recommendation = {"containerRecommendations": [{"containerName": "main", "target": {"cpu": "250m"}}]}
+    autoscalers = [
+        {
+            "apiVersion": "autoscaling.k8s.io/v1",
+            "kind": "VerticalPodAutoscaler",
+            "metadata": {"name": name},
+            "spec": {"targetRef": {"kind": "StatefulSet", "name": target}, "updatePolicy": {"updateMode": "Off"}},
+            "status": {"recommendation": found},
+        }
+        for name, target, found in [
+            ("good", "db", recommendation),
+            ("new", "db", {}),
+            ("stale", "gone", recommendation),
+        ]
+    ]
+    result = resized(k8slab.ClusterWhatIf([node("a"), controller, pod, *autoscalers])._baseline(), "vpa")
+    assert (result.frame["cpu_milli"].tolist(), result.notices[0].count) == ([250], 2)
+    status = result.baseline.dump.get("Pod", "default/db-0").status
+    assert status.content["containerStatuses"] == [{"name": "main", "ready": True}]
+
+
+@pytest.mark.parametrize(
+    ("interruptions", "compares"), [([False, False], True), ([False, True], False), ([True], False)]
+)
+def test_interrupted_plan_is_not_compared(interruptions, compares):
+    cluster = k8slab.ClusterWhatIf([node("a"), *running("StatefulSet", "db", "a")], progress=False)
+    plan = cluster.consolidate()
+    plans = [replace(plan, interrupted=interrupted) for interrupted in interruptions]
+    found = cluster._with_requests(lambda _: plans.pop(0), pd.DataFrame({"workload": ["db"], "cpu": ["2"]}))
+    assert (found.with_current_requests is not None, plans) == (compares, [])

@@ -7,7 +7,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans import make_room
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.settled import Settled
-from tests.support.kubernetes.cluster_objects import live_pod, pod_spec
+from tests.support.kubernetes.cluster_objects import budget, live_pod, pod_spec
 from tests.support.kubernetes.packed import app, case_of, what_if
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
@@ -103,3 +103,25 @@ def test_pinned_pod_on_the_first_node_blocks_it():
         what_if(case_of("xx", app("db", 100, "a", spec={"nodeName": "a"}), app("web", 100, "b")))._baseline()
     )
     assert [(item.node, item.text) for item in cluster.blockers] == [(0, "its template names a node")]
+
+
+@pytest.mark.parametrize("allowed", [0, 1])
+def test_pod_with_several_budgets_is_blocked_once_beside_its_other_causes(allowed):
+    budgets = [
+        budget("web", maxUnavailable=1) | {"metadata": {"name": name}, "status": {"disruptionsAllowed": allowed}}
+        for name in "pq"
+    ]
+    volumes = {"volumes": [{"name": "data", "emptyDir": {}}]}
+    found = [
+        sorted(
+            item.text
+            for item in Settled(what_if(case_of("x", app("web", 100, "a", spec=spec)), *budgets)._baseline()).blockers
+        )
+        for spec in ({}, volumes)
+    ]
+    assert found == [["it has several budgets"], ["it has local storage", "it has several budgets"]]
+
+
+def test_overcommitted_resource_is_no_cause_for_a_pod_that_does_not_request_it():
+    case = case_of("x", app("shell", 100, "a", size=[100, 17000], bare=True), app("new", 100, [""], size=[100, 0]))
+    assert planner_of(make_room._named(Settled(what_if(case)._baseline()), "new", None))._causes() == {}

@@ -148,3 +148,22 @@ def test_node_whose_every_pod_must_go_is_tried_but_not_one_that_is_too_small(mon
     record_calls(monkeypatch, search, "_victims_needed", [np.array([2, 3])])
     calls = record_calls(monkeypatch, search, "_victim_sets", [[]] * 2)
     assert ([*search._ever_shorter(0, math.inf, 0)], calls) == ([], [(0, 0, 0)])
+
+
+def test_moves_of_an_earlier_victim_count_against_a_later_one(monkeypatch):
+    search = search_of([4, 9], [4, 2, 2], [-1, 0, 0])
+    calls = record_calls(monkeypatch, search, "_ever_shorter", [[[Move(1, 1)]], [[Move(2, 1)]]])
+    search._displace(0, 0, [1, 2], 9, 0)
+    assert calls == [(1, 7, 1), (2, 7, 1)]
+
+
+def test_pod_that_waits_for_another_new_pod_needs_no_move():
+    assert search_of([9], [1, 1], counted=[1], rules={0: (NEAR, 0)}).lower_bound() == 0
+
+
+def test_noise_multiplies_the_relief(monkeypatch):
+    search = search_of([10], [10, 9, 1], [-1, 0, 0])
+    search._random = SimpleNamespace(lognormal=lambda **_: np.array([1, 5]))
+    calls = record_calls(monkeypatch, room, "select_victims", [0] * 3)
+    search._victim_sets(0, 0, 1)
+    assert calls[0][-1].tolist() == [2, 1]

@@ -128,8 +128,10 @@ def test_buffered_output_of_c_code_is_discarded(capfd):
     library = ctypes.CDLL(None)
     with bounds._silent_stdout():
         library.printf(b"noise")
+        os.write(1, b"noise")
+        os.write(2, b"error")
     library.fflush(None)
-    assert capfd.readouterr().out == ""
+    assert capfd.readouterr() == ("", "error")
 
 
 def test_exact_removal_adds_up_the_classes_that_arrive_on_a_node():

@@ -172,6 +172,8 @@ def test_counters_lie_side_by_side_and_keep_their_counts_as_they_grow():
     assert tables._topology.allocate() is None
     state.add_nodes(list("cdef"), np.ones((3, 4), dtype=np.int64))
     tables.sync(state.node_columns())
+    tables._topology._total_capacity = 0
+    assert tables._topology.allocate() is None
     assert tables.arrays().inter_pod.counter.tolist() == [[0, 0, 11], [0, 12, 11]]
     assert np.flatnonzero(tables.arrays().counts).tolist() == [2, 14]
     logs = tables.arrays().inter_pod[3]
@@ -202,3 +204,13 @@ def test_replaced_rows_are_dropped_only_when_the_list_is_full():
         lists.make_room(classes)
         widths.append(lists.start.shape[1])
     assert widths == [2, 4, 8, 40]
+
+
+def test_tables_follow_the_first_pod_too():
+    state = state_of("x")
+    first, second = (add_pod(state, ports=(HostPort(80),)) for _ in range(2))
+    tables = tables_of(state, filters_only(DEFAULT, scoring=False))
+    prepare(tables, state, second)
+    state.bind(first, 0)
+    tables.sync(state.node_columns())
+    assert tables.arrays().totals[0] == 1

@@ -5,7 +5,7 @@ from types import FunctionType, SimpleNamespace
 import numpy as np
 import pytest
 
-from k8slab.domain.pod_spec import ZONE, HostPort
+from k8slab.domain.pod_spec import HOSTNAME, ZONE, HostPort
 from k8slab.policies.engine.compiled import tie_break_args
 from k8slab.policies.plugins import NodeResourcesFit
 from k8slab.policies.resident import nominees, preemptors
@@ -100,8 +100,9 @@ def test_first_filter_that_rejects_a_node_decides_whether_eviction_helps(rule):
 @pytest.mark.parametrize(("priority", "hard", "is_declined"), [(8, True, True), (9, True, False), (8, False, False)])
 def test_only_a_hard_spread_over_a_terminating_victim_is_declined(priority, hard, is_declined):
     state = state_of("x")
+    other = spread(HOSTNAME, selector=None)
     state.set_leaving(np.array([add_pod(state, 0, priority=priority)]), 1)
-    assert (filtered(state, add_pod(state, priority=9, spread=(spread(hard=hard),))) is None) == is_declined
+    assert (filtered(state, add_pod(state, priority=9, spread=(spread(hard=hard), other))) is None) == is_declined
 
 
 def test_number_of_pods_and_ignored_resources_never_make_a_node_too_small():
@@ -111,3 +112,12 @@ def test_number_of_pods_and_ignored_resources_never_make_a_node_too_small():
     assert preemptors._exceeds_allocatable(NodeResourcesFit(), state, pod).tolist() == [True, False]
     ignoring = SimpleNamespace(ignores=lambda name: name == "cpu")
     assert preemptors._exceeds_allocatable(ignoring, state, pod).tolist() == [False, False]
+
+
+def test_log_has_room_for_the_pods_and_all_nominees():
+    state = state_of("x")
+    rows = np.array([add_pod(state) for _ in range(40)])
+    state.nominate(rows[20:], np.zeros(20, dtype=np.int64))
+    with TableCache(DEFAULT, state).current(state.node_columns()) as tables:
+        nominees.prepare_nominees(tables, state.pod_columns(rows[:20]))
+        assert len(tables.arrays().log.entries) >= 40

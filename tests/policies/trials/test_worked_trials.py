@@ -14,7 +14,7 @@ from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.reference import SnapshotTrial
 from k8slab.policies.trials.trial import DRAINED, OVER_BUDGET, Drains
 from k8slab.state import ClusterState
-from tests.support.scheduling.packings import ints, mask
+from tests.support.scheduling.packings import ints, mask, record_calls
 from tests.support.scheduling.small_states import add_pod, spread, state_of
 from tests.support.scheduling.trials import DEFAULT
 
@@ -120,3 +120,13 @@ def test_only_scores_of_images_need_the_reference(scoring):
     pods = ints(add_pod(state))
     with TrialPlacement(filters_only(DEFAULT, scoring=scoring), state).trial(pods) as trial:
         assert trial.is_compiled != scoring
+
+
+@pytest.mark.parametrize("zones", ["", "x"])
+def test_pods_take_turns_on_the_new_nodes(zones, trial_of, monkeypatch):
+    state = state_of(zones) if zones else ClusterState()
+    groups = [EquivalentPods(ints(*(add_pod(state, cpu=cpu) for _ in range(3))), PodSpec()) for cpu in (3000, 100)]
+    with trial_of(state) as trial:
+        calls = record_calls(monkeypatch, trial, "place")
+        pack_on_new_nodes(trial, TEMPLATE, groups, 3)
+    assert [(among - len(zones)).tolist() for _, among in calls[-3:]] == [[0, 1, 2], [1, 2, 0], [2, 0, 1]]
