@@ -1,0 +1,77 @@
+"""Which applied manifests are in a queue, and which are gated without one."""
+
+import pytest
+
+from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
+from k8slab.datasets.kubernetes.sources import Item
+from k8slab.domain.kueue.config import QUEUE_LABEL
+from k8slab.operations.kueue.applied_jobs import queued_controllers, workloads_of
+from k8slab.operations.kueue.gating import report_gated_manifests
+from tests.support.kubernetes.cluster_objects import pod_spec
+from tests.support.kubernetes.parsed import api_object, dump_of, reported
+from tests.support.kueue.manifests import kueue_object
+
+DEFAULT = kueue_object("LocalQueue", "default", "default")
+POD = {"template": {"spec": pod_spec()}}
+
+
+def controller(kind="Job", queue=None, source=""):
+    metadata = {"labels": {QUEUE_LABEL: queue} if queue else {}, "annotations": {EXPANDED_FROM: source}}
+    return api_object(kind, metadata=metadata, replicas=2)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        (None, controller(), {"Job default/x": "default"}),
+        (None, controller(queue="a"), {"Job default/x": "a"}),
+        (controller(), controller(), {}),
+        (controller(queue="a"), controller(), {"Job default/x": None}),
+        (controller(queue="a"), None, {}),
+        (None, controller(source="CronJob/c"), {}),
+        (None, controller("Deployment", "a"), {}),
+        (None, controller("Deployment", "a", "RayJob/r"), {"RayJob default/r": "a"}),
+    ],
+)
+def test_only_a_new_plain_job_joins_the_default_queue(old, new, expected):
+    before = dump_of(DEFAULT)
+    if old:
+        before.put(old)
+    dump = before.copy()
+    if new:
+        dump.put(new)
+    jobs = queued_controllers(before, dump)
+    assert {title: first.labels.get(QUEUE_LABEL) for title, (first,) in jobs.items()} == expected
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        (api_object("RayJob"), [("t", True)]),
+        (api_object("RayJob", shutdownAfterJobFinishes=True), [("t", False)]),
+        (api_object("RayCluster"), [("t", False)]),
+        (api_object("LeaderWorkerSet"), [("t", False)]),
+        (api_object("LeaderWorkerSet", replicas=2), [("t (group 0)", False), ("t (group 1)", False)]),
+    ],
+)
+def test_workloads_and_refusals_of_custom_kinds(source, expected):
+    dump = dump_of()
+    dump.expanded = {"t": source}
+    assert [(job.title, bool(job.refusal)) for job in workloads_of("t", [controller("Deployment")], dump)] == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "version", "metadata", "spec", "expected"),
+    [
+        ("Deployment", "apps/v1", {"name": "x"}, {}, ["Deployment default/x"]),
+        ("Custom", "example.com/v1", {"generateName": "x-"}, POD, ["Custom default/x-"]),
+        ("Deployment", "apps/v1", {"name": "x", "namespace": "o"}, POD, []),
+        ("Pod", "v1", {"name": "x", "namespace": "o", "labels": {QUEUE_LABEL: "a"}}, pod_spec(), ["Pod o/x"]),
+        ("Service", "v1", {"name": "x"}, {}, []),
+        ("Workload", "kueue.x-k8s.io/v1beta2", {"name": "x"}, POD, []),
+    ],
+)
+def test_manifest_with_pods_is_gated_by_its_label_or_namespace(kind, version, metadata, spec, expected):
+    dump = dump_of(DEFAULT)
+    report_gated_manifests([Item(kind, version, {"metadata": metadata, "spec": spec})], "default", dump)
+    assert [detail.partition(" (")[0] for detail in reported(dump.report, "kueue-gated")] == expected
