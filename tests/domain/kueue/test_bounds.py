@@ -70,3 +70,23 @@ def test_fair_share_reaches_that_of_the_largest_borrower(own, expected):
         admit(kueue, name, cpu)
     assert largest(kueue, is_fair=True) == expected
     assert kueue.queues["a"].usage == [1]
+
+
+def test_claim_excludes_what_the_queue_and_its_subtree_use():
+    queues = [queue("a", 4, "team", reclaim=ANY, lending=1), queue("sibling", 6, "team"), queue("b", 0)]
+    kueue = scheduler(*queues, queue("idle", 20), cohorts=[Cohort("team", "all")])
+    for name, cpu in (("a", 1), ("sibling", 2), ("b", 25)):
+        admit(kueue, name, cpu)
+    assert largest(kueue) == 4 + 6 - 1 - 2
+
+
+def test_fair_sharing_ignores_the_threshold_for_borrowing():
+    kueue = scheduler(queue("a", 2, reclaim=ANY, borrow_threshold=9, weight=0), queue("b", 1), queue("idle", 5))
+    admit(kueue, "b", 8)
+    assert largest(kueue, is_fair=True) == 2
+
+
+def test_queue_does_not_reclaim_from_itself():
+    kueue = scheduler(queue("a", 1, reclaim=ANY, borrow_threshold=9), queue("idle", 5))
+    admit(kueue, "a", 6)
+    assert largest(kueue) == 0

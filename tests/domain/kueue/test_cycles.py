@@ -14,9 +14,10 @@ from k8slab.domain.kueue.config import (
 )
 from k8slab.domain.kueue.explanation import why_pending
 from k8slab.domain.kueue.flavors import NO_CANDIDATES, NO_FIT, PREEMPT, assign, may_ever_fit
-from k8slab.domain.kueue.preemption import Reason, _beyond_local_quota, find_victims
+from k8slab.domain.kueue.pending import leading_failures
+from k8slab.domain.kueue.preemption import Reason, _beyond_local_quota, _candidates, find_victims
 from k8slab.domain.kueue.quota import PodSet, Workload
-from k8slab.domain.kueue.scheduler import _reservation
+from k8slab.domain.kueue.scheduler import _failing_cycles, _reservation, _still_fits
 from k8slab.domain.pod_spec import NodeTerm, PodSpec, Requirement
 from tests.support.kueue.queues import admit, queue, scheduler, submit
 
@@ -200,3 +201,57 @@ def test_flavor_suits_a_pod_unless_one_of_its_labels_contradicts():
     selecting = [PodSpec(node_selector=(pair,)) for pair in (("pool", "x"), ("other", "y"), ("pool", "y"))]
     found = [Flavor({"pool": "x"}).suits((), spec) for spec in (*selecting, terms("y", "x"), terms("y"))]
     assert found == [True, True, False, True, False]
+
+
+@pytest.mark.parametrize(("cycle", "has_changed", "flavor"), [(6, True, "y"), (7, False, "y"), (7, True, "x")])
+def test_scan_restarts_after_a_change_except_in_the_very_next_cycle(cycle, has_changed, flavor):
+    kueue = scheduler(flavored({"x": 1, "y": 1}))
+    workload = add(kueue, {"cpu": 1})
+    workload.resume, workload.resume_cycle = (1,), 5
+    workload.queue.generation += has_changed
+    kueue._cycle = cycle
+    assert chosen(kueue._nominate(workload)) == [flavor]
+
+
+@pytest.mark.parametrize(
+    ("quotas", "pod_sets", "count"), [({"x": 1}, 2, 1), ({"x": 1, "y": 1}, 1, 1), ({"x": 1, "y": 1}, 2, 0)]
+)
+def test_failure_is_foreseen_unless_a_scan_can_resume(quotas, pod_sets, count):
+    kueue = scheduler(flavored(quotas))
+    workload = add(kueue, *[{"cpu": 2}] * pod_sets)
+    assert leading_failures(workload.queue, kueue.pending[workload.queue].active, False) == count
+
+
+@pytest.mark.parametrize(("cpu", "size", "count"), [(2, 1, 1), (1, 2, 0)])
+def test_lack_of_pods_is_no_sure_failure_in_a_queue_that_preempts(cpu, size, count):
+    kueue = scheduler(flavored({"x": 1}, ("cpu", "pods"), within_queue=LOWER_PRIORITY))
+    workload = add(kueue, {"cpu": cpu}, size=size)
+    assert leading_failures(workload.queue, kueue.pending[workload.queue].active, False) == count
+
+
+def test_failing_cycles_are_those_of_the_longest_queue_that_parks():
+    kueue = scheduler(queue("a", 0), queue("b", 0), queue("strict", 0, is_strict=True))
+    workloads = [
+        submit(kueue, name, cpu) for name, count in (("a", 2), ("b", 1), ("strict", 3)) for cpu in range(1, count + 1)
+    ]
+    pending = list(kueue.pending.values())
+    assert _failing_cycles(pending, is_fair=False) == 2
+    pending[0].sticky = workloads[1]
+    assert _failing_cycles(pending, is_fair=False) == 0
+    pending[0].park(workloads[1])
+    assert _failing_cycles(pending, is_fair=False) == 1
+
+
+def test_entry_counts_on_the_victims_of_earlier_entries():
+    kueue = scheduler(queue("a", 3))
+    entry = assign(submit(kueue, "a", 2), ())
+    small, large = admit(kueue, "a", 1), admit(kueue, "a", 2)
+    assert [_still_fits(entry, victims) for victims in (set(), {small}, {large})] == [False, False, True]
+
+
+def test_workload_that_holds_nothing_lacking_is_no_victim():
+    kueue = scheduler(flavored({"x": 4}, ("cpu", "memory"), within_queue=LOWER_PRIORITY))
+    holder = add(kueue, {"cpu": 4}, priority=1)
+    add(kueue, {"memory": 4})
+    kueue.run(0)
+    assert list(_candidates(add(kueue, {"cpu": 1}, priority=2), holder.queue, (0,))) == [holder]

@@ -86,3 +86,10 @@ def test_only_a_queued_workload_that_can_fit_and_has_had_no_quota_is_untried():
     assert not timers.may_admit_untried([first, too_large, gone], 101, 101)
     timers.run(110)
     assert [timers.may_admit_untried([first], since_ns, 111) for since_ns in (100, 109, 110, 111)] == [0, 0, 1, 1]
+
+
+def test_rounds_count_from_the_latest_first_admission():
+    kueue, timers, _ = admitted()
+    admit(kueue, "a", 0, now_ns=200)
+    waiting = submit(kueue, "a", 4, now_ns=200)
+    assert timers.may_admit_untried([waiting], 100, 500)

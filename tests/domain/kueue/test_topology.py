@@ -148,3 +148,27 @@ def test_only_a_leaf_that_is_a_node_can_be_lost():
     intact = Assigned("hosts", needs(), np.array([1]))
     for flavor, is_lost in (("hosts", True), ("racks", False)):
         assert usage.has_lost_node({"x": intact, "y": Assigned(flavor, needs(), np.array([0, 1]))}) == is_lost
+
+
+def test_only_the_leaves_of_a_placement_must_have_room():
+    usage = nodes()
+    usage.add({"main": Assigned("hosts", needs(5), np.array([0]))})
+    assert usage.fits({"main": Assigned("hosts", needs(), np.array([1]))})
+    assert not usage.fits({"main": Assigned("hosts", needs(), np.array([0, 1]))})
+
+
+def test_one_absent_resource_leaves_no_room():
+    assert room(nodes(), pod=PodNeeds((("cpu", 1), ("absent", 1)))) == 0
+
+
+def test_pod_is_tied_to_its_host_or_else_to_all_levels():
+    for flavor, selector in (("hosts", ((HOSTNAME, "b"),)), ("racks", (("rack", "r"),))):
+        assert list(nodes().selectors(Assigned(flavor, needs(), np.array([1])))) == [selector]
+
+
+def test_request_reaches_the_placement_and_its_messages():
+    queue = queue_with("racks", "plain")
+    (placed,) = groups_to_place(queue, [pod_set(topology=RACK)], {"main": {"cpu": "racks"}})
+    assert placed.request == RACK
+    unsuited = pod_set(topology=TopologyRequest("row"))
+    assert why_topology_excludes(queue, unsuited, "racks") == "The topology of flavor racks has no level row."

@@ -149,3 +149,26 @@ def test_admitted_pods_get_the_labels_of_their_flavors_and_leaves(admitted, comm
     assert (spec.get("replicas"), pod.get("nodeSelector") or {}) == (3, common)
     assert [item["nodeSelector"] for item in spec.get(ASSIGNED_NODES)] == assigned
     assert {item["key"] for item in pod.get("tolerations")} == {name for pods in admitted for name in pods.flavors}
+
+
+def test_workload_is_read_as_it_is_stored():
+    queues = queues_of(*PLAIN, *team("b", group(std=8)))
+    moved = workload(status=admission(), queueName="b", active=True)
+    moved["metadata"]["creationTimestamp"] = "1970-01-01T00:00:09Z"
+    found = queues.add_workload(parsed(moved))
+    assert (found.queue.name, found.created_ns) == ("a", 9 * 10**9)
+    unnamed = workload(status={"admission": {"podSetAssignments": []}}, queueName="b")
+    assert queues.add_workload(parsed(unnamed)).queue.name == "b"
+
+
+@pytest.mark.parametrize(
+    ("flavor", "has_domains", "active", "free"),
+    [("tas", True, True, 4000), ("tas", True, False, 3000), ("tas", False, True, 3000), ("std", True, True, 3000)],
+)
+def test_pod_uses_its_node_directly_unless_an_assignment_holds_it(flavor, has_domains, active, free):
+    domains = {"levels": [HOSTNAME], "domains": [{"values": ["a"], "count": 1}]} if has_domains else None
+    pod = live_pod("p", "a")
+    pod["metadata"]["annotations"] = {"kueue.x-k8s.io/workload": "w"}
+    held = workload(1, admission(flavor, topologyAssignment=domains), active=active)
+    nodes = queues_of(node("a"), pod, *topology_queue(HOSTNAME), held).scheduler.nodes
+    assert nodes._unclaimed[0, nodes._nodes.resources.index("cpu")] == free

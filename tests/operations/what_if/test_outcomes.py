@@ -1,11 +1,14 @@
 """The outcome of each pod in small changes, and the pairing of pods with their replacements."""
 
 import warnings
+from types import SimpleNamespace
 
 import pytest
 
 import k8slab
-from k8slab.operations.what_if.outcomes import Pod, _match_replacements
+from k8slab.application.runtime.labels import WORKLOAD
+from k8slab.domain.columns import NEVER
+from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod, _match_replacements, _with_new_workloads
 from k8slab.operations.what_if.reasons import Cause
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
 
@@ -68,6 +71,7 @@ def test_drain_treats_each_kind_of_pod():
         ("returns", "moved", Cause.NODE_DRAINED, Cause.TOLERATES_CORDON),
         ("huge", "already pending", Cause.PENDING),
     ]
+    assert [item.pod for item in answer.pod_outcomes if item.replacement] == ["default/cache-5d9-0"]
     assert answer.outages == ["default/cache", "default/returns"]
 
 
@@ -156,3 +160,72 @@ def test_change_does_not_repeat_the_warnings_about_the_dump():
 def test_replicas_are_counted_beyond_the_first_batch():
     answer = cluster(*running("Deployment", "web", "a", pod_spec("250m"))).more_replicas("web")
     assert answer.nodes.to_numpy().tolist() == [["b", 16], ["a", 15]]
+
+
+def comparison(**attributes):
+    made = Comparison.__new__(Comparison)
+    vars(made).update(attributes)
+    return made
+
+
+def test_created_pods_are_the_new_ones_and_those_that_are_placed_again():
+    old = pods(*((name, "web", "a") for name in ("moved", "pending", "replacement", "blocked")))
+    rows = [
+        Outcome("moved", "web", "moved", to_node="b"),
+        Outcome("pending", "web", "pending"),
+        Outcome("gone", "web", "pending", replacement="replacement"),
+        Outcome("blocked", "web", "blocked"),
+    ]
+    created = comparison(pods_before=old, pods_after=old | pods(("new", "web", "a"))).created_pods(rows)
+    assert [pod.name for pod in created] == ["moved", "pending", "replacement", "new"]
+
+
+def test_daemons_of_launched_and_removed_nodes_are_left_out():
+    leases = [(0, ""), (5, ""), (0, "removed"), (NEVER, "")]
+    cloud = SimpleNamespace(
+        leases=[SimpleNamespace(node_row=row, joined_ns=at, end=end) for row, (at, end) in enumerate(leases)]
+    )
+    world = SimpleNamespace(parts=SimpleNamespace(cloud=cloud), state=SimpleNamespace(node_names="abcd"))
+    daemons = {
+        name: pod._replace(is_node_bound=True) for name, pod in pods(*zip("abcd", "wwww", "abcd", strict=True)).items()
+    }
+    kept = comparison(_after=SimpleNamespace(world=world))._without_daemons_of_autoscaled_nodes(
+        daemons | pods(("web", "w", "b"))
+    )
+    assert list(kept) == ["a", "d", "web"]
+
+
+def test_workload_is_renamed_after_the_controller_that_takes_over_its_pods():
+    bound = SimpleNamespace(names=["1", "2", "bare", "gone"], labels={WORKLOAD: ["new", None, "adopter", "x"]})
+    after = SimpleNamespace(world=SimpleNamespace(cluster=SimpleNamespace(bound=bound)))
+    before = pods(("1", "old", "a"), ("2", "kept", "a"), ("bare", "", "a"), ("pending", "old", ""))
+    assert [pod.workload for pod in _with_new_workloads(before, after).values()] == ["new", "kept", "", "new"]
+
+
+@pytest.mark.parametrize(("bound", "lost", "expected"), [("", "", False), ("1", "", True), ("", "a", True)])
+def test_pod_that_was_pending_in_the_dump_moves_only_for_a_cause(bound, lost, expected):
+    (old,), (new,) = (pods(("1", "web", on)).values() for on in "ab")
+    world = SimpleNamespace(state=SimpleNamespace(node_row="ab".find))
+    unaffected = dict.fromkeys(("_drained", "_preempted", "_descheduled", "_evicted"), ())
+    found = comparison(
+        _after=SimpleNamespace(world=world),
+        _bound_in_dump=bound,
+        _lost=lost,
+        _loss=Cause.NODE_LOST,
+        _tainted="a",
+        **unaffected,
+    )
+    assert found._is_affected(old, new) == expected
+
+
+def test_drain_of_an_unreachable_node_waits_for_all_pods_but_daemons():
+    dead = node("dead", taints=[{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}])
+    dead["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    objects = [*running("Deployment", "web", ["dead"]), *running("DaemonSet", "zagent", ["a", "dead"])]
+    answer = cluster(dead, *objects, nodes="a").drain("dead")
+    assert [row for row in outcomes(answer) if row[1] == "blocked"] == [("web", "blocked", Cause.DRAIN_AWAITS_KUBELET)]
+
+
+def test_replicas_that_are_missing_anyway_are_not_caused_by_the_change():
+    answer = cluster(quota({"pods": 1}), *running("Deployment", "web", "a", replicas=3)).apply(node("c"))
+    assert outcomes(answer) == []

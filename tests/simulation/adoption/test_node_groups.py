@@ -6,11 +6,11 @@ import k8slab
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
 from k8slab.simulation.adoption import cluster_autoscaler
-from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
+from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup, read_status
 from k8slab.simulation.adoption.node_groups import GroupReader
 from tests.support.kubernetes.autoscaled import autoscaler, config_map, node, status
 from tests.support.kubernetes.cluster_objects import live_pod, pod_spec
-from tests.support.kubernetes.parsed import dump_of, reported
+from tests.support.kubernetes.parsed import dump_of, parsed, reported
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
 
@@ -108,3 +108,28 @@ def test_config_map_of_another_namespace_counts_if_it_is_the_only_one(namespaces
     dump = dump_of(*(config_map(name, {"status": "a: 1"}, namespace) for namespace in namespaces))
     found = cluster_autoscaler._config_map(dump, f"a/{name}")
     assert (found and found.namespace) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "groups"),
+    [("Cluster-autoscaler status at noon", []), ("Name: g\nHealth: (minSize=1, maxSize=2)", [ListedGroup("g", 1, 2)])],
+)
+def test_text_status_needs_only_its_header_or_a_group(text, groups):
+    assert read_status(parsed(config_map("status", {"status": text}))) == groups
+
+
+def test_status_is_found_under_the_name_in_the_flags():
+    _, report = adopt(autoscaler("--status-config-map-name=mine"), status({"web": (1, 1, 7)}, name="mine"))
+    assert reported(report, "autoscaler-group") == {"web (1 to 7 nodes)": 1}
+
+
+def test_status_without_groups_or_flags_leaves_the_pools():
+    _, report = adopt(status({}))
+    assert reported(report, "assumed-sizes") == {"web": 1}
+
+
+def test_group_of_one_cordoned_node_keeps_its_capacity():
+    only = node("a", unschedulable=True)
+    only["status"]["capacity"] = {"cpu": "5"}
+    group, _ = read([only, live_pod("p", "a")])
+    assert group.instance_type.capacity["cpu"] == 5

@@ -56,3 +56,12 @@ def test_device_quotas_are_those_of_one_namespace():
     dump = dump_of(quota({"cpu": 1, "count/resourceclaims.resource.k8s.io": 1}))
     assert device_quotas(dump, "default") == ["count/resourceclaims.resource.k8s.io"]
     assert device_quotas(dump, "other") == []
+
+
+def test_applied_quota_keeps_the_recorded_usage():
+    before = dump_of(quota({"services": 9}) | {"status": {"used": {"services": 5}}})
+    after = before.copy()
+    after.add_source([api_object("Service").content])
+    after.put(api_object("ResourceQuota", "compute", previous=before.of("ResourceQuota")[0], hard={"services": 5}))
+    check_object_quotas(before, after)
+    assert reported(after.report, "refused-manifest")

@@ -1,9 +1,11 @@
 """The findings that the outcomes of pods give."""
 
+from types import SimpleNamespace
+
 import pandas as pd
 import pytest
 
-from k8slab.operations.what_if.findings.table import _of_pods, _outages, failing_kinds, lacking_volumes
+from k8slab.operations.what_if.findings.table import _of_pods, _outages, failing_kinds, findings_of, lacking_volumes
 from k8slab.operations.what_if.outcomes import Outcome
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.policies.plugins.base import RejectionKind
@@ -57,3 +59,18 @@ def test_outage_names_what_made_the_pods_move(before, after, cause):
         workloads, {"web": [moved, Outcome("q", "web", "deleted", "b", reason=Reason.of(Cause.PREEMPTED))]}
     )
     assert found[2:5] == (before, "a, b", cause)
+
+
+@pytest.mark.parametrize("is_blocked", [True, False])
+def test_failing_findings_come_first_and_a_stopped_series_has_a_blocker(is_blocked):
+    missing = Reason(rejections=frozenset([RejectionKind.MISSING_VOLUME]))
+    rows = [
+        Outcome("1", "db", "pending", "a", reason=missing),
+        Outcome("2", "db", "terminating", "a"),
+        Outcome("bare", "", "deleted", "a"),
+        *[Outcome("3", "web", "blocked", "a")] * is_blocked,
+    ]
+    tables = dict.fromkeys(("stuck", "admissions", "workloads"), pd.DataFrame())
+    answer = SimpleNamespace(pod_outcomes=rows, stopped_at="a", fail_on=["deleted"], later_cycles=None, **tables)
+    expected = [("bare", "deleted"), ("web" if is_blocked else "", "blocked"), ("db", "terminating")]
+    assert [item.key for item in findings_of(answer)] == expected
