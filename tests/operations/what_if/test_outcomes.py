@@ -9,7 +9,7 @@ import k8slab
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.domain.columns import NEVER
 from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod, _match_replacements, _with_new_workloads
-from k8slab.operations.what_if.reasons import Cause
+from k8slab.operations.what_if.reasons import Cause, Reason
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
@@ -124,16 +124,6 @@ def test_controllers_say_why_they_create_no_pod():
     ]
 
 
-def test_victim_of_a_preemption_is_pending():
-    high = {"kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}
-    urgent = manifest("Deployment", "urgent", pod_spec("4", priorityClassName="high"))
-    answer = cluster(high, *running("Deployment", "web", "a"), nodes="a").apply(urgent)
-    assert outcomes(answer) == [
-        ("web", "pending", Cause.PREEMPTED, Cause.PENDING),
-        ("urgent", "scheduled", Cause.NEW_POD),
-    ]
-
-
 def test_new_taint_evicts_a_pod_and_a_new_node_takes_a_pending_one():
     tainted = node("a", "a", taints=[{"key": "k", "effect": "NoExecute"}])
     objects = [*running("Deployment", "web", "a"), *running("Deployment", "large", [None], pod_spec("5"))]
@@ -229,3 +219,11 @@ def test_drain_of_an_unreachable_node_waits_for_all_pods_but_daemons():
 def test_replicas_that_are_missing_anyway_are_not_caused_by_the_change():
     answer = cluster(quota({"pods": 1}), *running("Deployment", "web", "a", replicas=3)).apply(node("c"))
     assert outcomes(answer) == []
+
+
+@pytest.mark.parametrize(("preempted", "causes"), [("1", (Cause.PREEMPTED, Cause.PENDING)), ("", (Cause.PENDING,))])
+def test_pending_replacement_of_a_victim_names_the_preemption(preempted, causes):
+    old, new = pods(("1", "web", "a"), ("2", "web", "")).values()
+    found = comparison(_preempted=preempted, _pending_reasons={0: Reason("no room", (Cause.PENDING,))})
+    outcome = found._outcome(old, new._replace(status="pending"))
+    assert (outcome.outcome, outcome.replacement, outcome.reason.causes) == ("pending", "2", causes)
