@@ -112,7 +112,7 @@ def node_autoscalers() -> tuple[Job, Job]:
     pods = sim.PodStream("batch", shapes, sim.Poisson("5s"), sim.Exponential("30m"))
     karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[kind], initial={"general-16": 4})])
     group = sim.NodeGroup(name="g", instance_type=kind, initial=4, max_size=2000)
-    autoscaler = sim.ClusterAutoscaler(groups=[group], max_bulk_soft_taint_count=0)  # soft taints would slow the base
+    autoscaler = sim.ClusterAutoscaler(groups=[group], max_bulk_soft_taint_count=0)
     runs = [
         simulating(sim.cluster_of(one.groups), pods, sized("4h", "30m"), autoscalers=[one])
         for one in (karpenter, autoscaler)

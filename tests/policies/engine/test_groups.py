@@ -104,13 +104,6 @@ def single_app_inputs(draw: st.DrawFn) -> tuple[NodeColumns, PodColumns]:
 # -- random clusters -----------------------------------------------------------------
 
 
-@pytest.mark.long
-@settings(max_examples=examples(25))
-@given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 4))
-def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
-    grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)
-
-
 @settings(max_examples=examples(25))
 @given(single_app_inputs(), SEEDS, TIES, PARTS)
 def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
@@ -120,7 +113,7 @@ def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
 @pytest.mark.long
 @settings(max_examples=examples(500), deadline=None)
 @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 6))
-def test_groups_match_scan_with_preemption_many_examples(scenario, seed, ties, part, times):
+def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
     grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)
 
 

@@ -89,16 +89,9 @@ RULES = st.builds(DefaultPreemption, candidate_percent=st.sampled_from([0, 10, 5
 
 
 @pytest.mark.long
-@settings(max_examples=examples(15))
-@given(full_clusters(), RULES, SEEDS, TIES)
-def test_kernel_victims_match_stepwise(scenario, rule, seed, ties):
-    assert_kernel_as_numpy(scenario, rule, seed, ties)
-
-
-@pytest.mark.long
 @settings(max_examples=examples(250))
 @given(full_clusters(), RULES, SEEDS, TIES)
-def test_kernel_victims_match_stepwise_many_examples(scenario, rule, seed, ties):
+def test_kernel_victims_match_stepwise(scenario, rule, seed, ties):
     assert_kernel_as_numpy(scenario, rule, seed, ties)
 
 
