@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -44,7 +44,7 @@ class ReplayPlots(TrialPlots):
         self.cdf = result.cdf
 
 
-def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
+def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     jobs, manifest = next(iter(comparison.runs.values())).frames.jobs, comparison.manifest()
     source, seeds = manifest["parts"][0]["source"] or "a workload", len(comparison.trials.seeds)
@@ -76,7 +76,7 @@ def render(comparison: QueueComparison, about: Mapping[str, Any]) -> str:
     sections += about.get("sections", ())
     sections.append(_inputs(comparison, source, completed_rows(about.get("inputs", ()), manifest)))
     title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"
-    return page(comparison, title, facts, sections, comparison.notices)
+    return page(comparison, title, facts, [*remedies, *sections], comparison.notices)
 
 
 def _inputs(comparison: QueueComparison, source: str, settings: Iterable[InputRow]) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 _MAX_PODS_LISTED: Final = 10
 
 
-def render(run: RunRecord, against: Counterfactual | None = None) -> str:
+def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     manifest, seeds = run.manifest(), 1 if against is None else len(against.pairs)
     metrics = section("Metrics", _note(run, against), table=_metric_table(run, against))
@@ -34,7 +35,7 @@ def render(run: RunRecord, against: Counterfactual | None = None) -> str:
         methods=run_methods(run, against),
         facts=_facts(run),
         notices=run.notices,
-        sections=[*_sections(run), *_waits(run), metrics, _inputs(run, manifest)],
+        sections=[*remedies, *_sections(run), *_waits(run), metrics, _inputs(run, manifest)],
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )

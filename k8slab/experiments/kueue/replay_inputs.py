@@ -26,6 +26,7 @@ from k8slab.simulation.kueue.settings import Kueue, as_kueue
 KueueLike = Kueue | Source
 _CONSTRAINT_LABELS: Final = (TOPOLOGY_KEY, SPEC_LABEL, INDEX_LABEL)
 _LARGEST_TOTAL: Final = 2**53
+QUOTA_POOL_SOURCE: Final = "one pool of the size of all quotas"
 _UNCONSTRAINED: Final = Notice(
     "no-cluster", "Without a cluster, the GPU models, node selectors and other constraints of jobs are ignored."
 )
@@ -65,7 +66,7 @@ def quota_pool(
     capacity[names.index(PODS)] = limits.PODS.maximum
     capacity = _with_size(capacity, processors, (np.array(names) == CPU).astype(np.int64), "processors")
     capacity = _with_size(capacity, gpus, milli_units(names), "GPUs")
-    source = "one pool of the size of all quotas"
+    source = QUOTA_POOL_SOURCE
     if processors or gpus:
         source += " or as given"
     cluster = Cluster.of(["pool"], capacity[:, None], pods.schema, source=source, notices=notices)
