@@ -238,8 +238,7 @@ def run_to_steady_state(
     workloads = world.workloads
     # New containers start instantly, so those that a rollout replaces stop promptly too.
     workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
-    min_ready_ns = (workloads.spec(owner).strategy.min_ready_ns for owner in range(len(workloads.names)))
-    quiet_ns = (_AUTOSCALER_QUIET_NS if node_autoscalers else _QUIET_NS) + max(min_ready_ns, default=0)
+    quiet_ns = (_AUTOSCALER_QUIET_NS if node_autoscalers else _QUIET_NS) + _longest_min_ready_ns(world)
     descheduler = next((item.build(world) for item in adoption.autoscalers if isinstance(item, Descheduler)), None)
     if descheduler is not None:
         descheduler.run_cycle(0)
@@ -263,6 +262,12 @@ def run_to_steady_state(
         descheduler=descheduler,
         blockers=series.blockers,
     )
+
+
+def settle_again(steady: SteadyState, bar: ProgressBar) -> SteadyState:
+    """Continue a run without autoscalers, after the caller has changed its world."""
+    world = steady.world
+    return replace(steady, settled=_run_until_quiet(world, bar, _QUIET_NS + _longest_min_ready_ns(world)))
 
 
 def force_delete(steady: SteadyState, bar: ProgressBar) -> SteadyState:
@@ -307,7 +312,7 @@ def _drain_in_turn(
         _start_drains(world, evictor, rows)
         if len(drains) == 1 and not uncordon:  # Nothing waits for this drain.
             break
-        if not _run_until_drained(world, evictor, rows):
+        if not run_until_drained(world, evictor, rows):
             if not skip_blocked:
                 return _Series(drained, blockers, stopped_at=nodes[0])
             blockers += _give_up(world, evictor, rows[0])
@@ -378,7 +383,7 @@ def _run_until_quiet(world: World, bar: ProgressBar, quiet_ns: int) -> bool:
     return True
 
 
-def _run_until_drained(world: World, evictor: Evictor, nodes: list[int]) -> bool:
+def run_until_drained(world: World, evictor: Evictor, nodes: list[int]) -> bool:
     """Run until the evicted pods of the nodes are gone. Return False if the drain makes no more progress."""
     started_ns = changed_ns = world.clock.now()
     while any(map(evictor.draining, nodes)):
@@ -390,6 +395,11 @@ def _run_until_drained(world: World, evictor: Evictor, nodes: list[int]) -> bool
         if world.state.version != version:
             changed_ns = now_ns
     return True
+
+
+def _longest_min_ready_ns(world: World) -> int:
+    workloads = world.workloads
+    return max((workloads.spec(owner).strategy.min_ready_ns for owner in range(len(workloads.names))), default=0)
 
 
 def _longest_toleration_ns(world: World, nodes: Ints) -> int:

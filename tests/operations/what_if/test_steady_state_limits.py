@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from k8slab.operations.what_if.steady_state import _run_until_drained, _run_until_quiet
+from k8slab.operations.what_if.steady_state import _run_until_quiet, run_until_drained
 
 SECOND = 10**9
 DAY = 86_400 * SECOND
@@ -48,5 +48,5 @@ def test_run_waits_a_day_or_three_quiet_periods_but_not_beyond_day_29(start, res
 )
 def test_drain_is_given_up_after_11_minutes_without_progress(start_ns, restless_ns, end_ns):
     run = Run(start_ns, restless_ns)
-    assert not _run_until_drained(run, SimpleNamespace(draining=lambda node: node == 1), [0, 1])
+    assert not run_until_drained(run, SimpleNamespace(draining=lambda node: node == 1), [0, 1])
     assert run.now_ns == end_ns
