@@ -194,7 +194,7 @@ def what_if_command(
 
       default   pending, blocked, terminating, unreachable, not-created,
                 stuck-rollout, not-admitted, eviction-loop
-      others    outage, deleted
+      others    outage, deleted, undrainable
     """
     given = {
         "drain": _split(drain),

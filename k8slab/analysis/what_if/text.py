@@ -34,6 +34,7 @@ _FINDINGS: Final = {
     "eviction loop": "evicted again and again",
     "outage": "outage",
     "deleted": "deleted and not replaced",
+    "undrainable": "{pods} that no drain can evict",
 }
 _MAX_NODES: Final = 5
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Set
 from copy import deepcopy
 from dataclasses import replace
 from itertools import count
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.components import FORBIDDEN_CONFIG_MAPS, PRIORITY_CONFIG_MAP, STATUS_CONFIG_MAP
@@ -114,6 +114,23 @@ _KUEUE_SETTINGS: Final = "controller_manager_config.yaml"
 _OWNED_KINDS: Final = ("ReplicaSet", "StatefulSet", "Deployment", "Job", "Pod")
 
 
+class OtherName(NamedTuple):
+    """The identity of an object whose kind is not read."""
+
+    group: str
+    kind: str
+    namespace: str
+    name: str
+
+    @classmethod
+    def of(cls, item: Item, default_namespace: str = "default") -> OtherName:
+        """Return the identity of an object, which need not be valid."""
+        metadata = item.content.get("metadata")
+        metadata = metadata if isinstance(metadata, Mapping) else {}
+        namespace = metadata.get("namespace") or default_namespace
+        return cls(api_group(item.api_version), item.kind, str(namespace), str(metadata.get("name")))
+
+
 class Dump:
     """A set of Kubernetes objects, identified by kind, namespace and name.
 
@@ -121,6 +138,8 @@ class Dump:
     ----------
     others : Counter
         The number of objects of each kind that is not read.
+    other_names : set of OtherName
+        The identities of those objects.
     report : Report
         What was skipped or changed so far.
     server_version : str
@@ -134,9 +153,11 @@ class Dump:
     # KEDA's objects, which are not simulated. The class default serves older pickles.
     scaled_objects: tuple[ApiObject, ...] = ()
     expanded: Mapping[str, ApiObject] = MappingProxyType({})
+    other_names: Set[OtherName] = frozenset()
 
     def __init__(self) -> None:
         self.others: Counter[str] = Counter()
+        self.other_names = set()
         self.report = Report()
         self.server_version = ""
         self.descheduler_policy: ApiObject | None = None
@@ -170,6 +191,7 @@ class Dump:
         other.descheduler_policy = self.descheduler_policy
         other.scaled_objects = self.scaled_objects
         other.expanded = dict(self.expanded)
+        other.other_names = set(self.other_names)
         return other
 
     @property
@@ -206,6 +228,7 @@ class Dump:
                 self._add(_named(obj))
             elif (name := _named(obj).name) not in self._objects["Node"]:
                 self.report.add("workload-node", name)
+        self.other_names |= {OtherName.of(Item(obj.kind, version, obj.content)) for obj, version in others}
         for obj, api_version in others:  # These may depend on any other object of the file.
             self._add_other(obj, api_version)
 

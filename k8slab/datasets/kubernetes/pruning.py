@@ -204,7 +204,10 @@ _RULES: Final = {
         spec=_without(podSets=_without(template=_without(metadata=_METADATA, spec=_POD_SPEC))),
         status=_without("admissionChecks", conditions=_CONDITION),
     ),
-    "Service": _without("status", metadata=_METADATA, spec=_only("selector")),
+    # Quotas count load balancers and node ports.
+    "Service": _without(
+        "status", metadata=_METADATA, spec=_only("selector type allocateLoadBalancerNodePorts", ports=_only("nodePort"))
+    ),
     "PersistentVolume": _without(metadata=_METADATA, spec=_without(**_VOLUME_SOURCES)),
     "StorageClass": _without("parameters mountOptions", metadata=_METADATA),
     "VolumeAttachment": _without(metadata=_METADATA, status=_only("attached")),

@@ -59,6 +59,15 @@ _MESSAGES: Final = {
     "argo-update": ("Argo Rollout", "Updated {0} like a Deployment, with every step promoted at once: {1}."),
     "admission-kind": ("object", "Skipped {0} that can change or reject new pods: {1}."),
     "refused-manifest": ("manifest", "The API server would refuse {0}: {1}."),
+    "critical-priority": (
+        "workload", "GKE rejects the pods of {0}, because no ResourceQuota in their namespace has the scope of their "
+        "priority class: {1}. Add one like kube-system/gcp-critical-pods."
+    ),
+    "unknown-quota": ("quota", "The dump does not show whether the change meets {0}: {1}."),
+    "tiny-limit": ("limit", "No container can run within {0}: {1}. The unit m is milli; did you mean Mi?"),
+    "tiny-request": (
+        "request", "The scheduler reserves almost nothing for {0}: {1}. The unit m is milli; did you mean Mi?"
+    ),
     "assumed-namespace": (
         "namespace", "Applied the manifests without a namespace to {1}, which has workloads of their names. Use "
         "--namespace to choose another."

@@ -65,6 +65,7 @@ RESOURCES: Final = {
     "ResourceClaimTemplate": Resource("resource.k8s.io/v1", "resourceclaimtemplates"),
     "ResourceSlice": Resource("resource.k8s.io/v1", "resourceslices"),
     "DeviceTaintRule": Resource("resource.k8s.io/v1", "devicetaintrules"),
+    "ElasticQuota": Resource("scheduling.x-k8s.io/v1alpha1", "elasticquotas"),
     "NodePool": Resource("karpenter.sh/v1", "nodepools"),
     "Workload": Resource("scheduling.k8s.io/v1alpha1", "workloads"),
     "PodGroup": Resource("scheduling.k8s.io/v1beta1", "podgroups"),

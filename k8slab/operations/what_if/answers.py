@@ -23,13 +23,14 @@ from k8slab.operations.what_if.findings.table import (
     DEFAULT_FAILURES,
     NOT_ADMITTED,
     OUTAGE,
+    UNDRAINABLE,
     Finding,
     as_frame,
     findings_of,
     outcomes_of,
 )
 from k8slab.operations.what_if.kueue import decisions_table, describe_decisions
-from k8slab.operations.what_if.reasons import Cause
+from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.rollouts import as_table, describe_rollouts
 from k8slab.units import counted, format_duration, joined
 
@@ -255,6 +256,8 @@ class ChangeAnswer(Answer):
         Adds tested remedies to findings. `findings` calls it on first use.
     pod_outcomes : tuple, optional
         The rows of `pods` and `later_blockers` with their reasons as values, from which the findings follow.
+    other_findings : tuple, default ()
+        The findings that do not follow from the tables, each with its reason.
     """
 
     pods: pd.DataFrame
@@ -271,6 +274,7 @@ class ChangeAnswer(Answer):
     later_blockers: pd.DataFrame | None = None
     find_remedies: Callable[[list[Finding]], list[Finding]] | None = None
     pod_outcomes: tuple[outcomes.Outcome, ...] | None = field(default=None, repr=False)
+    other_findings: tuple[tuple[Finding, Reason], ...] = field(default=(), repr=False)
 
     @property
     def verdict(self) -> str:
@@ -358,6 +362,7 @@ class ChangeAnswer(Answer):
             sentences.append(f"No pod of {_listed(down)} runs afterward.")
         if interrupted := [name for name in self.outages if name not in down]:
             sentences.append(f"There is an outage, with no ready pod of {_listed(interrupted)}.")
+        sentences += self._describe_undrainable()
         sentences += self._describe_time_and_nodes()
         if self.later_cycles is not None:
             sentences = [*descheduling.describe(self.evictions, self.later_cycles), *sentences]
@@ -386,6 +391,7 @@ class ChangeAnswer(Answer):
         sentences += _describe_outcomes(self.pods)
         if self.verdict != SAFE and self.outages:
             sentences.append(f"There is an outage of {_listed(self.outages)}.")
+        sentences += self._describe_undrainable()
         return " ".join(sentences)
 
     @property
@@ -409,6 +415,10 @@ class ChangeAnswer(Answer):
     @property
     def _leaves_no_failure(self) -> bool:
         return not self.unevaluated and not any(item.finding in DEFAULT_FAILURES for item in self.untested_findings)
+
+    def _describe_undrainable(self) -> list[str]:
+        names = [item.workload for item in self.untested_findings if item.finding == UNDRAINABLE]
+        return [f"Afterward, a budget blocks every drain of a node with pods of {_listed(names)}."] if names else []
 
     def _describe_stop(self) -> str:
         text = f"The drain stops at node {self.stopped_at}."

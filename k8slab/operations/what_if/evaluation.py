@@ -28,6 +28,7 @@ from k8slab.operations.what_if.autoscaling import autoscaling_of
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
 from k8slab.operations.what_if.checks import verdict
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
+from k8slab.operations.what_if.checks.blocking_budgets import undrainable_workloads
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
 from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, findings_of, lacking_volumes
 from k8slab.operations.what_if.headroom import add_replicas, find_workload
@@ -318,6 +319,7 @@ class Evaluation:
             fail_on=self._fail_on,
             later_blockers=outcome_table(later) if after.stopped_at else None,
             pod_outcomes=(*reported, *later),
+            other_findings=() if self._change.apply is None else undrainable_workloads(before, after),
         )
 
     def _undrained_nodes(self, after: SteadyState) -> list[str]:

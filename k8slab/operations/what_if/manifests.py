@@ -21,6 +21,8 @@ from k8slab.operations.kueue.gating import report_gated_manifests
 from k8slab.operations.what_if import argo
 from k8slab.operations.what_if.checks.applied_objects import check_manifest, check_update
 from k8slab.operations.what_if.checks.components import check_components, check_reloads
+from k8slab.operations.what_if.checks.object_counts import check_object_counts
+from k8slab.operations.what_if.checks.resized_claims import check_resized_claims
 from k8slab.operations.what_if.checks.workloads import check_new_pods, refusal
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.units import joined
@@ -68,6 +70,8 @@ def apply_manifests(
             check_update(obj, before, dump.report)
         check_components(obj, before, dump)
     check_reloads(_objects(files), before, dump)
+    check_resized_claims(before, dump)
+    check_object_counts(as_given, namespace, before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
     _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
     report_gated_manifests(as_given, namespace, dump)

@@ -8,7 +8,11 @@ code is listed there as evaluated. So a new kind, field or notice is unevaluated
 | `applied_objects` | API versions, the fields of custom kinds, and updates of existing objects |
 | `workloads` | Controllers that the API server refuses, and references to what the dump lacks |
 | `components` | Autoscalers, schedulers and other controllers that a change installs or instructs |
-| `object_quotas` | Quotas for storage and object counts |
+| `containers` | Mounts without a volume, and amounts of memory without a unit |
+| `resized_claims` | New sizes of existing claims |
+| `object_quotas`, `object_counts` | Quotas for storage and object counts |
+| `critical_pods` | The quota that GKE requires for the system priority classes |
+| `blocking_budgets` | Budgets that block every later drain. These give findings instead of notices. |
 | `affected_pods` | Queues, other schedulers and webhooks that act on the pods which the change creates |
 | `pod_security` | The Pod Security Standards |
 

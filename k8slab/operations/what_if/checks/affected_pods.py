@@ -24,6 +24,7 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.selection import is_scheduled_by
 from k8slab.datasets.kubernetes.templates import same_pruned_annotations, same_template, template_pod, with_metadata
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
+from k8slab.operations.what_if.checks.critical_pods import CriticalPods
 from k8slab.operations.what_if.checks.object_quotas import device_quotas
 from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL, violations
 from k8slab.operations.what_if.outcomes import Pod
@@ -97,6 +98,7 @@ class AffectedPodChecks:
         self._dump = dump
         self._workloads = {item.part.name: item for item in adoption.workloads}
         self._schedulers = schedulers
+        self._critical_pods = CriticalPods(dump)
         self._checked: set[str] = set()
         self.report = Report()
 
@@ -125,6 +127,8 @@ class AffectedPodChecks:
             self.report.add("webhook-setting", f"{title} ({setting})")
         self._check_pod_security(source)
         self._check_existing_template(source)
+        if not (source.owner.kind == "Pod" and source.owner.is_live):  # That pod has passed admission.
+            self._critical_pods.check(source.template, self.report)
         namespace = self._dump.get("Namespace", source.owner.namespace)
         if namespace is not None and namespace.status.text("phase") == "Terminating":
             self.report.add("terminating-namespace", title)
@@ -162,6 +166,8 @@ class AffectedPodChecks:
             keys += [f"scheduling gate {gate}" for gate in gates if "kueue.x-k8s.io" not in gate]
         if keys or others:
             return ", ".join([*(f"scheduler {name}" for name in others[:1]), *keys])
+        if quota := self._elastic_quotas.get(source.owner.namespace):
+            return f"ElasticQuota {quota}"
         if source.running is not None:
             return ""
         namespace = self._dump.get("Namespace", source.owner.namespace)
@@ -178,6 +184,12 @@ class AffectedPodChecks:
     def _shows_admission(source: PodSource, field: str) -> bool:
         """Return whether the running pod shows a field of the new pods, because the change leaves that field alone."""
         return bool(source.template.spec.get(field) == source.earlier_template.spec.get(field))
+
+    @cached_property
+    def _elastic_quotas(self) -> dict[str, str]:
+        """By namespace, the name of an ElasticQuota. The plugin CapacityScheduling holds back the pods beyond it."""
+        quotas = sorted(other for other in self._dump.other_names if other.kind == "ElasticQuota")
+        return {quota.namespace: quota.name for quota in quotas}
 
     @cached_property
     def _admission(self) -> Admission:

@@ -7,21 +7,18 @@ from collections.abc import Iterator
 from fractions import Fraction
 from typing import Final, NamedTuple
 
-from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.datasets.kubernetes.templates import same_template, template_pod
+from k8slab.operations.what_if.checks.object_counts import count_resources, counts_objects
 
 _INT32: Final = 2**31 - 1
 _REPLICA_SETS: Final = "count/replicasets.apps"
-# The quota resources that count each kind.
-_COUNTS: Final = {
-    "Deployment": ("count/deployments.apps",),
-    "ReplicaSet": (_REPLICA_SETS,),
-    "StatefulSet": ("count/statefulsets.apps",),
-    "DaemonSet": ("count/daemonsets.apps",),
-    "Job": ("count/jobs.batch",),
-    "Service": ("count/services", "services"),
-}
+_COUNTED_KINDS: Final = (
+    "Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service", "LimitRange",
+    "HorizontalPodAutoscaler", "VerticalPodAutoscaler", "PodDisruptionBudget", "ResourceQuota",
+)  # fmt: skip
 
 
 class _Claims(NamedTuple):
@@ -38,7 +35,7 @@ class _Claims(NamedTuple):
 def check_object_quotas(before: Dump, after: Dump) -> None:
     """Report each quota and LimitRange that the objects and claims which a change adds would exceed."""
     for quota in after.of("ResourceQuota"):
-        if not (quota.spec.get("scopes") or quota.spec.get("scopeSelector")):
+        if counts_objects(quota):
             for resource in _exceeded_resources(quota, before, after):
                 after.report.add("refused-manifest", f"objects beyond {resource} of {quota.title}")
     for limit_range in after.of("LimitRange"):
@@ -57,6 +54,12 @@ def _exceeded_resources(quota: ApiObject, before: Dump, after: Dump) -> Iterator
     old = _usage(before, quota.namespace)
     new = _usage(after, quota.namespace)
     new[_REPLICA_SETS] += _new_revisions(before, after, quota.namespace)
+    for service in _in_namespace(after, "Service", quota.namespace):
+        earlier = before.get("Service", service.full_name)
+        if earlier is not None and earlier.has_uid and not earlier.spec.get("type"):
+            # Snapshots of earlier releases lack the type and the ports, so these are taken to be unchanged.
+            for resource, amount in _exposure(service).items():
+                old[resource] += amount
     # The status also counts the objects that the dump lacks.
     recorded = (quota.previous or quota).status.quantities("used")
     for resource, limit in quota.spec.quantities("hard").items():
@@ -93,15 +96,27 @@ def _numbers_by_size(dump: Dump, namespace: str) -> Counter[Fraction]:
 
 def _usage(dump: Dump, namespace: str) -> defaultdict[str, Fraction]:
     usage: defaultdict[str, Fraction] = defaultdict(Fraction)
-    for kind, resources in _COUNTS.items():
-        for resource in resources:
+    for kind in _COUNTED_KINDS:
+        for resource in count_resources(kind, api_group(API_VERSIONS[kind])):
             usage[resource] += len(_in_namespace(dump, kind, namespace))
+    for service in _in_namespace(dump, "Service", namespace):
+        for resource, amount in _exposure(service).items():
+            usage[resource] += amount
     for claims in _claims(dump, namespace):
         usage["count/persistentvolumeclaims"] += claims.number
         for prefix in ("", f"{claims.spec.text('storageClassName')}.storageclass.storage.k8s.io/"):
             usage[f"{prefix}persistentvolumeclaims"] += claims.number
             usage[f"{prefix}requests.storage"] += claims.number * claims.size
     return usage
+
+
+def _exposure(service: ApiObject) -> dict[str, int]:
+    """Return the load balancers and the node ports of a Service."""
+    kind = service.spec.text("type")
+    ports = service.spec.items("ports") if kind in ("LoadBalancer", "NodePort") else []
+    if service.spec.get("allocateLoadBalancerNodePorts") is False:
+        ports = [port for port in ports if port.get("nodePort")]
+    return {"services.loadbalancers": int(kind == "LoadBalancer"), "services.nodeports": len(ports)}
 
 
 def _claims(dump: Dump, namespace: str) -> list[_Claims]:

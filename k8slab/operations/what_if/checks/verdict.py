@@ -17,6 +17,7 @@ _DESCRIPTIVE: Final = frozenset({
     "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
     "resized", "scheduler-alias", "security-context", "unused-kind", "unused-weight", "vertical-autoscaler",
+    "tiny-request",
 })  # fmt: skip
 # Notices about which another check decides: `workloads.check_new_pods` about a class that is not in the dump,
 # and the reader about each object that Kueue's reader passes over.
@@ -31,6 +32,7 @@ EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE | _ABOUT_AUTOSC
 # Notices that say that the change is known to fail, so that it is unsafe rather than not evaluated.
 REFUSALS: Final = frozenset({
     "refused-manifest", "kueue-refused", "pod-security", "preset-field", "terminating-namespace",
+    "critical-priority", "tiny-limit",
 })  # fmt: skip
 
 

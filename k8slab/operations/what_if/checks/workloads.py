@@ -23,6 +23,7 @@ from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.pod_spec import Selector
 from k8slab.domain.selectors import selects
+from k8slab.operations.what_if.checks.containers import check_byte_amounts, missing_volume
 from k8slab.operations.what_if.checks.pod_security import unsafe_sysctls
 from k8slab.units import joined
 
@@ -55,7 +56,8 @@ def check_new_pods(pods: list[ApiObject], before: Dump, after: Dump, schedulers:
     for pod in pods:
         if conflict := admission.preset_conflict(pod):
             report.add("preset-field", f"{(pod.controller or pod).title} ({conflict})")
-        if pod.controller is None and (reason := _invalid_resources(pod.spec)):
+        check_byte_amounts(pod, report)
+        if pod.controller is None and (reason := _invalid_resources(pod.spec) or missing_volume(pod.spec)):
             report.add("refused-manifest", f"{pod.title} ({reason})")
         if pod.controller is None and node_of(pod):  # The kubelet may reject it.
             report.add("unmodeled-field", f"spec.nodeName in {pod.title}")
@@ -95,8 +97,19 @@ def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump,
 
 def _is_ray_group(obj: ApiObject) -> bool:
     """Return whether a Deployment stands for pods that KubeRay creates directly, with any restart policy."""
-    source_kind = obj.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
-    return obj.kind == "Deployment" and source_kind in ("RayCluster", "RayService", "RayJob")
+    return obj.kind == "Deployment" and _source_kind(obj) in ("RayCluster", "RayService", "RayJob")
+
+
+def _source_kind(obj: ApiObject) -> str:
+    """Return the custom kind for which a controller stands, or ""."""
+    return obj.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
+
+
+def _missing_volume(obj: ApiObject) -> str:
+    if _source_kind(obj) not in ("", "Rollout"):  # Its operator may add volumes.
+        return ""
+    claims = [claim.inside("metadata").text("name") for claim in obj.spec.items("volumeClaimTemplates")]
+    return missing_volume(obj.spec.inside("template", "spec"), claims)
 
 
 def refusal(obj: ApiObject) -> str:
@@ -110,7 +123,7 @@ def refusal(obj: ApiObject) -> str:
     restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
     if restart_policy and not _is_ray_group(obj) and (restart_policy == "Always") == (obj.kind == "Job"):
         return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
-    if reason := _invalid_resources(obj.spec.inside("template", "spec")):
+    if reason := _invalid_resources(obj.spec.inside("template", "spec")) or _missing_volume(obj):
         return reason
     changed = [] if obj.previous is None else list(_changed_immutable_fields(obj.previous, obj))
     return f"{joined(changed)} cannot be changed" if changed else ""

@@ -25,8 +25,9 @@ STUCK_ROLLOUT: Final = "stuck rollout"
 NOT_ADMITTED: Final = "not admitted"
 EVICTION_LOOP: Final = "eviction loop"
 OUTAGE: Final = "outage"
+UNDRAINABLE: Final = "undrainable"
 DEFAULT_FAILURES: Final = (*outcomes.FAILURES, STUCK_ROLLOUT, NOT_ADMITTED, EVICTION_LOOP)
-KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED)
+KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED, UNDRAINABLE)
 
 
 class Finding(NamedTuple):
@@ -87,6 +88,7 @@ def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
     reasons = dict(_of_pods(by_workload))
     reasons.update((item, Reason(item.cause)) for item in _of_controllers(answer))
     reasons.update(_outages(answer.workloads, by_workload))
+    reasons.update(answer.other_findings)
     undecided = set(lacking_volumes(rows))
     found = [
         item for item in reasons if item.workload not in undecided or item.finding not in (outcomes.PENDING, OUTAGE)

@@ -65,3 +65,36 @@ def test_applied_quota_keeps_the_recorded_usage():
     after.put(api_object("ResourceQuota", "compute", previous=before.of("ResourceQuota")[0], hard={"services": 5}))
     check_object_quotas(before, after)
     assert reported(after.report, "refused-manifest")
+
+
+def service(kind, *node_ports, metadata=None, **spec):
+    ports = [{"port": 80, "nodePort": port} for port in node_ports]
+    return api_object("Service", metadata=metadata, type=kind, ports=ports, **spec).content
+
+
+BALANCERS = "services.loadbalancers"
+NODE_PORTS = "services.nodeports"
+
+
+@pytest.mark.parametrize(
+    ("existing", "applied", "is_refused"),
+    [
+        ([quota({BALANCERS: 0})], service("LoadBalancer"), True),
+        ([quota({BALANCERS: 0})], service("NodePort"), False),
+        ([quota({BALANCERS: 0}), service("ClusterIP", metadata={"uid": "1"})], service("LoadBalancer"), True),
+        ([quota({BALANCERS: 0}), service(None)], service("LoadBalancer"), True),
+        ([quota({BALANCERS: 0}), service(None, metadata={"uid": "1"})], service("LoadBalancer"), False),
+        ([quota({NODE_PORTS: 1})], service("NodePort", None, None), True),
+        ([quota({NODE_PORTS: 1})], service("LoadBalancer", None, None), True),
+        ([quota({NODE_PORTS: 1})], service("ClusterIP", None, None), False),
+        ([quota({NODE_PORTS: 1})], service("LoadBalancer", None, 30080, allocateLoadBalancerNodePorts=False), False),
+        ([quota({NODE_PORTS: 0})], service("LoadBalancer", None, 30080, allocateLoadBalancerNodePorts=False), True),
+        ([quota({"count/poddisruptionbudgets.policy": 0})], api_object("PodDisruptionBudget").content, True),
+    ],
+)
+def test_load_balancers_node_ports_and_budgets_are_counted(existing, applied, is_refused):
+    before = dump_of(*existing)
+    after = before.copy()
+    after.add_source([applied])
+    check_object_quotas(before, after)
+    assert bool(reported(after.report, "refused-manifest")) == is_refused
