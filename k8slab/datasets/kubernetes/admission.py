@@ -90,6 +90,10 @@ class Admission:
         """Return whether a namespace has a LimitRange."""
         return namespace in self._limits
 
+    def limit_ranges(self, namespace: str) -> list[LimitRangeItem]:
+        """Return the entries of the LimitRanges in a namespace."""
+        return self._limits.get(namespace, [])
+
     def _priority(self, pod: ApiObject) -> dict[str, Any]:
         if pod.spec.get("priority") is not None:
             return {}

@@ -47,7 +47,8 @@ def read_table(source: TextSource, layout: Layout, what: str) -> Table:
             return _parse_parquet(content, layout, name, what)
         text, skipped = table_text(content, name, layout.knows, _SHEET_TITLES[layout.what])
         reject_kubectl_text(text, name, allow_usage=layout.what == "pod")
-        if isinstance(source, str | PathLike) and not _TABLE_NAME.fullmatch(name):
+        # The output of kubectl top is saved under any name.
+        if isinstance(source, str | PathLike) and not (_TABLE_NAME.fullmatch(name) or layout.holds_usage):
             raise InputError(f"{name!r}: expected a name that ends in .csv, .csv.gz or .parquet (or .tsv, .txt, .xlsx)")
         table = parse_table(text, layout, name)
         table.notices += [Notice("skipped-sheets", skipped)] if skipped else []
@@ -153,7 +154,7 @@ def _parse_parquet(content: bytes, layout: Layout, name: str, what: str) -> Tabl
 
 def _usage_notices(headings: list[str], layout: Layout, name: str) -> list[Notice]:
     """Recognize the headings of kubectl top. Usage can stand in for requests, but not for the size of a node."""
-    if not USAGE_HEADINGS.issubset(headings):
+    if layout.holds_usage or not USAGE_HEADINGS.issubset(headings):
         return []
     message = f"{name}: CPU(cores) and MEMORY(bytes) are the current usage that `kubectl top` shows"
     if layout.what != "pod":

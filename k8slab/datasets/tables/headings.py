@@ -30,6 +30,7 @@ _RESOURCE_HEADINGS: Final = {
         EPHEMERAL_STORAGE: "ephemeralstorage",
     }.items()
 }
+_USAGE_WORDS: Final = re.compile("usage|used|workingset|max(?:imum)?|peak|p[0-9]{2,3}|mean|average|avg")
 _RESOURCE_NAME: Final = re.compile(r"[a-z0-9.-]+/[\w.-]+|(?:hugepages|attachable-volumes)-[\w.-]+")
 
 
@@ -58,6 +59,8 @@ class Layout:
         Columns that `save` always writes side by side. They identify a saved file. The first is never empty.
     resource_names : mapping
         Resources that have another name in this kind of table.
+    holds_usage : bool
+        Whether the amounts are measurements, as in "CPU usage (m)".
 
     Other headings are given in lowercase letters and digits only.
     """
@@ -68,6 +71,7 @@ class Layout:
     fields: Mapping[str, str]
     saved_columns: tuple[str, ...]
     resource_names: Mapping[str, str] = field(default_factory=dict)
+    holds_usage: bool = False
 
     def match(self, heading: str) -> Column | None:
         """Return the column that a heading stands for, or None.
@@ -87,6 +91,8 @@ class Layout:
         for name, others in self.fields.items():
             if word == squash(name) or (others and word and re.fullmatch(others, word)):
                 return Column(name)
+        if self.holds_usage:
+            word = _USAGE_WORDS.sub("", word)
         for resource, pattern in _RESOURCE_HEADINGS.items():
             if match := pattern.fullmatch(word):
                 if resource_of(heading) == resource and resource not in self.resource_names:
@@ -140,6 +146,8 @@ class Layout:
         if heading == column.name:
             # "ephemeral-storage" yields to "ephemeral_storage_bytes".
             return int(heading == EPHEMERAL_STORAGE or (heading.startswith("hugepages-") and not resource_of(heading)))
+        if self.holds_usage and "req" in word:  # "CPU request" yields to "CPU usage".
+            return 2
         return 2 + self.name_headings.index(word) if word in self.name_headings else 1
 
 
@@ -230,6 +238,14 @@ INSTANCE_TYPES: Final = Layout(
     },
     ("launch_failure", "limit", "labels", "taints"),
     {GPU: "nvidia.com/gpu"},
+)
+USAGE: Final = Layout(
+    "pod",
+    "pod",
+    ("podname",),
+    {"workload": "workloadname|deployment", "namespace": "ns", "container": "containername", "name": ""},
+    PODS.saved_columns,
+    holds_usage=True,
 )
 OPENB_NODES: Final = replace(NODES, fields={**NODES.fields, LABEL + GPU_MODEL: "model"})
 OPENB_PODS: Final = replace(

@@ -11,18 +11,19 @@ from typing import Final, NamedTuple, TypeAlias
 
 import pandas as pd
 
+from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.requests import effective_requests
+from k8slab.datasets.tables.usage import Usage, read_usage
+from k8slab.domain.admission.limit_range import LimitRangeItem
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
-from k8slab.files.text import read_text
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.simulation.adoption.mutations import with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
-from k8slab.units import amount, counted, parse_quantity
+from k8slab.units import amount, counted
 
 Requests: TypeAlias = str | PathLike[str] | pd.DataFrame
 # By container name, or "" for a whole pod: the amount of each resource.
@@ -30,10 +31,6 @@ Targets = dict[str, dict[str, Fraction]]
 
 VPA: Final = "vpa"
 _KIND: Final = "VerticalPodAutoscaler"
-_HEADINGS: Final = {"cpu(cores)": CPU, "memory(bytes)": MEMORY}
-_KNOWN: Final = frozenset({"namespace", "workload", "pod", "name", "container", CPU, MEMORY})
-_EXPECTED: Final = "expected the columns workload or pod, and cpu or memory, and optionally namespace and container"
-_MIN_MEMORY_BYTES: Final = 2**20
 _COLUMNS: Final = ["workload", "container", "pods", "old_cpu_milli", "cpu_milli", "old_memory_bytes", "memory_bytes"]
 
 
@@ -49,16 +46,20 @@ def resized(baseline: Baseline, requests: Requests) -> Resized:
     """Return the cluster in which the pods have other requests. Raises InputError if no pod gets any."""
     workloads = {item.part.name: item for item in baseline.adoption.workloads if item.pods}
     notices = []
-    if isinstance(requests, str) and requests == VPA:
+    if not isinstance(requests, str | PathLike | pd.DataFrame):
+        raise InputError(f'requests={requests!r}; expected "{VPA}", a file or a data frame')
+    uses_vpa = isinstance(requests, str) and requests == VPA
+    if uses_vpa:
         autoscalers, unused = _recommendations(baseline.dump, workloads)
         noun = _KIND
         nothing = "the dump has no VerticalPodAutoscaler with a recommendation for a workload that has pods"
     else:
-        autoscalers, unused = _from_usage(_read_table(requests), workloads)
+        usage = read_usage(requests)
+        autoscalers, unused = _from_usage(usage, workloads)
         noun = "row"
         nothing = "no row of the usage table names a workload of the dump, or a pod of one"
         message = "The new requests are the highest usage in the table, without a margin for peaks that it lacks."
-        notices.append(Notice("usage-as-requests", message))
+        notices += [Notice("usage-as-requests", message), *usage.notices]
     if not autoscalers:
         raise InputError(nothing)
     if unused:
@@ -67,12 +68,23 @@ def resized(baseline: Baseline, requests: Requests) -> Resized:
         )
         notices.append(Notice("unused-requests", message, len(unused)))
     dump = baseline.dump.copy()
+    admission = Admission(dump)
     rows = []
+    rejected = []
     for name, autoscaler in autoscalers.items():
         pods = workloads[name].pods
+        ranges = admission.limit_ranges(pods[0].namespace)
+        if not uses_vpa:  # The limits stay as they are, so only the minimums bound a request.
+            ranges = [replace(item, max={}) for item in ranges]
         for pod in pods:
-            dump.put(_resized_pod(dump.get("Pod", pod.full_name) or pod, autoscaler))
-        rows += [(name, container, len(pods), *amounts) for container, amounts in _changes(pods[0], autoscaler)]
+            dump.put(_resized_pod(dump.get("Pod", pod.full_name) or pod, autoscaler, ranges))
+        example = with_recommendation(pods[0], autoscaler, ranges)
+        rows += [(name, container, len(pods), *amounts) for container, amounts in _changes(pods[0], example)]
+        if reason := admission.rejection(example):
+            rejected.append(f"{name} ({reason})")
+    if rejected:
+        message = f"Admission rejects the new requests of {counted(len(rejected), 'workload')}, such as {rejected[0]}."
+        notices.append(Notice("rejected-requests", message, len(rejected)))
     adoption = adopt_without_autoscalers(dump.copy())
     changed = replace(baseline, dump=dump, adoption=adoption, steady_states={})
     return Resized(changed, pd.DataFrame(rows, columns=_COLUMNS), notices)
@@ -107,66 +119,27 @@ def _recommendations(dump: Dump, workloads: dict[str, AdoptedWorkload]) -> tuple
     return found, unused
 
 
-def _read_table(source: Requests) -> pd.DataFrame:
-    """Read a frame, a CSV file or the output of `kubectl top pods`, and give its columns their standard names."""
-    if isinstance(source, pd.DataFrame):
-        frame = source
-    elif isinstance(source, str | PathLike):
-        text = read_text(source, "the usage table")
-        header = find_header(text, str(source), lambda heading: _standard(heading) in _KNOWN)
-        rows = read_rows(text, str(source), header, numeric=lambda _: False).frame
-        check_extra_cells(rows, str(source), header)
-        named = {position: heading for position, heading in enumerate(header.cells) if heading.strip()}
-        frame = rows[list(named)].rename(columns=named)
-    else:
-        raise InputError(f'requests={source!r}; expected "{VPA}", a file or a data frame')
-    frame = frame.rename(columns=_standard)
-    frame = frame.rename(columns={"name": "container" if "pod" in frame or "workload" in frame else "pod"})
-    if frame.columns.has_duplicates or not ({"workload", "pod"} & {*frame} and {CPU, MEMORY} & {*frame}):
-        raise InputError(f"the usage table has the columns {', '.join(frame.columns)}; {_EXPECTED}")
-    return frame.astype(object).where(frame.notna(), "").astype(str)
-
-
-def _standard(heading: object) -> str:
-    name = str(heading).strip().lower()
-    return _HEADINGS.get(name, name)
-
-
-def _from_usage(table: pd.DataFrame, workloads: dict[str, AdoptedWorkload]) -> tuple[dict[str, ApiObject], list[str]]:
+def _from_usage(usage: Usage, workloads: dict[str, AdoptedWorkload]) -> tuple[dict[str, ApiObject], list[str]]:
     """Return by workload an autoscaler that recommends its highest usage, and the rows that match none."""
-    column = "workload" if "workload" in table else "pod"
     owners: defaultdict[str, set[str]] = defaultdict(set)
     for name, item in workloads.items():
-        for obj in [item.controller] if column == "workload" else item.pods:
+        for obj in item.pods if usage.names_pods else [item.controller]:
             owners[obj.full_name].add(name)
             owners[obj.name].add(name)
     targets: defaultdict[str, Targets] = defaultdict(lambda: defaultdict(dict))
     unused = []
-    for number, row in enumerate(table.to_dict("records"), start=1):
-        where = f"the usage table, row {number}"
-        key = row[column].strip()
-        key = f"{row['namespace'].strip()}/{key}" if row.get("namespace") and "/" not in key else key
-        if len(owners[key]) > 1:
-            raise InputError(f"{where}: {key!r} could be any of {', '.join(sorted(owners[key]))}. Add its namespace")
-        name = next(iter(owners[key]), "")
-        container = row.get("container", "").strip()
-        if not name or container not in ("", *_requests(workloads[name].pods[0])):
-            unused.append(f"{key} {container}".strip())
+    for row in usage.rows:
+        if len(owners[row.name]) > 1:
+            candidates = ", ".join(sorted(owners[row.name]))
+            raise InputError(f"{row.where}: {row.name!r} could be any of {candidates}. Add its namespace")
+        name = next(iter(owners[row.name]), "")
+        if not (name and row.amounts) or row.container not in ("", *_requests(workloads[name].pods[0])):
+            unused.append(f"{row.name} {row.container}".strip())
             continue
-        for resource in (CPU, MEMORY):
-            if text := row.get(resource, "").strip():
-                highest = targets[name][container]
-                highest[resource] = max(highest.get(resource, Fraction()), _usage(resource, text, where))
+        highest = targets[name][row.container]
+        for resource, value in row.amounts.items():
+            highest[resource] = max(highest.get(resource, Fraction()), value)
     return {name: _as_autoscaler(workloads[name].pods[0], found) for name, found in targets.items()}, unused
-
-
-def _usage(resource: str, text: str, where: str) -> Fraction:
-    value = parse_quantity(text, f"{where}, {resource}")
-    if value < 0:
-        raise InputError(f"{where}: {resource} {text!r}; expected 0 or more")
-    if resource == MEMORY and 0 < value < _MIN_MEMORY_BYTES:
-        raise InputError(f"{where}: memory {text!r} is less than 1Mi; expected bytes, or a unit as in 512Mi")
-    return value
 
 
 def _as_autoscaler(pod: ApiObject, targets: Targets) -> ApiObject:
@@ -190,9 +163,9 @@ def _requests(pod: ApiObject) -> Targets:
     return {item.text("name"): effective_requests(item.inside("resources")) for item in pod.spec.items("containers")}
 
 
-def _resized_pod(pod: ApiObject, autoscaler: ApiObject) -> ApiObject:
+def _resized_pod(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitRangeItem]) -> ApiObject:
     """Return a pod as the autoscaler's admission controller would have created it. Its replacements follow it."""
-    content = with_recommendation(pod, autoscaler).content
+    content = with_recommendation(pod, autoscaler, ranges).content
     annotations = {**pod.metadata.inside("annotations").content, "vpaUpdates": "recommended requests"}
     reported = ("resources", "allocatedResources")
     statuses = [
@@ -204,9 +177,9 @@ def _resized_pod(pod: ApiObject, autoscaler: ApiObject) -> ApiObject:
     return replace(pod, content={**content, "metadata": metadata, "status": status})
 
 
-def _changes(pod: ApiObject, autoscaler: ApiObject) -> Iterator[tuple[str, list[int]]]:
+def _changes(pod: ApiObject, resized_pod: ApiObject) -> Iterator[tuple[str, list[int]]]:
     """Yield the containers whose requests change, with the old and the new CPU and memory."""
     before = _requests(pod)
-    for name, after in _requests(with_recommendation(pod, autoscaler)).items():
+    for name, after in _requests(resized_pod).items():
         if after != before[name]:
             yield name, [amount(key, side.get(key, 0)) for key in (CPU, MEMORY) for side in (before[name], after)]

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
 from k8slab.datasets.kubernetes.requests import effective_requests
+from k8slab.domain.admission.limit_range import LimitRangeItem
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.simulation.adoption.recommendation_bounds import Bounds, Size, within_container_range, within_pod_range
 
 CONTAINER_LISTS: Final = ("containers", "initContainers")
 # The admission controller of the VerticalPodAutoscaler sets this annotation on the pods that it changes.
@@ -24,36 +27,60 @@ def _is_off(mode: object) -> bool:
     return mode == "Off" or mode is False  # YAML 1.1 reads an unquoted Off as false.
 
 
-def with_recommendation(pod: ApiObject, autoscaler: ApiObject) -> ApiObject:
-    """Return a pod with the requests that a VerticalPodAutoscaler recommends, or the same pod if it has none for it."""
+def with_recommendation(pod: ApiObject, autoscaler: ApiObject, ranges: Sequence[LimitRangeItem] = ()) -> ApiObject:
+    """Return a pod with the requests that a VerticalPodAutoscaler recommends, or the same pod if it has none for it.
+
+    ranges : the entries of the LimitRanges in its namespace
+    """
     if only_recommends(autoscaler):
         return pod
     status = (autoscaler.previous or autoscaler).status
     recommendations = status.inside("recommendation").items("containerRecommendations")
     targets = {item.text("containerName"): item.quantities("target") for item in recommendations}
     listed = autoscaler.spec.inside("resourcePolicy").items("containerPolicies")
-    policies = {item.text("containerName"): item for item in listed}
-    resources = {}
-    for container in pod.spec.items("containers"):
-        name = container.text("name")
-        policy = policies.get(name) or policies.get("*") or Fields(autoscaler, {}, "")
-        if name in targets and not _is_off(policy.get("mode")):
-            resources[name] = _recommended(container.inside("resources"), targets[name], policy)
+    by_name = {item.text("containerName"): item for item in listed}
+    containers = {item.text("name"): item.inside("resources") for item in pod.spec.items("containers")}
+    policies = {name: by_name.get(name) or by_name.get("*") or Fields(autoscaler, {}, "") for name in containers}
+    requests: dict[str, ExactAmounts] = {}
+    for resource in (CPU, MEMORY):
+        wanted = {
+            name: targets[name][resource]
+            for name, policy in policies.items()
+            if resource in targets.get(name, ()) and _controls(policy, resource)
+        }
+        if not wanted:
+            continue
+        sizes = {name: _size(resources, resource, ranges) for name, resources in containers.items()}
+        wanted = within_pod_range(wanted, sizes, Bounds.of_limit_ranges(ranges, "Pod", resource), resource)
+        for name, target in wanted.items():
+            bounds = Bounds.of_limit_ranges(ranges, "Container", resource)
+            amount = within_container_range(target, sizes[name], bounds, resource)
+            requests.setdefault(name, {})[resource] = Bounds.of_policy(policies[name], resource).clamp(amount)
+    resources = {name: _recommended(containers[name], amounts, policies[name]) for name, amounts in requests.items()}
     return _with_resources(pod, resources)
+
+
+def _controls(policy: Fields, resource: str) -> bool:
+    if _is_off(policy.get("mode")):
+        return False
+    return policy.get("controlledResources") is None or resource in policy.texts("controlledResources")
+
+
+def _size(resources: Fields, resource: str, ranges: Sequence[LimitRangeItem]) -> Size:
+    """Return a container's amounts. A pod that is older than a LimitRange lacks its default limit."""
+    defaults = (item.default[resource] for item in ranges if item.type == "Container" and resource in item.default)
+    limit = resources.quantities("limits").get(resource) or next(defaults, 0)
+    return Size(effective_requests(resources).get(resource, Fraction()), Fraction(limit))
 
 
 def _recommended(resources: Fields, target: ExactAmounts, policy: Fields) -> dict[str, Any]:
     requests = effective_requests(resources)
     limits = resources.quantities("limits")
-    controlled = ("cpu", "memory") if policy.get("controlledResources") is None else policy.texts("controlledResources")
-    for resource in controlled:
-        if resource not in target:
-            continue
-        amount = target[resource]
+    for resource, amount in target.items():
         if resource in limits and policy.text("controlledValues") == "RequestsOnly":
             amount = min(amount, limits[resource])
-        elif resource in limits:  # The limit keeps its ratio to the request.
-            limits[resource] = amount * (limits[resource] / requests[resource] if requests[resource] else 1)
+        elif resource in limits:
+            limits[resource] = Size(requests[resource], limits[resource]).limit_for(amount)
         requests[resource] = amount
     return {"requests": requests, "limits": limits}
 

@@ -67,10 +67,12 @@ def next_pod(
     if autoscaler is None or result.rejection:
         return result
     # Webhooks run after the LimitRanger plugin has filled in the defaults.
-    recommended = with_recommendation(result.pod, autoscaler)
+    recommended = with_recommendation(result.pod, autoscaler, admission.limit_ranges(template.namespace))
     if recommended is result.pod:
         return result
-    return result._replace(pod=recommended, resized=f"the recommendation of VerticalPodAutoscaler {autoscaler.name}")
+    resized = f"the recommendation of VerticalPodAutoscaler {autoscaler.name}"
+    # The plugin validates the pod after the webhooks.
+    return result._replace(pod=recommended, rejection=admission.rejection(recommended), resized=resized)
 
 
 def _like_model(

@@ -7,8 +7,9 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError
-from k8slab.operations.plans.right_sizing import _read_table, _usage, overcommitted, resized
-from tests.support.kubernetes.cluster_objects import node, running
+from k8slab.operations.plans.right_sizing import overcommitted, resized
+from tests.support.kubernetes.cluster_objects import node, pod_spec, running
+from tests.support.kubernetes.parsed import api_object
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 
@@ -47,27 +48,37 @@ def test_namespace_tells_workloads_of_one_name_apart(name, namespace, baseline):
 
 
 def test_ambiguous_name_is_an_error_with_its_row(baseline):
-    with pytest.raises(InputError, match="row 2: 'db' could be any of lab/db, shop/db"):
+    with pytest.raises(InputError, match="row 1: 'db' could be any of lab/db, shop/db"):
         resized(baseline, pd.DataFrame({"workload": ["web", "db"], "cpu": ["2", "2"]}))
 
 
-def test_headings_are_standardized():
-    assert list(_read_table(pd.DataFrame(columns=["NAME", "CPU(cores)"]))) == ["pod", "cpu"]
-    assert list(_read_table(pd.DataFrame(columns=["POD", "NAME", "MEMORY(bytes)"]))) == ["pod", "container", "memory"]
+def test_units_of_headings_apply_and_skipped_columns_and_empty_rows_are_named(baseline):
+    table = pd.DataFrame({"workload": ["web", "lab/db"], "CPU (cores)": [2, None], "owner": "shop team"})
+    result = resized(baseline, table)
+    assert result.frame["cpu_milli"].tolist() == [1500, 500]
+    assert "skipped 1 column: owner" in result.notices[1].message
+    assert result.notices[2].message.endswith("such as lab/db.")
 
 
-@pytest.mark.parametrize("columns", [["pod"], ["cpu"], ["pod", "cpu", "CPU"]])
-def test_table_needs_one_name_and_one_amount(columns):
-    with pytest.raises(InputError, match="has the columns"):
-        _read_table(pd.DataFrame(columns=columns))
-
-
-def test_memory_is_zero_or_at_least_one_mebibyte():
-    assert [_usage("memory", text, "row") for text in ("0", "1Mi")] == [0, 2**20]
-    assert _usage("cpu", "1", "row") == 1
-    for text in ("1", "1048575", "-1"):
-        with pytest.raises(InputError):
-            _usage("memory", text, "row")
+@pytest.mark.parametrize(
+    ("source", "limits", "cpu_milli", "is_rejected"),
+    [
+        ("100m", {"min": {"cpu": "500m"}}, 500, False),
+        ("3", {"max": {"cpu": "4"}}, 3000, False),
+        ("vpa", {"max": {"cpu": "4"}}, 1000, False),
+        ("100m", {"maxLimitRequestRatio": {"cpu": "4"}}, 100, True),
+    ],
+)
+def test_new_requests_meet_limit_ranges(source, limits, cpu_milli, is_rejected):
+    status = {"recommendation": {"containerRecommendations": [{"containerName": "main", "target": {"cpu": "3"}}]}}
+    autoscaler = api_object("VerticalPodAutoscaler", status=status, targetRef={"kind": "StatefulSet", "name": "db"})
+    limit_range = api_object("LimitRange", limits=[{"type": "Container", **limits}])
+    pod = pod_spec("2", {"cpu": "8"}) if source == "vpa" else pod_spec("1", {"cpu": "4"})
+    objects = [node("a"), *running("StatefulSet", "db", "a", pod), autoscaler.content, limit_range.content]
+    requests = source if source == "vpa" else pd.DataFrame({"workload": ["db"], "cpu": [source]})
+    result = resized(k8slab.ClusterWhatIf(objects, progress=False)._baseline(), requests)
+    assert result.frame["cpu_milli"].tolist() == [cpu_milli]
+    assert any(notice.code == "rejected-requests" for notice in result.notices) == is_rejected
 
 
 def test_node_is_overcommitted_only_beyond_its_capacity_after_the_plan():
