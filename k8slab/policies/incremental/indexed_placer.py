@@ -35,7 +35,6 @@ from k8slab.policies.engine.dispatch import INDEXED, cannot_index, is_node_local
 from k8slab.policies.engine.index import allocate_index
 from k8slab.policies.engine.node_plugins import follows_bindings, prepares, without_node_plugins
 from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.incremental.match_counts import MatchCounts
 from k8slab.policies.incremental.node_classes import (
     depends_on_other_pods,
     ignores_hostnames,
@@ -46,7 +45,6 @@ from k8slab.policies.incremental.node_classes import (
 )
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.incremental.plugin_inputs import PluginInputs
-from k8slab.policies.incremental.spreading import SoftSpread, build_soft_spread
 from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
@@ -100,7 +98,6 @@ class _IndexState:
     fallback_columns : bool[C]  the columns of fallback classes, which allow no node
     needs_fallback   : bool[K]  the classes that cannot be evaluated node by node, and are left to a `Placer`
     score_offset : added to every score, so that negative static scores stay at or above 0
-    soft     : the soft topology spread constraints, or None
     extras   : int64[K, 2, R]  what a pod of each class adds to Requested and NonZeroRequested beyond its request
     by_node_key : cached static results, (bool[C], int64[C]), by node attributes, which new nodes usually repeat
     templates   : the same, by the template of a node that will join
@@ -120,7 +117,6 @@ class _IndexState:
     fallback_columns: Mask
     needs_fallback: Mask
     score_offset: int
-    soft: SoftSpread | None
     extras: Ints
     by_node_key: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
     templates: dict[NodeTemplate, tuple[Mask, Ints]] = field(default_factory=dict)
@@ -129,8 +125,7 @@ class _IndexState:
     @cached_property
     def index_only(self) -> Mask | None:
         """bool[K]: the classes that the index alone can place, or None if it can place all of them."""
-        index_only = ~self.needs_fallback if self.soft is None else ~self.needs_fallback & ~self.soft.classes
-        return None if index_only.all() else index_only
+        return ~self.needs_fallback if self.needs_fallback.any() else None
 
     def fits_any(self, classes: Ints) -> bool:
         """Return whether one of these classes fits some node, by the top level of the index."""
@@ -217,7 +212,6 @@ class IndexedPlacer:
         self._synced_version = state.version
         # Nodes to read from the state again, even if the journal does not mention them.
         self._stale: set[int] = set()
-        self._match_counts = MatchCounts(state)
 
     @property
     def path(self) -> str:
@@ -301,18 +295,7 @@ class IndexedPlacer:
             if nominations is not None and plugins.has_filters:
                 return None  # a filter must also pass with the nominated pods added
             index = plugins.for_pods(index, table.rows, rows)
-        if table.soft is not None and np.count_nonzero(table.soft.classes[classes]):
-            from k8slab.kernels.scheduling.spreading import place_spread
-
-            self._match_counts.catch_up()
-            spreads = table.soft.for_nodes(self._state.node_columns(), table.rows, self._match_counts.counts)
-            if spreads is None:
-                return None
-            place_spread(
-                classes, table.column, rows, table.index, table.rows, spreads, self._tie_break, nominations, chosen
-            )
-        else:
-            kernels.score_index.place_each(table.column[classes], rows, index, self._tie_break, nominations, chosen)
+        kernels.score_index.place_each(table.column[classes], rows, index, self._tie_break, nominations, chosen)
         if plugins is not None and chosen.min(initial=0) < -1:
             self._table = None
             return None
@@ -488,7 +471,8 @@ class IndexedPlacer:
         if self._labels is None or (classes <= _FEW_CLASSES and not self._was_built):
             return False
         specs = self._state.pod_columns(rows).specs
-        if any(code >= 0 and specs.values[code].pod_terms for code in set(specs.codes.tolist())):
+        distinct = [specs.values[code] for code in set(specs.codes.tolist()) if code >= 0]
+        if any(spec.pod_terms or spec.spread for spec in distinct):
             return True  # The index could not place this batch.
         if classes <= _FEW_CLASSES:
             return False
@@ -693,11 +677,7 @@ class IndexedPlacer:
         live_nodes = np.flatnonzero(snapshot.nodes.alive)
         allowed, class_bonus, cross_node = static_results(self._policy, snapshot, samples)
         class_constraints = constraint_class[problem.pod_class]
-        soft = build_soft_spread(self._policy, snapshot, self._match_counts)
         needs_fallback = depends_on_other_pods(self._policy, snapshot) | cross_node[class_constraints]
-        if self._plugins is not None and soft is not None:
-            # The spread kernel adds to integer scores.
-            needs_fallback, soft = needs_fallback | soft.classes, None
         priority = snapshot.pods.priority * (self._plugins is not None and self._plugins.reads_priority)
         # Classes that differ only in labels share a column.
         amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[
@@ -753,7 +733,6 @@ class IndexedPlacer:
             fallback_columns,
             needs_fallback,
             score_offset,
-            soft,
             np.stack(snapshot.incoming.extras(), axis=1),
             ignore_hostname=ignores_hostnames(self._policy, snapshot.pods.specs.compact().values),
         )

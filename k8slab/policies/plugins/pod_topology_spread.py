@@ -163,19 +163,8 @@ class PodTopologySpread:
         return _NO_SPREADS if snapshot.placements is None else self.class_state(snapshot, decision.selector_class)
 
     def heeds_others(self, decision: Decision) -> bool:
-        """Return whether the pod has constraints other than those that `soft_alone` returns."""
-        return self._state_for(decision) is not _NO_SPREADS and not self.soft_alone(decision)
-
-    def soft_alone(self, decision: Decision) -> tuple[SpreadConstraint, ...]:
-        """Return the pod's constraints if all are soft and count matching pods on every node; otherwise ()."""
-        spreads, spec = self._state_for(decision), decision.spec
-        constraints = tuple(spread.constraint for spread in spreads.soft)
-        has_node_constraints = spec.node_selector or spec.node_required
-        restricted = any(
-            (constraint.honor_affinity and has_node_constraints) or constraint.honor_taints or not constraint.selector
-            for constraint in constraints
-        )
-        return () if spreads.hard or restricted else constraints
+        """Return whether the pod has spread constraints."""
+        return self._state_for(decision) is not _NO_SPREADS
 
     # -- filter -----------------------------------------------------------------
 
