@@ -26,7 +26,7 @@ IMPORTS = {
     "explain": (
         "claims custom_controllers health jobs kueue node_autoscaling pod_autoscaling runtime scheduling topology"
     ),
-    "explorer": "runtime saved scheduling",
+    "explorer": "explain runtime saved scheduling",
     "fgd": "saved scheduling sweeps",
     "health": "disruption runtime scheduling storage workloads",
     "jobs": "explain explorer kueue node_autoscaling readers runtime saved scheduling sweeps topology workloads",

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 import k8slab
 from k8slab.analysis.explorer import document
 from tests.servers.browser import chromium, jupyter_lab
-from tests.support.explorer import MARKUP, small_run
+from tests.support.explorer import MARKUP, shrinking_run, small_run, two_cause_run
 
 pytestmark = pytest.mark.servers
 TIMEOUT_MS = 120_000  # only detects a hang
@@ -155,3 +155,87 @@ def test_notebook_shows_the_explorer_in_both_themes(page, tmp_path):
         expect(frame.locator(".panel aside")).to_contain_text("pending for 15m")
         page.evaluate("jupyterapp.commands.execute('apputils:change-theme', {theme: 'JupyterLab Dark'})")
         expect(frame.locator("html")).to_have_attribute("data-theme", "dark")
+
+
+def test_pod_that_never_ran_has_a_bar_and_a_cause(page, show):
+    run = two_cause_run()
+    show(run.explore())
+    expect(page.locator("#legend")).to_contain_text("Waits:")
+    expect(page.locator(".longest")).to_have_text("Longest waits of podstoo largehuge10mfulllate5m")
+    track = "view.panels[0].strip.boxes.source.data"
+    colors = page.evaluate("['full', 'too large'].map((name) => view.causes.get(name).color)")
+    for at, shown in (150, colors[:1]), (300, colors), (600, colors[1:]):
+        covering = f"{track}.fill_color.filter((_, k) => {track}.left[k] < {at} && {at} < {track}.right[k])"
+        assert set(drawn(page, covering)) == set(shown)
+
+    page.click("#longest")
+    expect(page.locator(".selected")).to_contain_text("Main cause: too large")
+    expect(page.locator(".selected")).to_contain_text(run.longest_waits()["detail"][0])
+    expect(page.locator(".panel aside")).not_to_contain_text("explain(")
+    outline = drawn(page, "view.panels[0].strip.outlines.source.data")
+    assert outline["left"] + outline["right"] == pytest.approx([200, 800], abs=2)
+
+    page.keyboard.press("Escape")
+    expect(page.locator(".selected")).to_be_hidden()
+    box = page.locator(".strip").bounding_box()
+    second_row = box["x"] + box["width"] * 150 / 800, box["y"] + 53
+    page.mouse.move(*second_row)
+    expect(page.locator("#tooltip")).to_contain_text("late1m 40s: pending for 5mCausefull")
+    page.mouse.click(*second_row)
+    expect(page.locator(".selected h3")).to_have_text("late")
+    page.locator(".longest .item").first.click()
+    expect(page.locator(".selected h3")).to_have_text("huge")
+
+
+def test_keys_move_the_range_and_the_totals_follow(page, show):
+    show(two_cause_run().explore())
+    totals = page.locator(".totals")
+    expect(totals).to_contain_text("CPU requested56 %Pod hours0.139Total wait of pods15mtoo large67 %full33 %")
+    page.locator("#slider").fill("400")
+    page.click("#zoom-in")
+    expect(totals).to_have_text(
+        "In view: 6m 40sNode hours0.111CPU requested63 %Pod hours0.0833Total wait of pods10mtoo large67 %full33 %"
+    )
+    steps = [
+        ("ArrowRight", [280, 680]),
+        ("a", [200, 600]),
+        ("-", [100, 700]),
+        ("+", [200, 600]),
+        ("Alt+d", [200, 600]),
+        ("0", [0, 800]),
+    ]
+    for key, shown in steps:
+        page.keyboard.press(key)
+        assert drawn(page, "[view.range.start, view.range.end]") == pytest.approx(shown), key
+    page.locator("#search").press("w")
+    assert drawn(page, "[view.range.start, view.range.end]") == [0, 800]
+
+
+def test_rows_follow_the_range_and_a_workload_has_tracks(page, show):
+    run = shrinking_run()
+    nodes = run.frames.nodes
+    (lasting,) = nodes.loc[nodes["removed_s"].isna(), "node"]
+    removed = nodes["node"][nodes["node"] != lasting].iloc[-1]
+    assert lasting != nodes["node"][0]
+    show(run.explore())
+    page.select_option("#group", "none")
+    names = page.locator(".name")
+    expect(names).to_have_count(3)
+    expect(names.first).to_have_text(lasting)
+    expect(page.locator(".totals")).to_contain_text(f"Cost{run.metrics['cost'][0]:.3g}")
+    page.select_option("#order", "age")
+    expect(names).to_have_text(nodes["node"].tolist())
+    page.select_option("#order", "requests")
+    expect(names.first).to_have_text(lasting)
+    page.evaluate("view.range.setv({start: 3000, end: 3600})")
+    expect(names).to_have_text([lasting])
+    page.fill("#search", removed)
+    expect(names).to_have_text([lasting, removed])
+
+    labels = page.locator(".panel .labels")
+    expect(labels).to_contain_text("Replicasmax 2Load: CPUmax 50 %")
+    box = page.locator(".strip").bounding_box()
+    page.mouse.move(box["x"] + 100, box["y"] + box["height"] - 45)
+    expect(page.locator("#tooltip")).to_contain_text("Ready replicas2Desired replicas2")
+    page.select_option("#workload", "none")
+    expect(labels).not_to_contain_text("Replicas")

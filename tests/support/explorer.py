@@ -6,7 +6,17 @@ import json
 import re
 
 import k8slab
-from k8slab.simulation import Drain, Health, ListedFailures
+from k8slab.simulation import (
+    ClusterAutoscaler,
+    Deployment,
+    Drain,
+    Health,
+    HorizontalAutoscaler,
+    ListedFailures,
+    Load,
+    Metric,
+    cluster_of,
+)
 
 MARKUP = "</script><img src=x onerror=alert(1)>$$a$$"
 
@@ -30,6 +40,29 @@ def small_run(late="late"):
         health=Health(drains=[Drain(node="a", at=1600, uncordon=100)]),
     )
     return simulation.run(4000, progress=False)
+
+
+def two_cause_run():
+    """One node of 4 cores. `huge` never fits, and `late` waits from 100 s to 400 s."""
+    pods = {
+        "pod": ["first", "late", "huge"],
+        "cpu": [4, 2, 64],
+        "memory": "1Gi",
+        "arrival_s": [0, 100, 200],
+        "duration_s": [400, 100, 100],
+    }
+    cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": [4], "memory": "8Gi"})
+    return k8slab.Simulation(cluster, k8slab.Workload.from_frame(pods)).run(800, progress=False)
+
+
+def shrinking_run():
+    """Three nodes, of which two are removed after 10 minutes. The load of `web` needs 2 of its 4 replicas."""
+    idle = {"name": "idle", "instance_type": "general-8", "initial": 2}
+    scaler = ClusterAutoscaler(groups=[idle, {"name": "used", "instance_type": "general-4", "initial": 1}])
+    web = Deployment("web", {"cpu": "500m"}, replicas=4, load=Load(cpu=0.5))
+    autoscalers = [scaler, HorizontalAutoscaler("web", 1, 4, metrics=[Metric(utilization=50)])]
+    simulation = k8slab.Simulation(cluster_of(scaler.groups), web, autoscalers=autoscalers, policy="best-fit")
+    return simulation.run("1h", progress=False)
 
 
 def page_data(explorer):

@@ -9,7 +9,8 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.explorer.timeline import Axis, Steps, Timeline, request_columns
+from k8slab.analysis.explain.causes import MEANINGS, Cause
+from k8slab.analysis.explorer.timeline import UNCHECKED, Axis, Steps, Timeline, WorkloadTracks, request_columns
 from k8slab.analysis.frames import resource_column
 from k8slab.analysis.runtime.run_frames import node_integrals
 from k8slab.analysis.style import for_people, resource_name, sentence
@@ -21,7 +22,9 @@ MAX_EVENTS_PER_KIND: Final = 20_000
 _MAX_TIME_BINS: Final = 500
 _PEAK_BINS: Final = 2000
 _POSITIONS: Final = ("start", "end", "at", "wait")
+_MAX_REPLICA_STEPS: Final = 10_000
 _POSITION_DECIMALS: Final = 3
+_METRIC_DECIMALS: Final = 3
 
 
 class Window(NamedTuple):
@@ -33,6 +36,12 @@ class Window(NamedTuple):
     def overlapping(self, table: pd.DataFrame) -> pd.DataFrame:
         """Return the rows whose interval touches the window."""
         return table[(table["start"] <= self.end) & (table["end"] >= self.start)]
+
+    def covering(self, steps: Steps) -> Steps:
+        """Return the steps that determine the values within the window."""
+        first, after_last = steps.start.searchsorted(self, side="right")
+        kept = slice(max(first - 1, 0), after_last)
+        return Steps(steps.start[kept], steps.value[kept])
 
 
 class Document(NamedTuple):
@@ -63,9 +72,24 @@ def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) ->
             timeline = _aggregated(timeline, window)
             pending = _peaks(pending, window)
         variant = _variant(replace(timeline, events=events), columns)
+        variant["workloads"] = [_workload(tracks, window) for tracks in timeline.workloads]
         variants.append({**variant, "pending": _steps(pending), "aggregated": size > MAX_BARS})
-    resources = [_resource(column) for column in columns]
-    return Document({"axis": axis, "window": window._asdict(), "resources": resources, "variants": variants}, notices)
+    data = {
+        "axis": axis,
+        "window": window._asdict(),
+        "resources": [_resource(column) for column in columns],
+        "causes": _cause_legend(timelines),
+        "unchecked": UNCHECKED,
+        "variants": variants,
+    }
+    return Document(data, notices)
+
+
+def _cause_legend(timelines: Sequence[Timeline]) -> list[dict[str, str]]:
+    """Return the causes that occur, in the order of their definition. A loaded run may have others, which go last."""
+    found = {cause for item in timelines for cause in (*item.causes.pending, *item.causes.longest["cause"])}
+    known = [{"name": cause.value, "meaning": MEANINGS[cause]} for cause in Cause if cause in found]
+    return [*known, *({"name": name, "meaning": ""} for name in sorted(found - {*Cause, UNCHECKED}))]
 
 
 def _requested_columns(timelines: Sequence[Timeline]) -> list[str]:
@@ -93,8 +117,10 @@ def _within(timeline: Timeline, window: Window) -> Timeline:
     """Drop what lies outside the window, and the pods that then have neither a stay nor a wait."""
     stays, waits = window.overlapping(timeline.stays), window.overlapping(timeline.waits)
     kept = np.union1d(stays["pod"], waits["pod"])
+    longest = timeline.causes.longest
     return replace(
         timeline,
+        causes=replace(timeline.causes, longest=longest.assign(pod=pd.Index(kept).get_indexer(longest["pod"]))),
         pods=timeline.pods.iloc[kept],
         stays=stays.assign(pod=np.searchsorted(kept, stays["pod"])),
         waits=waits.assign(pod=np.searchsorted(kept, waits["pod"])),
@@ -125,7 +151,8 @@ def _aggregated(timeline: Timeline, window: Window) -> Timeline:
     node, time_bin = np.divmod(np.arange(node_count * bins), bins)
     cells = pd.DataFrame({"pod": -1, "node": node, "start": edges[time_bin], "end": edges[time_bin + 1], **means})
     cells = cells[cells[PODS] > 0].assign(ended_by="")
-    return replace(timeline, stays=cells, pods=timeline.pods.iloc[:0], waits=timeline.waits.iloc[:0])
+    causes = replace(timeline.causes, longest=timeline.causes.longest.assign(pod=-1))
+    return replace(timeline, stays=cells, pods=timeline.pods.iloc[:0], waits=timeline.waits.iloc[:0], causes=causes)
 
 
 def _peaks(steps: Steps, window: Window) -> Steps:
@@ -156,6 +183,36 @@ def _variant(timeline: Timeline, columns: list[str]) -> dict[str, Any]:
         "requests": _amounts(stays, columns),
         "nodesOverTime": _steps(timeline.nodes_over_time),
         "costPerHour": None if timeline.cost_per_hour is None else _steps(timeline.cost_per_hour),
+        "causes": _causes(timeline),
+        "workloadCount": timeline.workload_count,
+    }
+
+
+def _causes(timeline: Timeline) -> dict[str, Any]:
+    causes = timeline.causes
+    periods = causes.periods.assign(wait=timeline.waits.index.get_indexer(causes.periods["wait"]))
+    return {
+        "periods": _table(periods[periods["wait"] >= 0]),
+        "pending": {cause: _steps(steps) for cause, steps in causes.pending.items()},
+        "longest": _table(causes.longest),
+        "kind": causes.kind,
+        "samples": causes.samples,
+    }
+
+
+def _workload(tracks: WorkloadTracks, window: Window) -> dict[str, Any]:
+    def replicas(steps: Steps) -> dict[str, list[float | None]]:
+        steps = window.covering(steps)
+        return _steps(_peaks(steps, window) if len(steps.start) > _MAX_REPLICA_STEPS else steps)
+
+    return {
+        "name": tracks.name,
+        "ready": replicas(tracks.ready),
+        "desired": None if tracks.desired is None else replicas(tracks.desired),
+        "metrics": [
+            {**metric._asdict(), "observed": _steps(window.covering(metric.observed), _METRIC_DECIMALS)}
+            for metric in tracks.metrics
+        ],
     }
 
 
@@ -174,5 +231,7 @@ def _table(table: pd.DataFrame) -> dict[str, list[Any]]:
     return columns
 
 
-def _steps(steps: Steps) -> dict[str, list[float]]:
-    return {"at": steps.start.round(_POSITION_DECIMALS).tolist(), "value": steps.value.round(6).tolist()}
+def _steps(steps: Steps, decimals: int = 6) -> dict[str, list[float | None]]:
+    """Return the positions and the values. JSON has no NaN, so that becomes None."""
+    values = np.where(np.isnan(steps.value), np.array(None), steps.value.round(decimals))
+    return {"at": steps.start.round(_POSITION_DECIMALS).tolist(), "value": values.tolist()}

@@ -1,4 +1,4 @@
-"""The timeline of a run. It is derived from the frames alone, so that a loaded run has one too."""
+"""The timeline of a run. It is derived from what `Run.save` keeps, so that a loaded run has one too."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.descriptions import ALLOCATABLE
+from k8slab.analysis.explorer.run_causes import run_causes
 from k8slab.analysis.explorer.run_events import node_conditions, run_events
+from k8slab.analysis.explorer.run_workloads import MAX_WORKLOADS, workload_names, workload_tracks
 from k8slab.analysis.explorer.timeline import Steps, Timeline, described_pods, node_rows, with_requests
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
@@ -32,17 +34,22 @@ def run_timeline(run: RunRecord, name: str = "") -> Timeline:
     pods = described_pods(frames.pods, frames.pods["pending_s"])
     utilization = frames.utilization
     ready_nodes = Steps(utilization["start_ns"].to_numpy() / SECOND_NS, utilization["nodes_ready"].to_numpy())
+    waits = _waits(frames, end)
+    workloads = workload_names(frames)
     return Timeline(
         name=name,
         end=end,
         nodes=nodes,
         pods=pods,
         stays=_split_at_resizes(with_requests(_stays(frames, nodes), pods), frames),
-        waits=_waits(frames, end),
+        waits=waits,
         conditions=node_conditions(frames, nodes),
         events=run_events(frames, nodes),
         nodes_over_time=ready_nodes,
         cost_per_hour=_cost_per_hour(frames.node_intervals),
+        causes=run_causes(run, waits),
+        workloads=[workload_tracks(frames, name) for name in workloads[:MAX_WORKLOADS]],
+        workload_count=len(workloads),
     )
 
 

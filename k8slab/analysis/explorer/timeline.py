@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -13,6 +13,9 @@ import pandas as pd
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import PODS, resource_of
+
+# In place of the cause of a wait that no check concerns.
+UNCHECKED: Final = "not checked"
 
 
 class Axis(StrEnum):
@@ -65,6 +68,46 @@ class Steps(NamedTuple):
         return cls(at, np.cumsum(changes))
 
 
+class Metric(NamedTuple):
+    """What an autoscaler observed of a workload. A value is NaN while the metric is unavailable."""
+
+    name: str
+    unit: str
+    target: float
+    observed: Steps
+
+
+class WorkloadTracks(NamedTuple):
+    """The replicas of a workload over time. Only one with an autoscaler has `desired` and `metrics`."""
+
+    name: str
+    ready: Steps
+    desired: Steps | None
+    metrics: list[Metric]
+
+
+def _no_rows(*columns: str) -> pd.DataFrame:
+    return pd.DataFrame({column: np.zeros(0, dtype=np.int64) for column in columns})
+
+
+@dataclass(frozen=True, eq=False)
+class Causes:
+    """Why pods waited. By default, nothing is known.
+
+    periods : wait (a label of the index of `Timeline.waits`), start, end, cause
+    pending : the number of pending pods with each cause
+    longest : name, wait, cause, detail, pod (-1 for none)
+    kind    : "pod" or "job", the subject of `longest`
+    samples : the number of moments from which the causes are estimated, or 0 if they are exact
+    """
+
+    periods: pd.DataFrame = field(default_factory=lambda: _no_rows("wait", "start", "end", "cause"))
+    pending: Mapping[str, Steps] = field(default_factory=dict)
+    longest: pd.DataFrame = field(default_factory=lambda: _no_rows("name", "wait", "cause", "detail", "pod"))
+    kind: str = "pod"
+    samples: int = 0
+
+
 @dataclass(frozen=True, eq=False)
 class Timeline:
     """The nodes and pods of one run or placement. The columns `pod` and `node` of other tables are row numbers.
@@ -76,6 +119,7 @@ class Timeline:
     conditions : node, start, end, kind, text
     events     : node (-1 for none), at, kind, text
     nodes_over_time, cost_per_hour : for the overview; the cost is None if no node has a price
+    workloads, workload_count      : the tracks of some of the workloads, and the number of all
     """
 
     name: str
@@ -88,6 +132,9 @@ class Timeline:
     events: pd.DataFrame
     nodes_over_time: Steps
     cost_per_hour: Steps | None = None
+    causes: Causes = field(default_factory=Causes)
+    workloads: Sequence[WorkloadTracks] = ()
+    workload_count: int = 0
 
 
 def request_columns(table: pd.DataFrame) -> list[str]:

@@ -29,10 +29,13 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
 # The files in static/. They share one global scope.
-_SCRIPTS: Final = ("text", "variant", "layout", "colors", "plots", "overview", "lanes", "panel", "details", "main")
+_SCRIPTS: Final = (
+    "text", "variant", "totals", "layout", "colors", "plots", "overview", "lanes", "tracks", "waits", "strip", "panel",
+    "details", "sidebar", "main",
+)  # fmt: skip
 _HEADER_PIXELS: Final = 250
-_MIN_PANEL_PIXELS: Final = 340
-_MIN_PIXELS: Final = 720
+_MIN_PANEL_PIXELS: Final = 400
+_MIN_PIXELS: Final = 800
 
 
 class Explorer:

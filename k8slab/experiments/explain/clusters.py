@@ -1,8 +1,9 @@
-"""The cluster of a run at an earlier time, as an input for `schedule` and `Simulation`."""
+"""The cluster of a run at an earlier time, to draw, or as an input for `schedule` and `Simulation`."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -13,11 +14,24 @@ from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.devices import INDEX_LABEL
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.experiments.scheduling.current_placement import bound_placement
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.units import counted, format_duration
 
+if TYPE_CHECKING:
+    from k8slab.analysis.plots import PlacementPlots
 
-def cluster_at(diagnosis: Diagnosis, at_ns: int) -> Cluster:
+
+class PastCluster(Cluster):
+    """The `Cluster` that `Run.at` returns. It can also be drawn."""
+
+    @property
+    def plot(self) -> PlacementPlots:
+        """The plots `packing`, `heatmap`, `utilization` and `stranding` of the bound pods, as for a placement."""
+        return bound_placement(self).plot
+
+
+def cluster_at(diagnosis: Diagnosis, at_ns: int) -> PastCluster:
     """Return the nodes that exist after the events of a time, with their bound and nominated pods."""
     state, world = diagnosis.state, diagnosis.run.world
     state.seek(at_ns)
@@ -33,7 +47,7 @@ def cluster_at(diagnosis: Diagnosis, at_ns: int) -> Cluster:
         pods = replace(pods, labels={**pods.labels, INDEX_LABEL: Codes.of(indices)})
     notices = _claim_notices(pods, diagnosis.run.history.bound_ns[bound])
     emit_warnings(notices)
-    return Cluster(
+    return PastCluster(
         schema=state.schema,
         names=nodes.names,
         allocatable=nodes.allocatable,

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.explain.diagnosis import Diagnosis
     from k8slab.analysis.explain.reporter import WaitTables
-    from k8slab.datasets import Cluster
+    from k8slab.experiments.explain.clusters import PastCluster
     from k8slab.experiments.explain.result import RunExplanation
 
 _NO_JOURNAL: Final = (
@@ -109,12 +109,14 @@ class RunExplanations:
             If an argument is invalid. A loaded run has only the result for the default arguments.
         """
         from k8slab.analysis.explain.waits import causes_frame
+        from k8slab.analysis.prose_table import ProseTable
 
         if samples not in (None, "all") and not (is_integer(samples) and int(samples or 0) > 0):
             raise InputError(f"samples is {samples!r}; expected a positive integer, or 'all'")
         if kind in (None, self.waiting_kind) and samples is None and self.wait_tables is not None:
-            return self.wait_tables.wait_causes.copy()
-        return causes_frame(self.diagnosis, kind or self.waiting_kind, math.inf if samples == "all" else samples)
+            return ProseTable(self.wait_tables.wait_causes.copy())
+        limit = math.inf if samples == "all" else samples
+        return ProseTable(causes_frame(self.diagnosis, kind or self.waiting_kind, limit))
 
     def longest_waits(self, kind: str | None = None) -> pd.DataFrame:
         """Return the ten pods or jobs with the longest total wait, and the main cause of each.
@@ -135,13 +137,14 @@ class RunExplanations:
             If `kind` is invalid. A loaded run has only the result for the default.
         """
         from k8slab.analysis.explain.waits import longest_frame
+        from k8slab.analysis.prose_table import ProseTable
 
         if kind in (None, self.waiting_kind) and self.wait_tables is not None:
-            return self.wait_tables.longest_waits.copy()
-        return longest_frame(self.diagnosis, kind or self.waiting_kind)
+            return ProseTable(self.wait_tables.longest_waits.copy())
+        return ProseTable(longest_frame(self.diagnosis, kind or self.waiting_kind))
 
-    def at(self, time: str | float) -> Cluster:
-        """Return the cluster as it was at a time, for `schedule` and its plots.
+    def at(self, time: str | float) -> PastCluster:
+        """Return the cluster as it was at a time, to draw it with `plot` or to pass it to `schedule`.
 
         Parameters
         ----------

@@ -12,6 +12,7 @@ from typing import Any, Never, cast
 
 import pandas as pd
 
+from k8slab.analysis.explain.checks import WaitChecks
 from k8slab.analysis.explain.reporter import WaitTables
 from k8slab.analysis.jobs.share_curves import ShareCurves
 from k8slab.analysis.runtime.input_summary import InputSummary
@@ -110,6 +111,8 @@ class SavedRun(SavedExplanations, Run):
         # Earlier releases did not save the causes of waits.
         has_causes = self._attributes.get("has_wait_tables", False)
         self.wait_tables = WaitTables(*map(frames.pop, WaitTables._fields)) if has_causes else None
+        checks = self._attributes.get("wait_checks")
+        self.wait_checks = None if checks is None else WaitChecks(**checks)
         self.waiting_kind = self._attributes.get("waiting_kind", "pod")
         self.frames = _SavedFrames(frames)
         if self._attributes["share_curves"] is not None:

@@ -91,6 +91,7 @@ def write_run(run: Run, output: OutputFolder, suffix: str) -> dict[str, Path]:
         nodes_text=run.nodes_text(),
         notices=[asdict(notice) for notice in run.notices],
         input_summary=run.input_summary._asdict(),
+        **({} if run.wait_checks is None else {"wait_checks": run.wait_checks._asdict()}),
         **({"custom_metrics": run.custom_metrics} if run.custom_metrics else {}),
         **({"custom_sections": run.custom_sections} if run.custom_sections else {}),
     )

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from dataclasses import replace
+from typing import Final
 
 import numpy as np
 
+from k8slab.datasets import Cluster, Workload
+from k8slab.domain.arrays import Ints
 from k8slab.experiments.scheduling.placement import NODES_GIVEN, Placement
 from k8slab.policies import FILTERS, Policy
-
-if TYPE_CHECKING:
-    from k8slab.datasets import Cluster, Workload
 
 CURRENT: Final = "current placement"
 
@@ -24,5 +24,16 @@ def current_placement(cluster: Cluster, workload: Workload) -> Placement | None:
     running = current.codes >= 0
     if not running.any() or (rows[running] < 0).any():
         return None
+    return _given(cluster, workload, rows)
+
+
+def bound_placement(cluster: Cluster) -> Placement:
+    """Return a placement whose workload is the cluster's bound pods, so that they define what is stranded."""
+    nodes = replace(cluster, bound=None, bound_node=cluster.bound_node[:0])
+    pods = Workload.synthetic(1).take([]) if cluster.bound is None else cluster.bound
+    return _given(nodes, pods, cluster.bound_node)
+
+
+def _given(cluster: Cluster, workload: Workload, rows: Ints) -> Placement:
     policy = Policy(CURRENT, "The nodes on which the pods run in the input.", FILTERS, ())
     return Placement(cluster, workload, policy, 0, policy.ties, None, rows, "stepwise", 0.0, path_reason=NODES_GIVEN)

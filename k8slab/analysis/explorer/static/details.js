@@ -1,8 +1,7 @@
-// The contents of tooltips, and of the column beside each panel.
+// The contents of tooltips, and the details of the selected pod.
 "use strict";
 
 const MAX_LISTED_EVENTS = 6;
-const MAX_LISTED_PODS = 50;
 
 function heading(text) {
   return element("h3", "", text);
@@ -76,6 +75,41 @@ function waitText(view, { waits, end }, row) {
   return waits.end[row] < end ? text : `${text}, until the run ended`;
 }
 
+/** Return the result of `causeShares` as pairs for `facts`. */
+function shareFacts({ causes }, shares) {
+  const prefix = causes.samples > 0 ? "≈ " : "";
+  const text = (share) => (share < 0.01 ? "< 1 %" : `${prefix}${formatPercent(share)}`);
+  return shares.map(({ cause, share }) => [causeEntry(cause), text(share)]);
+}
+
+function waitDetails(view, variant, wait, at) {
+  const { waits, pods } = variant;
+  const pod = waits.pod[wait];
+  const periods = variant.periodsOf(wait);
+  const period = periods.findLast(({ start }) => start <= at) ?? periods[0];
+  const label = variant.causes.samples > 0 ? "Cause (sampled)" : "Cause";
+  return [
+    heading(pods.name[pod]),
+    element("p", "", `${view.axis.position(waits.start[wait])}: ${waitText(view, variant, wait)}`),
+    facts([[label, period ? causeEntry(view.causes.get(period.cause)) : ""], ...podFacts(view, variant, pod)]),
+  ];
+}
+
+/** Return why a pod waited: the evidence if its wait is among the longest, or else the causes that were found. */
+function podCauses(view, variant, pod) {
+  const { longest, samples } = variant.causes;
+  const because = (name, prefix) => {
+    const cause = view.causes.get(name);
+    return element("p", "", prefix, causeEntry(cause), cause.meaning ? ` (${cause.meaning})` : "");
+  };
+  const row = variant.longestRowOf(pod);
+  if (row >= 0) return [because(longest.cause[row], "Main cause: "), note(longest.detail[row])];
+  if (!view.hasTime || variant.waitsOfPod[pod].length === 0) return [];
+  const names = new Set(variant.waitsOfPod[pod].flatMap((wait) => variant.periodsOf(wait)).map(({ cause }) => cause));
+  if (names.size === 0) return [note("The cause of this wait was not checked.")];
+  return [...names].map((name) => because(name, samples > 0 ? "Cause at a sampled moment: " : "Cause: "));
+}
+
 /** Return a pod's waits and stays in time order, followed by its attributes. */
 function podDetails(view, variant, pod) {
   const { stays, waits, pods, nodes } = variant;
@@ -90,7 +124,7 @@ function podDetails(view, variant, pod) {
   return [
     heading(pods.name[pod]),
     ...history.map(({ at, text }) => element("p", "", element("span", "faint", `${view.axis.position(at)}: `), text)),
-    note(`For the reasons, call explain(${JSON.stringify(pods.name[pod])}).`),
+    ...podCauses(view, variant, pod),
     facts(podFacts(view, variant, pod)),
   ];
 }
@@ -127,50 +161,4 @@ function eventDetails(view, { events, nodes }, rows) {
   });
   if (rows.length > lines.length) lines.push(note(`and ${formatNumber(rows.length - lines.length)} more`));
   return lines;
-}
-
-/** Return the column beside a panel: the selected pod, the load at the cursor, and the pods that wait. */
-function cursorDetails(view, panel) {
-  const { variant, selectedPod } = panel;
-  const sections = selectedPod === null ? [] : [podDetails(view, variant, selectedPod)];
-  if (view.cursor > variant.end) sections.push([note(`This run ended at ${view.axis.position(variant.end)}.`)]);
-  else sections.push(clusterDetails(view, variant), pendingList(view, panel));
-  return sections.map((content) => element("div", "", ...content));
-}
-
-function clusterDetails(view, variant) {
-  const { cursor, axis } = view;
-  const loads = view.resources.map((_, position) => variant.load(variant.nodes.name.keys(), position, cursor));
-  const shares = view.resources.map(({ name, countsPods }, position) => {
-    const { requested, capacity } = loads[position];
-    if (countsPods) return ["Bound pods", formatNumber(Math.round(requested))];
-    return [`${name} requested`, capacity > 0 ? formatPercent(requested / capacity) : ""];
-  });
-  const conditions = [...variant.nodes.name.keys()].map((node) => variant.conditionsAt(node, cursor));
-  const affected = Object.entries(KINDS).map(([kind, { nodes }]) => {
-    const count = conditions.filter((rows) => rows.some((row) => variant.conditions.kind[row] === kind)).length;
-    return [nodes, count > 0 ? formatNumber(count) : ""];
-  });
-  const summary = facts([["Nodes", formatNumber(loads[0].nodes)], ...affected, ...shares]);
-  return [heading(`${variant.aggregated ? "Means around" : "At"} ${axis.position(cursor)}`), summary];
-}
-
-function pendingList(view, panel) {
-  const { pods, waits, pending, aggregated } = panel.variant;
-  const { cursor, axis, resource } = view;
-  if (aggregated) return [heading(`${axis.pending}: up to ${formatNumber(valueAt(pending, cursor))}`)];
-  const rows = panel.variant.waitsAt(cursor);
-  const items = rows.slice(0, MAX_LISTED_PODS).map((row) => {
-    const pod = waits.pod[row];
-    const request = pods.requests[resource][pod];
-    const summary = request > 0 ? [formatAmount(request, view.resources[resource])] : [];
-    if (view.hasTime) summary.push(formatDuration(cursor - waits.start[row], 1).split(" ", 2).join(" "));
-    const name = element("span", "", element("bdi", "", pods.name[pod]));
-    const item = element("button", "item", name, element("span", "faint", summary.join(", ")));
-    item.title = pods.name[pod];
-    item.addEventListener("click", () => view.select(panel, pod));
-    return item;
-  });
-  if (rows.length > items.length) items.push(note(`and ${formatNumber(rows.length - items.length)} more`));
-  return [heading(`${axis.pending}: ${formatNumber(rows.length)}`), ...items];
 }

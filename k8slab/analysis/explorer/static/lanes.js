@@ -6,7 +6,6 @@ const MAX_DRAWN_WAITS = 200;
 const BIN_PIXELS = 4;
 const MIN_LEVELS = 20;
 const MIN_LABEL_PIXELS = 11;
-const CHARACTER_PIXELS = 6.2;
 const DIMMED_ALPHA = 0.33;
 
 class Lanes {
@@ -21,13 +20,7 @@ class Lanes {
     this.background = new BoxLayer(this.plot);
     this.bars = new BoxLayer(this.plot);
     this.conditions = new BoxLayer(this.plot);
-    this.labels = new Layer(this.plot, Bokeh.Text, ["x", "y", "text"], {
-      x_offset: 4,
-      text_baseline: "middle",
-      text_color: LABEL_COLOR,
-      text_font: { value: FONT },
-      text_font_size: "10px",
-    });
+    this.labels = new LabelLayer(this.plot, LABEL_COLOR);
     this.events = new EventLayer(this.plot);
     this.showsPods = true;
   }
@@ -112,15 +105,8 @@ class Lanes {
       if (bar.end === stays.end[bar.stay]) interval.end -= Math.min(width / 6, 1) * scale.perPixel;
       rows.top += Math.min(height / 6, 1);
       this.bars.box(interval, rows, coloring.color(pods, pod), isDimmed ? DIMMED_ALPHA : 1);
-      if (height >= MIN_LABEL_PIXELS && !isDimmed) this.drawLabel(pods.name[pod], interval.start, rows, width);
+      if (height >= MIN_LABEL_PIXELS && !isDimmed) this.labels.label(pods.name[pod], interval.start, rows, width);
     }
-  }
-
-  drawLabel(name, start, rows, width) {
-    const room = Math.floor((width - 6) / CHARACTER_PIXELS);
-    if (room < Math.min(name.length, 6)) return;
-    const text = name.length > room ? `${name.slice(0, room - 1)}…` : name;
-    this.labels.add({ x: start, y: (rows.top + rows.bottom) / 2 + 0.5, text });
   }
 
   /** Draw the mean requested share of a band's nodes: as a height, or if the bands are thin as a shade. */

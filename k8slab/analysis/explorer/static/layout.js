@@ -60,19 +60,36 @@ function stackBars(variant, node, resource) {
   return stack;
 }
 
-/** Return the groups of the nodes that have a resource and exist within the window, each with its sorted nodes. */
-function groupNodes(variant, resource, grouping, window) {
-  const { nodes } = variant;
+/** The orders of the rows. Each gives a node's score within a range, and the highest comes first. */
+const ROW_ORDERS = {
+  presence: (variant, node, _, range) => lengthWithin(variant.nodes, node, range),
+  requests: requestedWithin,
+  age: () => 0,
+};
+
+/**
+ * Return the groups of the nodes that have a resource and exist within a range, each with its sorted nodes. The nodes
+ * in the set `kept` are included even if they do not exist then.
+ */
+function groupNodes(variant, { resource, grouping, order, range, kept }) {
+  const { nodes, nameRank, conditions, conditionsOfNode } = variant;
   const groups = new Map();
+  const scores = new Map();
+  // A node that boots has a condition before it joins.
+  const isInView = (node) =>
+    overlaps(nodes, node, range) || conditionsOfNode[node].some((row) => overlaps(conditions, row, range));
   for (const node of nodes.name.keys()) {
-    if (variant.capacity[resource][node] === 0 || !overlaps(nodes, node, window)) continue;
+    if (variant.capacity[resource][node] === 0 || !(isInView(node) || kept?.has(node))) continue;
     const name = grouping ? nodes[grouping][node] || `no ${grouping}` : "";
     if (!groups.has(name)) groups.set(name, []);
     groups.get(name).push(node);
+    scores.set(node, ROW_ORDERS[order](variant, node, resource, range));
   }
-  const order = (first, second) =>
-    nodes.start[first] - nodes.start[second] || NAME_ORDER(nodes.name[first], nodes.name[second]);
-  return [...groups.keys()].sort(NAME_ORDER).map((name) => ({ name, nodes: groups.get(name).sort(order) }));
+  const compare = (first, second) =>
+    scores.get(second) - scores.get(first) ||
+    nodes.start[first] - nodes.start[second] ||
+    nameRank.get(first) - nameRank.get(second);
+  return [...groups.keys()].sort(NAME_ORDER).map((name) => ({ name, nodes: groups.get(name).sort(compare) }));
 }
 
 /**

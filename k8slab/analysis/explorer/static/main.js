@@ -5,6 +5,11 @@ const DEFAULT_LANE_PIXELS = 24;
 const MAX_DEFAULT_GROUPS = 6;
 const MAX_LAYOUT_PIXELS = 1e7;
 const PLAY_SECONDS = 15;
+// The rows are sorted again when the range has not changed for this long, so that they keep still during a drag.
+const SETTLE_MS = 250;
+const PAN_SHARE = 0.2;
+const SCROLL_SHARE = 0.25;
+const KEY_ZOOM_FACTOR = 1.5;
 // The parts of the page that can be out of date. Each also needs the parts that are numbered below it.
 const Stale = { NOTHING: 0, CURSOR: 1, RANGE: 2, LAYOUT: 3 };
 
@@ -14,22 +19,28 @@ class View {
     this.hasTime = data.axis === "time";
     this.window = data.window;
     this.resources = data.resources;
+    this.causes = coloredCauses(data.causes);
+    this.unchecked = { name: data.unchecked, meaning: "", color: UNCHECKED_COLOR };
     this.variants = data.variants.map((variant) => new Variant(variant));
     if (this.variants.length > 1) {
       this.variants.forEach((variant, position) => (variant.color = PALETTE[position % PALETTE.length]));
     }
     this.kinds = Object.keys(KINDS).filter((kind) => this.variants.some(({ events }) => events.kind.includes(kind)));
-    this.sameNodes = new Set(this.variants.map(({ nodes }) => JSON.stringify(nodes.name))).size === 1;
+    this.sameNodes = new Set(this.variants.map(({ nodes }) => JSON.stringify(nodes))).size === 1;
     const { start, end } = this.window;
     const smallestSpan = Math.min(this.axis.smallestSpan, end - start);
     this.range = new Bokeh.Range1d({ start, end, bounds: [start, end], min_interval: smallestSpan });
     this.ticker = new Bokeh.FixedTicker({ ticks: [] });
     this.resource = 0;
+    // The name of the workload whose tracks are shown, or null.
+    this.workload = this.variants.flatMap(({ workloads }) => workloads).find(({ desired }) => desired)?.name ?? null;
     // The height of an average lane: null for the default, and 0 to fit all nodes.
     this.lanePixels = null;
     this.cursor = this.hasTime ? this.busiestTime() : end;
     this.matches = [];
     this.nextMatch = 0;
+    // The matches to scroll to after the next layout.
+    this.revealed = [];
     this.stale = Stale.NOTHING;
     this.isPlaying = false;
     this.overview = new Overview(this);
@@ -40,6 +51,8 @@ class View {
   async start() {
     document.querySelector("main").append(...this.panels.map(({ root }) => root));
     this.connectControls();
+    this.connectWorkloads();
+    this.connectKeys();
     this.recolor();
     watchTheme((theme) => {
       this.theme = theme;
@@ -48,11 +61,15 @@ class View {
     this.draw();
     const containers = new Map([this.overview, this.axisRow].map(({ plot, container }) => [plot, container]));
     for (const panel of this.panels) {
-      containers.set(panel.strip, panel.part(".strip"));
+      containers.set(panel.strip.plot, panel.part(".strip"));
       containers.set(panel.lanes.plot, panel.part(".lanes"));
     }
     await showPlots(containers);
-    this.range.change.connect(() => this.invalidate(Stale.RANGE));
+    this.range.change.connect(() => {
+      this.invalidate(Stale.RANGE);
+      clearTimeout(this.settleTimer);
+      this.settleTimer = setTimeout(() => this.invalidate(Stale.LAYOUT), SETTLE_MS);
+    });
     new ResizeObserver(() => this.invalidate(Stale.LAYOUT)).observe(this.panels[0].part(".lanes"));
   }
 
@@ -83,9 +100,10 @@ class View {
     });
     on("color", "change", () => this.recolor());
     on("group", "change", () => this.invalidate(Stale.LAYOUT));
+    on("order", "change", () => this.invalidate(Stale.LAYOUT));
     on("zoom-in", "click", () => this.zoom(0.5));
     on("zoom-out", "click", () => this.zoom(2));
-    on("zoom-all", "click", () => this.range.setv(this.window));
+    on("zoom-all", "click", () => this.zoom(Infinity));
     on("rows-taller", "click", () => this.resizeLanes(this.drawnLanePixels * 1.6));
     on("rows-lower", "click", () => this.resizeLanes(this.drawnLanePixels / 1.6));
     on("rows-all", "click", () => this.resizeLanes(0));
@@ -93,10 +111,48 @@ class View {
     on("play", "click", () => this.setPlaying(!this.isPlaying));
     on("search", "input", () => this.search(byId("search").value.trim()));
     on("search", "keydown", ({ key }) => key === "Enter" && this.showNextMatch());
-    on("longest", "click", () => this.showLongestWait());
+    on("longest", "click", () => this.showLongestWait(this.panels));
     on("fullscreen", "click", () =>
       document.fullscreenElement ? document.exitFullscreen() : document.documentElement.requestFullscreen(),
     );
+  }
+
+  connectWorkloads() {
+    const select = byId("workload");
+    const names = [...new Set(this.variants.flatMap(({ workloads }) => workloads.map(({ name }) => name)))];
+    select.parentElement.hidden = names.length === 0;
+    select.append(...names.map((name) => element("option", "", name)));
+    select.selectedIndex = names.indexOf(this.workload) + 1;
+    const omitted = Math.max(...this.variants.map(({ workloads, workloadCount }) => workloadCount - workloads.length));
+    if (omitted > 0) {
+      select.append(element("option", "", `${counted(omitted, "less active workload")} not included`));
+      select.lastChild.disabled = true;
+    }
+    select.addEventListener("change", () => {
+      this.workload = names[select.selectedIndex - 1] ?? null;
+      this.invalidate(Stale.LAYOUT);
+    });
+  }
+
+  connectKeys() {
+    const bindings = [
+      { keys: ["+", "=", "w"], act: () => this.zoom(1 / KEY_ZOOM_FACTOR) },
+      { keys: ["-", "s"], act: () => this.zoom(KEY_ZOOM_FACTOR) },
+      { keys: ["0"], act: () => this.zoom(Infinity) },
+      { keys: ["arrowleft", "a"], act: () => this.pan(-PAN_SHARE) },
+      { keys: ["arrowright", "d"], act: () => this.pan(PAN_SHARE) },
+      { keys: ["arrowup"], act: () => this.scrollRows(-SCROLL_SHARE) },
+      { keys: ["arrowdown"], act: () => this.scrollRows(SCROLL_SHARE) },
+      { keys: ["escape"], act: () => this.select(this.panels[0], null) },
+    ];
+    document.addEventListener("keydown", (event) => {
+      const key = event.key.toLowerCase();
+      const isForControl = event.target.matches(key.startsWith("arrow") ? "input, select" : "#search, select");
+      const binding = bindings.find(({ keys }) => keys.includes(key));
+      if (binding === undefined || isForControl || event.ctrlKey || event.metaKey || event.altKey) return;
+      event.preventDefault();
+      binding.act();
+    });
   }
 
   // Drawing
@@ -110,16 +166,15 @@ class View {
     this.scale = new Scale(this.range, this.axisRow.container.clientWidth);
     // Intervals exclude their end, so the cursor stops just before it.
     this.cursor = clamp(this.cursor, this.scale.start, this.scale.end - this.scale.perPixel / 1000);
+    // The tracks come first, because their height determines that of the lanes.
+    if (this.stale >= Stale.RANGE) this.panels.forEach((panel) => panel.strip.draw());
     if (this.stale >= Stale.LAYOUT) {
       this.overview.draw();
       this.arrangeLanes();
     }
     if (this.stale >= Stale.RANGE) {
-      const pending = this.variants.map((variant) => peaksByPixel(variant.pending, this.scale, variant.end));
-      const highest = Math.max(0, ...pending.flat().map(({ value }) => value));
       this.axisRow.draw();
-      this.panels.forEach((panel, position) => panel.drawStrip(pending[position], highest));
-      this.panels.forEach((panel) => panel.drawLanes());
+      this.panels.forEach((panel) => panel.drawRange());
     }
     this.panels.forEach((panel) => panel.drawCursor());
     Object.assign(byId("slider"), { min: this.scale.start, max: this.scale.end, value: this.cursor });
@@ -130,9 +185,9 @@ class View {
   /** Lay out the lanes of all panels on one scale, which is at least large enough to fill the fullest panel. */
   arrangeLanes() {
     const grouping = byId("group").value;
-    const groups = this.variants.map((variant) => groupNodes(variant, this.resource, grouping, this.window));
+    const choice = { resource: this.resource, grouping, order: byId("order").value, range: this.scale };
+    const groups = this.panels.map(({ variant, found }) => groupNodes(variant, { ...choice, kept: found?.nodes }));
     const nodes = groups.map((list) => list.flatMap((group) => group.nodes));
-    const sum = (values) => values.reduce((total, value) => total + value, 0);
     const totals = this.variants.map(({ capacity }, at) => sum(nodes[at].map((node) => capacity[this.resource][node])));
     const fitting = this.panels.map(({ height }, at) => {
       const headings = grouping ? groups[at].length * GROUP_PIXELS : 0;
@@ -143,6 +198,7 @@ class View {
     const pixelsPerUnit = clamp(wanted, Math.min(...fitting), MAX_LAYOUT_PIXELS / Math.max(...totals));
     this.drawnLanePixels = pixelsPerUnit * meanCapacity;
     this.panels.forEach((panel, at) => panel.arrange(groups[at], pixelsPerUnit));
+    for (const match of this.revealed.splice(0)) this.reveal(match);
   }
 
   recolor() {
@@ -161,8 +217,20 @@ class View {
       const { name } = this.resources[this.resource];
       entries.push(element("span", "faint", `Not shown: ${counted(lacking, "node")} without ${name}`));
     }
-    byId("legend").replaceChildren(...entries);
+    const causes = this.causeLegend();
+    if (causes.length > 0 && entries.length > 0) causes.push(element("b", "", "Pods:"));
+    byId("legend").replaceChildren(...causes, ...entries);
     this.invalidate(Stale.LAYOUT);
+  }
+
+  causeLegend() {
+    const explained = this.variants.filter(({ hasCauses }) => hasCauses);
+    if (explained.length === 0) return [];
+    const samples = Math.max(...explained.map(({ causes }) => causes.samples));
+    const hasUnchecked = samples > 0 || explained.some(({ causes }) => this.unchecked.name in causes.pending);
+    const title = samples > 0 ? `Waits, estimated from ${formatNumber(samples)} moments:` : "Waits:";
+    const causes = [...this.causes.values(), ...(hasUnchecked ? [this.unchecked] : [])];
+    return [element("b", "", title), ...causes.map(causeEntry)];
   }
 
   // Navigation
@@ -172,10 +240,24 @@ class View {
     const span = clamp(length, this.range.min_interval, this.window.end - this.window.start);
     const start = clamp(middle - span / 2, this.window.start, this.window.end - span);
     this.range.setv({ start, end: start + span });
+    this.invalidate(Stale.LAYOUT);
   }
 
   zoom(factor) {
     this.showSpan(this.cursor, (this.range.end - this.range.start) * factor);
+  }
+
+  /** Move the range and the cursor by a share of the range's length. */
+  pan(share) {
+    const { start, end } = this.range;
+    this.showSpan((start + end) / 2 + share * (end - start), end - start);
+    this.cursor += this.range.start - start;
+  }
+
+  scrollRows(share) {
+    // Panels can follow each other, so all positions are computed before any of them moves.
+    const tops = this.panels.map((panel) => panel.rows.end + share * panel.height);
+    this.panels.forEach((panel, position) => panel.scrollTo(tops[position]));
   }
 
   resizeLanes(pixels) {
@@ -228,13 +310,13 @@ class View {
       counts.pod = Math.max(counts.pod, pods.length);
       counts.node = Math.max(counts.node, nodes.length);
       const matches = [...nodes.map((node) => ({ panel, node })), ...pods.map((pod) => ({ panel, pod }))];
-      if (matches.length > 0) this.reveal(matches[0]);
+      if (matches.length > 0) this.revealed.push(matches[0]);
       if (this.matches.length === 0) this.matches = matches;
     }
     const parts = Object.entries(counts).flatMap(([noun, count]) => (count ? [counted(count, noun)] : []));
     const nothing = this.variants.some(({ aggregated }) => aggregated) ? "No node; pods are aggregated" : "No match";
     byId("matches").textContent = text ? parts.join(", ") || nothing : "";
-    this.invalidate(Stale.RANGE);
+    this.invalidate(Stale.LAYOUT);
   }
 
   reveal({ panel, node, pod }) {
@@ -248,9 +330,9 @@ class View {
     byId("matches").textContent = `${formatNumber(this.nextMatch + 1)} of ${formatNumber(this.matches.length)}`;
     this.nextMatch = (this.nextMatch + 1) % this.matches.length;
     match.panel.selectedPod = match.pod ?? null;
-    this.reveal(match);
+    this.revealed.push(match);
     if (match.pod !== undefined) this.showInterval(match.panel.variant.lifetime(match.pod));
-    this.invalidate(Stale.RANGE);
+    this.invalidate(Stale.LAYOUT);
   }
 
   showInterval({ start, end }) {
@@ -265,22 +347,27 @@ class View {
     this.search(byId("search").value);
     if (pod === null) return;
     panel.selectedPod = pod;
+    panel.part("aside").scrollTop = 0;
+    this.revealed.push({ panel, pod });
     for (const { variant, found } of job[pod] ? this.panels : []) {
       variant.pods.job.forEach((other, row) => other === job[pod] && found.pods.add(row));
     }
   }
 
-  showLongestWait() {
+  /** Select and show the longest wait in some panels, of one pod or by default of any. */
+  showLongestWait(panels, onlyPod = null) {
     let longest = { length: -1 };
-    for (const panel of this.panels) {
+    for (const panel of panels) {
       const { waits } = panel.variant;
       waits.pod.forEach((pod, row) => {
+        if (onlyPod !== null && pod !== onlyPod) return;
         const length = waits.end[row] - waits.start[row];
         if (length > longest.length) longest = { length, panel, pod, start: waits.start[row], end: waits.end[row] };
       });
     }
-    this.select(longest.panel, longest.pod);
-    this.showInterval(longest);
+    // The waits of a pod may lie outside the window.
+    this.select(longest.panel ?? panels[0], longest.pod ?? onlyPod);
+    if (longest.panel) this.showInterval(longest);
   }
 }
 

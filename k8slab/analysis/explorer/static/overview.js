@@ -30,12 +30,12 @@ class Overview {
       const peaks = variants.map((variant) =>
         variant[track.key] ? peaksByPixel(variant[track.key], this.scale, variant.end) : [],
       );
-      const highest = Math.max(0, ...peaks.flat().map(({ value }) => value));
+      const highest = highestValue(peaks.flat());
       const rows = { top: number * TRACK_PIXELS + 4, bottom: (number + 1) * TRACK_PIXELS };
       peaks.forEach((intervals, position) => {
         drawCounter(this.boxes, this.scale, intervals, rows, highest, variants[position].color ?? theme[track.color]);
       });
-      return trackLabel(TRACK_PIXELS, track.name, `max ${formatNumber(highest < 10 ? highest : Math.round(highest))}`);
+      return trackLabel(TRACK_PIXELS, track.name, `max ${formatRounded(highest)}`);
     });
     document.querySelector("#overview .labels").replaceChildren(...labels);
     this.boxes.show();

@@ -1,12 +1,9 @@
-// The panel of one run: pending pods and events, the names of the nodes, their lanes, and the details at the cursor.
+// The panel of one run: its tracks, the names of the nodes, their lanes, and the details at the cursor.
 "use strict";
 
-const PENDING_PIXELS = 30;
-const EVENT_PIXELS = 14;
 const NAME_PIXELS = 13;
 const MIN_NAMED_LANE_PIXELS = 5;
 const MAX_GAUGE_PIXELS = 8;
-const EVENT_REACH_PIXELS = 5;
 const CLICK_REACH_PIXELS = 4;
 
 function positioned(child, top, height) {
@@ -26,10 +23,8 @@ class Panel {
     this.selectedPod = null;
     this.rows = pixelRange(1);
     this.lanes = new Lanes(view, this);
-    this.strip = barePlot(view.range, pixelRange(PENDING_PIXELS + view.kinds.length * EVENT_PIXELS));
-    addNavigation(this.strip, "width");
-    this.pendingLayer = new BoxLayer(this.strip);
-    this.eventLayer = new EventLayer(this.strip);
+    this.strip = new Strip(view, this);
+    this.longestWaits = sidebarSection("longest", longestWaitList(view, this));
     if (variant.color) this.part("h2").append(legendEntry({ label: variant.name, color: variant.color }));
     else this.part("h2").hidden = true;
     this.listen();
@@ -44,14 +39,14 @@ class Panel {
       if (Math.abs(this.names.scrollTop - this.rows.end) >= 1) this.scrollTo(this.names.scrollTop);
     });
     this.rows.change.connect(() => this.view.followScroll(this));
-    attachTooltip(this.part(".strip"), (point) => this.describeStrip(point));
+    attachTooltip(this.part(".strip"), (point) => this.strip.describe(point));
     attachTooltip(this.part(".lanes"), (point) => this.describeLanes(point));
     attachTooltip(this.names, ({ y }) => {
       const lane = this.laneAt(y);
       return lane ? nodeDetails(this.view, this.variant, lane.node, this.view.cursor) : [];
     });
     this.part(".lanes").addEventListener("pointerleave", () => this.outline(null));
-    this.onClick(this.part(".strip"), () => {});
+    this.onClick(this.part(".strip"), (point) => this.strip.click(point));
     this.onClick(this.part(".lanes"), (point) => this.view.select(this, this.podAt(point)));
   }
 
@@ -121,32 +116,10 @@ class Panel {
 
   // Drawing
 
-  /** Draw the pending pods, on a scale that ends at `highest`, and one row for each kind of event. */
-  drawStrip(pending, highest) {
-    const { scale, theme, kinds, axis } = this.view;
-    const { events } = this.variant;
-    drawCounter(this.pendingLayer, scale, pending, { top: 4, bottom: PENDING_PIXELS }, highest, theme.pending);
-    const counts = kinds.map(() => 0);
-    events.at.forEach((at, row) => {
-      if (at < scale.start || at > scale.end) return;
-      const position = kinds.indexOf(events.kind[row]);
-      counts[position] += 1;
-      this.eventLayer.mark(events.kind[row], at, PENDING_PIXELS + (position + 0.5) * EVENT_PIXELS, scale, theme);
-    });
-    this.pendingLayer.show();
-    this.eventLayer.show();
-    const peak = Math.max(0, ...pending.map(({ value }) => value));
-    const labels = kinds.map((kind, position) => {
-      const symbol = element("span", "", `${KINDS[kind].symbol} `);
-      symbol.style.color = theme[kind];
-      return trackLabel(EVENT_PIXELS, element("small", "", symbol, KINDS[kind].label), formatNumber(counts[position]));
-    });
-    const pendingLabel = trackLabel(PENDING_PIXELS, axis.pending, `max ${formatNumber(peak)}`);
-    this.part(".labels").replaceChildren(pendingLabel, ...labels);
-  }
-
-  drawLanes() {
-    const notice = this.lanes.draw() || (this.layout.lanes.length ? "" : "No node has this resource.");
+  /** Draw what depends on the range in view, except for the tracks. */
+  drawRange() {
+    this.totals = sidebarSection("totals", totalsInView(this.view, this.variant));
+    const notice = this.lanes.draw() || (this.layout.lanes.length ? "" : "No node in view has this resource.");
     this.part(".hint").textContent = notice;
     this.part(".hint").hidden = !notice;
     this.names.scrollTop = this.rows.end;
@@ -169,7 +142,7 @@ class Panel {
       gauges.push(gauge);
     }
     this.names.firstElementChild.replaceChildren(...this.nameElements(), ...gauges);
-    this.part("aside").replaceChildren(...cursorDetails(this.view, this));
+    this.part("aside").replaceChildren(...sidebar(this.view, this));
   }
 
   visibleMiddle({ top, bottom }) {
@@ -210,24 +183,6 @@ class Panel {
 
   // Tooltips
 
-  eventsNear(rows, at) {
-    const reach = EVENT_REACH_PIXELS * this.view.scale.perPixel;
-    return rows.filter((row) => Math.abs(this.variant.events.at[row] - at) <= reach);
-  }
-
-  describeStrip({ x, y }) {
-    const { scale, axis, kinds } = this.view;
-    const { pending, events } = this.variant;
-    const at = scale.position(x);
-    if (y < PENDING_PIXELS) {
-      const count = peakBetween(pending, at, at + scale.perPixel);
-      return [heading(`At ${axis.position(at)}`), facts([[axis.pending, formatNumber(count)]])];
-    }
-    const kind = kinds[Math.floor((y - PENDING_PIXELS) / EVENT_PIXELS)];
-    const rows = [...events.at.keys()].filter((row) => events.kind[row] === kind);
-    return eventDetails(this.view, this.variant, this.eventsNear(rows, at));
-  }
-
   describeLanes({ x, y }) {
     const { view, variant } = this;
     const at = view.scale.position(x);
@@ -235,7 +190,7 @@ class Panel {
     const bar = lane ? this.lanes.barAt(lane, at, y + this.rows.end) : null;
     this.outline(bar);
     if (!lane) return [];
-    const events = eventDetails(view, variant, this.eventsNear(variant.eventsOfNode[lane.node], at));
+    const events = eventDetails(view, variant, eventsNear(view, variant, variant.eventsOfNode[lane.node], at));
     if (bar === null) return [...nodeDetails(view, variant, lane.node, at), ...events];
     return [...stayDetails(view, variant, bar.stay), ...conditionDetails(view, variant, lane.node, at), ...events];
   }

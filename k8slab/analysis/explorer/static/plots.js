@@ -3,6 +3,7 @@
 
 const FONT = "system-ui, Helvetica, Arial, sans-serif";
 const PIXELS_PER_TICK = 84;
+const CHARACTER_PIXELS = 6.2;
 const LONG_PRESS_MS = 60000;
 
 /** One glyph with its data. `add` collects rows, and `show` replaces the drawn ones by them. */
@@ -40,6 +41,26 @@ class BoxLayer extends Layer {
   /** Add a rectangle that spans an interval, with `start` and `end`, and pixel rows, with `top` and `bottom`. */
   box({ start, end }, { top, bottom }, color, alpha = 1) {
     this.add({ left: start, right: end, top, bottom, fill_color: color, fill_alpha: alpha });
+  }
+}
+
+class LabelLayer extends Layer {
+  constructor(plot, color) {
+    super(plot, Bokeh.Text, ["x", "y", "text"], {
+      x_offset: 4,
+      text_baseline: "middle",
+      text_color: color,
+      text_font: { value: FONT },
+      text_font_size: "10px",
+    });
+  }
+
+  /** Add as much of a name as fits into a bar that is `width` pixels wide. */
+  label(name, start, rows, width) {
+    const room = Math.floor((width - 6) / CHARACTER_PIXELS);
+    if (room < Math.min(name.length, 6)) return;
+    const text = name.length > room ? `${name.slice(0, room - 1)}…` : name;
+    this.add({ x: start, y: (rows.top + rows.bottom) / 2 + 0.5, text });
   }
 }
 
@@ -159,14 +180,14 @@ function peaksByPixel(steps, scale, end) {
 }
 
 /** Draw `peaksByPixel` as an area with a line on top. A value of `highest` reaches the top of the rows. */
-function drawCounter(layer, scale, intervals, rows, highest, color) {
+function drawCounter(layer, scale, intervals, rows, highest, color, areaAlpha = 0.25) {
   let previousTop = null;
   for (const interval of intervals) {
     const height = interval.value > 0 ? Math.max((interval.value / highest) * (rows.bottom - rows.top), 1.5) : 0;
     const top = rows.bottom - height;
     const step = { top: Math.min(top, previousTop ?? top), bottom: Math.max(top, previousTop ?? top) };
     layer.box({ start: interval.start, end: interval.start + scale.perPixel }, step, color);
-    layer.box(interval, { top, bottom: rows.bottom }, color, 0.25);
+    layer.box(interval, { top, bottom: rows.bottom }, color, areaAlpha);
     layer.box(interval, { top, bottom: Math.min(top + 1.25, rows.bottom) }, color);
     previousTop = top;
   }

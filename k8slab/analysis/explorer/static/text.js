@@ -1,7 +1,8 @@
 // Numbers and times as text, and DOM elements. Users' names enter the page only through `element`, as text nodes.
 "use strict";
 
-const DURATION_UNITS = [["d", 86400], ["h", 3600], ["m", 60], ["s", 1]];
+const HOUR_SECONDS = 3600;
+const DURATION_UNITS = [["d", 86400], ["h", HOUR_SECONDS], ["m", 60], ["s", 1]];
 const NUMBER_FORMAT = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
 const SMALL_NUMBER_FORMAT = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
 
@@ -22,6 +23,11 @@ function clamp(value, low, high) {
 
 function formatNumber(value) {
   return (Math.abs(value) < 1 ? SMALL_NUMBER_FORMAT : NUMBER_FORMAT).format(value);
+}
+
+/** Format a number, without decimals from 10 on. */
+function formatRounded(value) {
+  return formatNumber(value < 10 ? value : Math.round(value));
 }
 
 function formatPercent(share) {
@@ -50,6 +56,11 @@ function formatDuration(seconds, resolution = seconds < 60 ? 0.001 : 1) {
   return parts.join(" ") || "0s";
 }
 
+/** Format seconds with their two largest units. */
+function briefDuration(seconds, resolution) {
+  return formatDuration(seconds, resolution).split(" ", 2).join(" ");
+}
+
 function decimalSteps(first, last) {
   const steps = [];
   for (let power = first; power <= last; power++) steps.push(...[1, 2, 5].map((digit) => digit * 10 ** power));
@@ -60,6 +71,7 @@ function decimalSteps(first, last) {
 const AXES = {
   time: {
     pending: "Pending pods",
+    waits: "Waits",
     nodes: "Ready nodes",
     smallestSpan: 0.05,
     steps: [
@@ -71,6 +83,7 @@ const AXES = {
   },
   arrivals: {
     pending: "Unschedulable",
+    waits: "Without a node",
     nodes: "Nodes in use",
     smallestSpan: 1,
     steps: decimalSteps(0, 9),

@@ -47,11 +47,15 @@ class Variant {
   constructor(data) {
     Object.assign(this, data);
     const nodeCount = this.nodes.name.length;
+    const byName = [...this.nodes.name.keys()].sort((a, b) => NAME_ORDER(this.nodes.name[a], this.nodes.name[b]));
+    this.nameRank = new Map(byName.map((node, rank) => [node, rank]));
     this.staysOfNode = rowsByKey(this.stays.node, nodeCount);
     this.conditionsOfNode = rowsByKey(this.conditions.node, nodeCount);
     this.eventsOfNode = rowsByKey(this.events.node, nodeCount);
     this.staysOfPod = rowsByKey(this.stays.pod, this.pods.name.length);
     this.waitsOfPod = rowsByKey(this.waits.pod, this.pods.name.length);
+    this.periodsOfWait = rowsByKey(this.causes.periods.wait, this.waits.pod.length);
+    this.hasCauses = Object.keys(this.causes.pending).length > 0;
     this.stacks = this.capacity.map(() => new Map());
   }
 
@@ -74,6 +78,20 @@ class Variant {
       }
     }
     return load;
+  }
+
+  /** Return the `start`, `end` and `cause` of each part of a wait with one cause. An unchecked wait has none. */
+  periodsOf(wait) {
+    const { periods } = this.causes;
+    return this.periodsOfWait[wait].map((row) => ({ ...intervalOf(periods, row), cause: periods.cause[row] }));
+  }
+
+  /** Return the row of the longest waits that is about a pod or its job, or -1. */
+  longestRowOf(pod) {
+    const { longest, kind } = this.causes;
+    const { job, namespace } = this.pods;
+    const isSameJob = (other) => job[pod] !== "" && job[other] === job[pod] && namespace[other] === namespace[pod];
+    return longest.pod.findIndex((other) => other === pod || (kind === "job" && isSameJob(other)));
   }
 
   conditionsAt(node, at) {

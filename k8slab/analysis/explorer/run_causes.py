@@ -1,0 +1,115 @@
+"""The causes of a run's waits: of each wait, of all pending pods over time, and of the longest waits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explorer.timeline import UNCHECKED, Causes, Steps
+from k8slab.domain.arrays import Ints
+from k8slab.domain.instants import SECOND_NS
+
+if TYPE_CHECKING:
+    from k8slab.analysis.explain.checks import WaitChecks
+    from k8slab.analysis.runtime.record import RunRecord
+
+# The start of a wait is a difference of two times, and can have a rounding error of this size.
+_ROUNDING_S: Final = 1e-6
+# The number of consecutive sampled moments from which the shares of the causes at one time are estimated.
+_POOLED_MOMENTS: Final = 10
+
+
+def run_causes(run: RunRecord, waits: pd.DataFrame) -> Causes:
+    """Return the causes of `Timeline.waits`, as far as a loaded run has them."""
+    if run.wait_tables is None or waits.empty:
+        return Causes()
+    pods, checks = run.frames.pods, run.wait_checks
+    longest = _longest(run.wait_tables.longest_waits, pods, run.waiting_kind)
+    if checks is None:
+        return Causes(longest=longest, kind=run.waiting_kind)
+    periods = cause_periods(waits, checks, _units(pods, run.waiting_kind))
+    pending = estimated_pending(periods, waits) if checks.sampled else _counted_pending(periods, waits)
+    samples = len(checks.cause) if checks.sampled else 0
+    return Causes(_merged(periods), pending, longest, run.waiting_kind, samples)
+
+
+def _units(pods: pd.DataFrame, kind: str) -> Ints:
+    """Return a number for each pod that is equal for the pods that wait together."""
+    own = -1 - np.arange(len(pods))
+    if kind != "job":
+        return own
+    return np.where(pods["job"].isna(), own, pods.groupby(["namespace", "job"], dropna=False, observed=True).ngroup())
+
+
+def cause_periods(waits: pd.DataFrame, checks: WaitChecks, units: Ints) -> pd.DataFrame:
+    """Return one row for each check and each wait that it concerns: `wait`, `at`, `start`, `end` and `cause`.
+
+    A cause holds until the next check of that wait, and the first also holds from the start of the wait.
+    """
+    moments = pd.DataFrame(
+        {
+            "unit": units[np.array(checks.pod_row, dtype=np.int64)],
+            "at": np.array(checks.at_ns, dtype=np.int64) / SECOND_NS,
+            "cause": np.array(checks.cause, dtype=object),
+        }
+    )
+    pairs = waits.assign(wait=waits.index, unit=units[waits["pod"]]).merge(moments, on="unit")
+    pairs = pairs[(pairs["at"] >= pairs["start"] - _ROUNDING_S) & (pairs["at"] < pairs["end"])]
+    pairs = pairs.assign(at=np.maximum(pairs["at"], pairs["start"])).sort_values(["wait", "at"], ignore_index=True)
+    return pairs.assign(
+        start=pairs["at"].where(pairs["wait"].duplicated(), pairs["start"]),
+        end=pairs.groupby("wait")["at"].shift(-1).fillna(pairs["end"]),
+    )[["wait", "at", "start", "end", "cause"]]
+
+
+def _merged(periods: pd.DataFrame) -> pd.DataFrame:
+    """Join the consecutive periods of a wait that have the same cause."""
+    keys = periods[["wait", "cause"]]
+    is_first = (keys != keys.shift()).any(axis="columns")
+    return periods.groupby(is_first.cumsum()).agg({"wait": "first", "start": "first", "end": "last", "cause": "first"})
+
+
+def _counted_pending(periods: pd.DataFrame, waits: pd.DataFrame) -> dict[str, Steps]:
+    """Return the number of pending pods with each cause, if every change of the state was checked."""
+    pending = {str(cause): Steps.total(rows["start"], rows["end"]) for cause, rows in periods.groupby("cause")}
+    others = waits[~waits.index.isin(periods["wait"])]
+    if len(others):
+        pending[UNCHECKED] = Steps.total(others["start"], others["end"])
+    return pending
+
+
+def estimated_pending(periods: pd.DataFrame, waits: pd.DataFrame) -> dict[str, Steps]:
+    """Estimate the mean number of pending pods with each cause, in intervals that have several sampled moments.
+
+    No interval reaches across a time without pending pods, because the waits on its two sides may be unrelated.
+    """
+    if periods.empty:
+        return {}
+    total = Steps.total(waits["start"], waits["end"])
+    is_waiting = total.value > 0
+    switches = total.start[np.diff(is_waiting, prepend=False)]
+    edges = np.union1d(switches, np.unique(periods["at"])[_POOLED_MOMENTS::_POOLED_MOMENTS])
+    interval = edges.searchsorted(periods["at"], side="right") - 1
+    wait_per_row = (waits["end"] - waits["start"]).sum() / len(periods)
+    pooled = periods.assign(
+        start=edges[interval], end=edges[interval + 1], pods=wait_per_row / np.diff(edges)[interval]
+    )
+    return {
+        str(cause): Steps.total(rows["start"], rows["end"], rows["pods"]) for cause, rows in pooled.groupby("cause")
+    }
+
+
+def _longest(longest: pd.DataFrame, pods: pd.DataFrame, kind: str) -> pd.DataFrame:
+    """Add a pod to each of the longest waits, or -1. Names can repeat, so it is the one with the nearest wait time."""
+    names = pods["pod"].astype(object)
+    if kind == "job":
+        names = pods["job"].astype(object).where(pods["job"].notna(), names)
+    named = pods.loc[names.isin(longest["name"]), ["pending_s"]].assign(name=names)
+    rows = []
+    for name, wait_s in zip(longest["name"], longest["wait_s"], strict=True):
+        distance = (named.loc[named["name"] == name, "pending_s"] - wait_s).abs()
+        rows.append(distance.idxmin() if len(distance) else -1)
+    table = longest[["name", "wait_s", "cause", "detail"]].rename(columns={"wait_s": "wait"})
+    return table.assign(pod=np.array(rows, dtype=np.int64))
