@@ -193,8 +193,8 @@ def what_if_command(
     [bold]Findings[/bold]
 
       default   pending, blocked, terminating, unreachable, not-created,
-                stuck-rollout, not-admitted, eviction-loop
-      others    outage, deleted, undrainable
+                stuck-rollout, not-admitted, eviction-loop, other-os
+      others    outage, deleted, undrainable, other-architecture, virtual-node
     """
     given = {
         "drain": _split(drain),
@@ -228,8 +228,6 @@ def what_if_command(
     plan.check([*changes, *(name for name, value in others.items() if value)])
     if plan.question is None:
         _check_question(changes, more_replicas, removable, lose_any)
-    if fail_on and (removable or more_replicas is not None):
-        raise InputError("--fail-on applies to changes, not to --more-replicas or --removable-nodes")
     if namespace is not None and not (apply or restart or more_replicas or make_room):
         raise InputError("--namespace applies only to --apply, --restart, --more-replicas and --make-room")
     if Path("-") in dump and Path("-") in (apply or ()):
@@ -248,9 +246,9 @@ def what_if_command(
         if plan.question is not None:
             answer = plan.ask(cluster)
         elif removable:
-            answer = cluster.removable_nodes()
+            answer = cluster.removable_nodes(fail_on=failing)
         elif more_replicas is not None:
-            answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace)
+            answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace, fail_on=failing)
         elif lose_any is not None:
             answer = cluster.lose_any(lose_any, **changes, namespace=namespace, fail_on=failing)
         else:

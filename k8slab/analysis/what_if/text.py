@@ -34,6 +34,9 @@ _FINDINGS: Final = {
     "eviction loop": "evicted again and again",
     "outage": "outage",
     "deleted": "deleted and not replaced",
+    "other os": "{pods} placed on another operating system, on {nodes}",
+    "other architecture": "{pods} placed on another architecture, on {nodes}",
+    "virtual node": "{pods} placed on a virtual node, on {nodes}",
     "undrainable": "{pods} that no drain can evict",
 }
 _MAX_NODES: Final = 5

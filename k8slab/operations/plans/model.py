@@ -16,6 +16,7 @@ from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.kernels.plans.packing import AT_MOST, NEAR, SKEW, Model, Packing, move_all
+from k8slab.operations.plans.same_platform import platform_classes
 from k8slab.policies import Policy
 from k8slab.policies.claims.filters import NodeVolumeLimits
 from k8slab.policies.filtering import passing_nodes
@@ -122,7 +123,8 @@ class _Reader:
         self._claiming = claiming_pods(self._pods)
         own_claims = np.full(len(self._pods), -1)
         own_claims[list(self._claiming)] = list(self._claiming)
-        class_of, self._examples = number_distinct_rows([filter_classes(self._pods), own_claims])
+        platforms = platform_classes(policy, self._pods)
+        class_of, self._examples = number_distinct_rows([filter_classes(self._pods), own_claims, platforms])
         self._class_of = class_of.astype(np.int64)
         self._by_node = Layout(np.arange(len(snapshot.nodes), dtype=np.int32), len(snapshot.nodes))
         self._layouts: dict[Layout, int] = {self._by_node: 0}

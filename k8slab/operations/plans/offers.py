@@ -164,7 +164,7 @@ def _with_nodes(original: Settled, offers: Mapping[str, Offer]) -> Settled:
         objects += [attached_copy(item, name) for item in inherited]
     dump.add_source(objects)
     adoption = adopt_without_autoscalers(dump, baseline.adoption)
-    return Settled(replace(baseline, dump=dump, adoption=adoption, steady_states={}))
+    return Settled(replace(baseline, dump=dump, adoption=adoption, steady_states={}), allow=original.allow)
 
 
 def _node(name: str, offer: Offer, like: ApiObject, *, is_same_type: bool) -> dict[str, object]:

@@ -21,8 +21,12 @@ from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.allowances import MOVES, Allow
+from k8slab.operations.plans.same_platform import with_same_platform
 from k8slab.operations.removal.drain_blockers import BUDGET, BlockCause, Blocker, DrainBlockers
+from k8slab.operations.what_if.checks.platforms import Origins
 from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES
 from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.removals import unevaluated_moves
 from k8slab.policies.claims.view import claim_ledger
@@ -41,14 +45,22 @@ class Settled:
     """The nodes and pods of a steady state. Pods are given as rows of `state`.
 
     scheduler  : the policy, with the filters for volumes and GPUs, and without preemption
-    policy     : the same without scores
+    policy     : the same without scores. It also keeps pods on their platforms, as far as `allow` does not lift that
+    fail_on    : the findings that the simulation of a plan must not have
     pods       : the pods by row, with their names and workloads
     relocating : the running pods that need another node if theirs goes: all but DaemonSet and static pods
     pending    : the pods without a node, other than those of DaemonSets
     """
 
-    def __init__(self, baseline: Baseline, *, move_local_data: bool = False) -> None:
+    def __init__(
+        self, baseline: Baseline, *, move_local_data: bool = False, allow: frozenset[Allow] = frozenset()
+    ) -> None:
         self.baseline = baseline
+        self.allow = allow
+        accepted = [kind for value, kind in MOVES.items() if value in allow]
+        self.fail_on = tuple(
+            kind for kind in dict.fromkeys([*DEFAULT_FAILURES, *MOVES.values()]) if kind not in accepted
+        )
         self._move_local_data = move_local_data
         steady = baseline.steady_state()
         self.state = steady.world.state
@@ -58,7 +70,10 @@ class Settled:
         columns = self.state.pod_columns(rows)
         gpus = GpuConstraints.from_pods(self.nodes.labels, [columns])
         self.scheduler = filters_only(with_required_filters(baseline.policy, claims=True, gpus=gpus), scoring=True)
-        self.policy = filters_only(self.scheduler, scoring=False)
+        self.origins = Origins(baseline.adoption.cluster)
+        self.policy = with_same_platform(
+            filters_only(self.scheduler, scoring=False), self.origins, self.pods.values(), columns, allow
+        )
         rows = rows[~is_node_bound(columns.specs) & (columns.leaving == 0)]
         self.relocating = rows[self.state.pod_node[rows] >= 0]
         self.pending = rows[self.state.pod_node[rows] < 0]

@@ -22,8 +22,11 @@ from k8slab.operations.what_if.checks.verdict import REFUSALS
 from k8slab.operations.what_if.findings.table import (
     DEFAULT_FAILURES,
     NOT_ADMITTED,
+    OTHER_ARCHITECTURE,
+    OTHER_OS,
     OUTAGE,
     UNDRAINABLE,
+    VIRTUAL_NODE,
     Finding,
     as_frame,
     findings_of,
@@ -61,6 +64,11 @@ _SIDE_EFFECTS: Final = {
     Cause.LOSES_LOCAL_DATA: "Local data is lost",
     Cause.TOLERATES_CORDON: "Back on a drained node, because it tolerates the cordon",
 }
+_PLACES: Final = {
+    OTHER_OS: "another operating system",
+    OTHER_ARCHITECTURE: "another architecture",
+    VIRTUAL_NODE: "a virtual node",
+}
 
 
 def _describe_outcomes(pods: pd.DataFrame) -> list[str]:
@@ -93,12 +101,15 @@ class Answer(ABC):
         The parts of the input that were skipped or are not modeled.
     unevaluated : tuple of Notice, default ()
         The parts of the change itself that could not be evaluated. If there are any, the answer is not `ok`.
+    platform_findings : tuple, default ()
+        The findings about pods that land on another operating system or architecture, or on a virtual node.
     """
 
     question: str
     inputs: dict[str, Any]
     notices: tuple[Notice, ...]
     unevaluated: tuple[Notice, ...] = field(default=(), kw_only=True)
+    platform_findings: tuple[Finding, ...] = field(default=(), kw_only=True)
 
     @property
     def ok(self) -> bool:
@@ -196,9 +207,16 @@ class Answer(ABC):
         """Return the result of a question that is not about safety, after the verdict if that limits it."""
         return text if self.ok else f"{self.verdict.capitalize()}. Apart from the parts below, {text}"
 
+    def _describe_platforms(self) -> list[str]:
+        sentences = []
+        for kind, place in _PLACES.items():
+            if workloads := [item.workload for item in self.platform_findings if item.finding == kind]:
+                sentences.append(f"Pods of {_listed(workloads)} land on {place}.")
+        return sentences
+
     def _caveats(self) -> list[str]:
         """Return the sentences that limit the answer."""
-        sentences = [notice.message for notice in caveats.among(self.notices)]
+        sentences = [*self._describe_platforms(), *(notice.message for notice in caveats.among(self.notices))]
         if self.unevaluated:
             sentences += ["The change is not confirmed as safe.", *map(str, self.unevaluated)]
         return sentences
@@ -388,7 +406,7 @@ class ChangeAnswer(Answer):
             sentences.append("The descheduler does not stop evicting.")
         if refused := [item.workload for item in self.untested_findings if item.finding == NOT_ADMITTED]:
             sentences.append(f"Kueue does not admit {_listed(refused)}.")
-        sentences += _describe_outcomes(self.pods)
+        sentences += [*_describe_outcomes(self.pods), *self._describe_platforms()]
         if self.verdict != SAFE and self.outages:
             sentences.append(f"There is an outage of {_listed(self.outages)}.")
         sentences += self._describe_undrainable()
@@ -461,7 +479,26 @@ class ChangeAnswer(Answer):
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class ReplicasAnswer(Answer):
+class _PlacementAnswer(Answer):
+    """An answer whose only findings are the `platform_findings`. Those among `fail_on` make it unsafe."""
+
+    fail_on: tuple[str, ...] = field(default=DEFAULT_FAILURES, kw_only=True)
+
+    @property
+    def verdict(self) -> str:
+        return UNSAFE if any(item.finding in self.fail_on for item in self.platform_findings) else super().verdict
+
+    @property
+    def findings(self) -> pd.DataFrame:
+        """The columns of `ChangeAnswer.findings`, without remedy."""
+        return as_frame(list(self.platform_findings), self.fail_on).drop(columns="remedy")
+
+    def _with_findings(self, tables: dict[str, pd.DataFrame]) -> dict[str, pd.DataFrame]:
+        return {**tables, "findings": self.findings} if self.platform_findings else tables
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class ReplicasAnswer(_PlacementAnswer):
     """How many more replicas of a workload fit. See `Answer` for the first three parameters.
 
     Parameters
@@ -490,7 +527,7 @@ class ReplicasAnswer(Answer):
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        return {"nodes": self.nodes}
+        return self._with_findings({"nodes": self.nodes})
 
     @property
     def headline(self) -> str:
@@ -509,7 +546,7 @@ class ReplicasAnswer(Answer):
 
 
 @dataclass(frozen=True, eq=False, repr=False)
-class RemovalAnswer(Answer):
+class RemovalAnswer(_PlacementAnswer):
     """Which nodes can be removed. See `Answer` for the first three parameters.
 
     Parameters
@@ -534,7 +571,7 @@ class RemovalAnswer(Answer):
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        return {"nodes": self.nodes, "moves": self.moves}
+        return self._with_findings({"nodes": self.nodes, "moves": self.moves})
 
     @property
     def headline(self) -> str:
@@ -549,7 +586,8 @@ class RemovalAnswer(Answer):
 
     @property
     def text(self) -> str:
-        sentences = [self._count_text, *(notice.message for notice in caveats.among(self.notices))]
+        sentences = [self._count_text, *self._describe_platforms()]
+        sentences += [notice.message for notice in caveats.among(self.notices)]
         if self.unevaluated:
             sentences.append("Removing a node with pods of the following workloads is not confirmed as safe.")
         return " ".join([*sentences, *map(str, self.unevaluated)])

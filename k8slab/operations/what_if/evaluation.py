@@ -26,7 +26,7 @@ from k8slab.operations.what_if import caveats, descheduling
 from k8slab.operations.what_if.answers import ChangeAnswer, ReplicasAnswer
 from k8slab.operations.what_if.autoscaling import autoscaling_of
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
-from k8slab.operations.what_if.checks import verdict
+from k8slab.operations.what_if.checks import platforms, verdict
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.operations.what_if.checks.blocking_budgets import undrainable_workloads
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
@@ -272,6 +272,10 @@ class Evaluation:
             limit=limit,
             nodes=nodes,
             unevaluated=self._unevaluated(after, checks.report),
+            platform_findings=platforms.findings_of_replicas(
+                self._baseline.adoption.cluster, after.world.state, target.name, target.pod_spec(), per_node.elements()
+            ),
+            fail_on=self._fail_on,
         )
 
     def _answer_in_order(self, order: int) -> ChangeAnswer:
@@ -319,6 +323,9 @@ class Evaluation:
             fail_on=self._fail_on,
             later_blockers=outcome_table(later) if after.stopped_at else None,
             pod_outcomes=(*reported, *later),
+            platform_findings=platforms.findings_of_change(
+                self._baseline.adoption.cluster, after.world.state, outcomes, comparison.pods_after
+            ),
             other_findings=() if self._change.apply is None else undrainable_workloads(before, after),
         )
 

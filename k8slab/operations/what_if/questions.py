@@ -18,6 +18,7 @@ from k8slab.operations.plans.questions import PlanQuestions
 from k8slab.operations.removal.removable_nodes import removable_nodes
 from k8slab.operations.what_if.answers import ChangeAnswer, RemovalAnswer, ReplicasAnswer
 from k8slab.operations.what_if.change import Change, Names, as_names
+from k8slab.operations.what_if.checks.platforms import findings_of_removals
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
 from k8slab.operations.what_if.findings.table import failing_kinds
 from k8slab.operations.what_if.losses import LossAnswer
@@ -336,13 +337,15 @@ class ClusterWhatIf(PlanQuestions):
             raise InputError("lose_any cannot be combined with the loss of a given node or zone")
         return Evaluation(self._baseline(), change, kinds).loss_answer(unit)
 
-    def more_replicas(self, workload: str, **changes: Any) -> ReplicasAnswer:
+    def more_replicas(self, workload: str, *, fail_on: Names = "default", **changes: Any) -> ReplicasAnswer:
         """Count how many more replicas of a workload the scheduler places without preemption and quotas admit.
 
         Parameters
         ----------
         workload : str
             A Deployment or StatefulSet, as NAMESPACE/NAME, or as NAME if that is unique.
+        fail_on : str or sequence of str, default "default"
+            The findings about the platforms of the pods' nodes that make the answer unsafe; see `change`.
         **changes
             Changes to make first; see `change`.
 
@@ -356,10 +359,15 @@ class ClusterWhatIf(PlanQuestions):
         InputError
             If the workload is unknown or ambiguous.
         """
-        return Evaluation(self._baseline(), Change(**changes)).replicas_answer(workload)
+        return Evaluation(self._baseline(), Change(**changes), failing_kinds(fail_on)).replicas_answer(workload)
 
-    def removable_nodes(self) -> RemovalAnswer:
+    def removable_nodes(self, *, fail_on: Names = "default") -> RemovalAnswer:
         """Check for each node whether cluster-autoscaler could remove it, as `k8slab.removable_nodes` does.
+
+        Parameters
+        ----------
+        fail_on : str or sequence of str, default "default"
+            The findings about the platforms of the pods' nodes that make the answer unsafe; see `change`.
 
         Returns
         -------
@@ -378,6 +386,8 @@ class ClusterWhatIf(PlanQuestions):
             nodes=nodes,
             moves=result.moves,
             unevaluated=unevaluated_moves(result.moves, self._dump, self._adoption, scheduler_names([self._policy])),
+            platform_findings=findings_of_removals(self.cluster, result.moves),
+            fail_on=failing_kinds(fail_on),
         )
 
     def __repr__(self) -> str:

@@ -1,18 +1,80 @@
-"""The labels of nodes that an autoscaler can launch, and the check of workloads against them."""
+"""The labels of nodes: their platform, those that an autoscaler can launch, and whether pods select them."""
 
 from __future__ import annotations
 
 import warnings
 from collections.abc import Iterable, Mapping, Sequence, Set
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
 
 from k8slab.datasets.workload import Workload
+from k8slab.domain.arrays import Mask
+from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.domain.selectors import node_value_matches
 from k8slab.errors import InputWarning
+from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS
 from k8slab.simulation.workloads.specs import Part, PodStream
 
 if TYPE_CHECKING:
     from k8slab.datasets.cluster import Cluster
+
+OS: Final = "kubernetes.io/os"
+ARCH: Final = "kubernetes.io/arch"
+REGION: Final = "topology.kubernetes.io/region"
+LINUX: Final = PLATFORM_LABELS[OS]
+# Each of these labels marks a node that is no machine: one of Fargate, or of a virtual kubelet as on AKS.
+VIRTUAL_LABELS: Final = {"eks.amazonaws.com/compute-type": "fargate", "type": "virtual-kubelet"}
+
+
+class Platform(NamedTuple):
+    """What the images and the features of a pod must suit."""
+
+    os: str
+    architecture: str
+    is_virtual: bool
+
+
+def node_labels(nodes: Cluster | NodeColumns, row: int) -> dict[str, str]:
+    """Return the labels of one node."""
+    return {key: value for key, column in nodes.labels.items() if (value := column[row]) is not None}
+
+
+def platforms_of(nodes: Cluster | NodeColumns) -> list[Platform]:
+    """Return the platform of each node. Without labels, it is linux/amd64."""
+
+    def values(key: str) -> list[str]:
+        found = nodes.labels[key].to_array().tolist() if key in nodes.labels else [None] * len(nodes)
+        return [value or PLATFORM_LABELS[key] for value in found]
+
+    return list(map(Platform, values(OS), values(ARCH), virtual_nodes(nodes).tolist()))
+
+
+def with_platform(nodes: Cluster | NodeColumns, key: str, value: str) -> Mask:
+    """Return bool[N]: the nodes with this operating system or architecture."""
+    is_default = value == PLATFORM_LABELS[key]
+    if key not in nodes.labels:
+        return np.full(len(nodes), is_default)
+    column = nodes.labels[key]
+    return np.where(column.codes < 0, is_default, column.equals(value))
+
+
+def virtual_nodes(nodes: Cluster | NodeColumns) -> Mask:
+    """Return bool[N]: the virtual nodes."""
+    found = np.zeros(len(nodes), dtype=np.bool_)
+    for key in VIRTUAL_LABELS.keys() & nodes.labels.keys():
+        found |= nodes.labels[key].equals(VIRTUAL_LABELS[key])
+    return found
+
+
+def selects_node(spec: PodSpec, labels: Mapping[str, str]) -> bool:
+    """Return whether a pod's selector and required affinity accept a node with these labels, whatever its name."""
+    if any(labels.get(key) != value for key, value in spec.node_selector):
+        return False
+    return spec.node_required is None or any(
+        all(node_value_matches(rule, labels.get(rule.key)) for rule in term.expressions) for term in spec.node_required
+    )
 
 
 def launch_labels(autoscalers: Iterable[object]) -> dict[str, set[str]]:

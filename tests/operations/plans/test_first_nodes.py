@@ -7,6 +7,7 @@ import pytest
 
 import k8slab
 from k8slab.operations.plans import cheapest
+from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.cheapest import CheapestNodes, Survive
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.offers import ARCH, Offer, Offers, _label_keys, _node
@@ -122,7 +123,8 @@ def test_pools_differ_in_the_labels_of_hard_rules():
 def test_node_stays_for_a_pod_that_no_new_node_suits():
     case = case_of("xx", app("db", 3000, "a"), app("web", 500, "b"), app("huge", 9000, [""]))
     types = InstanceCatalogue([replace(SMALL, labels={ARCH: "arm64", "kubernetes.io/os": "windows"})])
-    plan = what_if(case).cheapest_nodes(types, effort=0.01)
+    allowing = Settled(what_if(case)._baseline(), allow=frozenset(Allow))
+    plan = search_of(allowing, *types.values())[0].plan()
     assert (plan.kept, plan.replaced, plan.cost_per_hour, plan.ok) == (["a"], ["b"], 0.1, True)
     assert plan.limits.set_index("example_node")["workload"]["a"] == "default/db"
     assert plan.unplaced["reason"][0].startswith("With one empty node of each kind, 0/1 nodes")

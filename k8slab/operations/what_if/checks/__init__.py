@@ -15,6 +15,7 @@ code is listed there as evaluated. So a new kind, field or notice is unevaluated
 | `blocking_budgets` | Budgets that block every later drain. These give findings instead of notices. |
 | `affected_pods` | Queues, other schedulers and webhooks that act on the pods which the change creates |
 | `pod_security` | The Pod Security Standards |
+| `platforms` | Pods that land on another operating system or architecture, or on a virtual node. These are findings. |
 
 The checks for Kueue are `gating` and `changes` in `experiments.kueue`.
 """

@@ -26,8 +26,11 @@ NOT_ADMITTED: Final = "not admitted"
 EVICTION_LOOP: Final = "eviction loop"
 OUTAGE: Final = "outage"
 UNDRAINABLE: Final = "undrainable"
-DEFAULT_FAILURES: Final = (*outcomes.FAILURES, STUCK_ROLLOUT, NOT_ADMITTED, EVICTION_LOOP)
-KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED, UNDRAINABLE)
+OTHER_OS: Final = "other os"
+OTHER_ARCHITECTURE: Final = "other architecture"
+VIRTUAL_NODE: Final = "virtual node"
+DEFAULT_FAILURES: Final = (*outcomes.FAILURES, STUCK_ROLLOUT, NOT_ADMITTED, EVICTION_LOOP, OTHER_OS)
+KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED, UNDRAINABLE, OTHER_ARCHITECTURE, VIRTUAL_NODE)
 
 
 class Finding(NamedTuple):
@@ -87,6 +90,7 @@ def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
         by_workload[row.workload or row.pod].append(row)
     reasons = dict(_of_pods(by_workload))
     reasons.update((item, Reason(item.cause)) for item in _of_controllers(answer))
+    reasons.update((item, Reason(item.cause)) for item in answer.platform_findings)
     reasons.update(_outages(answer.workloads, by_workload))
     reasons.update(answer.other_findings)
     undecided = set(lacking_volumes(rows))
