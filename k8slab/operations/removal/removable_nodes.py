@@ -32,6 +32,9 @@ from k8slab.policies.claims.filters import ClaimFilter, DynamicResources
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import NO_GPUS, GpuConstraints, GpuModel, check_gpu_model, with_required_filters
 from k8slab.policies.plugins.gpu_fit import model_codes
+from k8slab.policies.plugins.inter_pod_affinity import InterPodAffinity
+from k8slab.policies.plugins.node_ports import NodePorts
+from k8slab.policies.plugins.pod_topology_spread import PodTopologySpread
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.policies.trials.reference import SnapshotTrial
@@ -212,7 +215,7 @@ class _DrainSimulator:
         target, unplaced = self._simulate(nodes, np.array(held_by) == EMPTY, report)
         for index in np.flatnonzero(unplaced >= 0).tolist():
             if not held_by[index]:
-                held_by[index], reasons[index] = self._explain_no_fit(int(unplaced[index]), int(nodes[index]))
+                held_by[index], reasons[index] = self._explain_no_fit(int(unplaced[index]), int(nodes[index]), target)
                 blocking[index] = int(self._rows[unplaced[index]])
         return RemovableNodes(self._frame(nodes, held_by, reasons, blocking), self._moves(nodes, held_by, target))
 
@@ -311,10 +314,8 @@ class _DrainSimulator:
         trial.remove_node(node)
         targets = trial.place_all(self._rows[node_pods])
         trial.undo(mark)
-        if targets[-1] < 0:
-            return int(node_pods[np.argmax(targets < 0)])
         target[node_pods] = targets
-        return -1
+        return int(node_pods[np.argmax(targets < 0)]) if targets[-1] < 0 else -1
 
     def _movers_on(self, node: int) -> Ints:
         """Return the pods that must move off a node, as indices into `_rows`."""
@@ -325,8 +326,8 @@ class _DrainSimulator:
     def _explaining_trial(self) -> SnapshotTrial:
         return SnapshotTrial(self._policy, self._state, self._rows)
 
-    def _explain_no_fit(self, index: int, node: int) -> tuple[str, str]:
-        """Return the kind of blocker and the reason for a pod that fits on no other node."""
+    def _explain_no_fit(self, index: int, node: int, target: Ints) -> tuple[str, str]:
+        """Return the kind of blocker and the reason for a pod that fits nowhere. `target` has the earlier moves."""
         state, feasibility = self._state, self._feasibility
         pod_class = int(feasibility.class_of(self._rows[index : index + 1])[0])
         others = feasibility.is_open() & feasibility.on_node()[pod_class]
@@ -346,13 +347,43 @@ class _DrainSimulator:
             if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[others]).any():
                 return CAPACITY, "no other node has enough free GPU devices"
             only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
-            if feasibility.relational[pod_class] and not only_devices:
+            others[others] = fitting[is_requested].all(axis=0)
+            if (
+                feasibility.relational[pod_class]
+                and not only_devices
+                and self._constraints_block(index, others, target)
+            ):
                 return AFFINITY, "no other node satisfies the inter-pod constraints"
             return CAPACITY, "other pods of this node take the remaining capacity"
         for row, name in enumerate(state.schema.names):
             if is_requested[row] and not fitting[row].any():
                 return CAPACITY, f"no other node has enough {name}"
         return CAPACITY, "no other node has enough of everything"
+
+    @cached_property
+    def _constraints_trial(self) -> SnapshotTrial:
+        filters = (NodePorts(), PodTopologySpread(), InterPodAffinity())
+        policy = Policy("constraints", "Only the inter-pod constraints.", filters=filters, scores=())
+        return SnapshotTrial(policy, self._state, self._rows)
+
+    def _constraints_block(self, index: int, nodes: Mask, target: Ints) -> bool:
+        """Return whether inter-pod constraints keep a pod off the nodes that had room before the drain of its node."""
+        state = self._state
+        node = int(self._nodes[index])
+        movers = self._movers_on(node)
+        earlier = movers[movers < index]
+        free = (state.allocatable - state.requested).T
+        np.subtract.at(free, target[earlier], state.pod_request[self._rows[earlier]])
+        request = state.pod_request[self._rows[index]]
+        has_room_left = ((free[nodes] >= request) | (request == 0)).all(axis=1).any()
+        if has_room_left and not self._feasibility.needs_devices(request[None])[0]:
+            return True  # Nothing else can have rejected that node, so the slower trial is not needed.
+        trial = self._constraints_trial
+        trial.remove_node(node)
+        trial.assume(self._rows[earlier], target[earlier])
+        feasible = trial.feasible(int(self._rows[index]))
+        trial.undo(0)
+        return not feasible[nodes].any()
 
     def _claim_blocker(self, index: int, node: int) -> tuple[str, str] | None:
         """Return the kind of blocker and the scheduler's message, if claims keep a pod off otherwise feasible nodes."""
