@@ -10,10 +10,11 @@ import numpy as np
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
 from k8slab.datasets.tables.files import parquet_frame
-from k8slab.datasets.tables.headings import squash
+from k8slab.datasets.tables.headings import USAGE, squash
 from k8slab.datasets.tables.times import DATE_FORMS, MAX_SECONDS, TIME_UNITS, read_times
 from k8slab.datasets.tables.workbooks import table_text
 from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.resources import CPU, MEMORY, column_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import check_extra_cells, find_header, read_rows
 from k8slab.units import counted
@@ -29,11 +30,35 @@ _FORMATTED: Final = re.compile(
     r"([-+]?[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?) ?(Mil|[nµumkKM]?) ?(%|v?cpus?|cores?|ops|rps|qps|(?:req|ops|c)/s)?"
 )
 _SCALES: Final = {"": 1.0, "n": 1e-9, "µ": 1e-6, "u": 1e-6, "m": 1e-3, "k": 1e3, "K": 1e3, "M": 1e6, "Mil": 1e6}
+_SCALE_WORDS: Final = {"milli": 1e-3, "micro": 1e-6, "nano": 1e-9}
+_SMALL_CORES: Final = re.compile(r"(milli|micro|nano)(?:cores?|cpus?)$|cpu(milli|micro|nano)s?$")
 _EXPECTED: Final = "a number, such as 1.5, 250m or 1.2K req/s. In Grafana, turn off 'Formatted data'"
 
 
+def cores_per_unit(heading: str) -> float:
+    """Return the cores that 1 stands for under a heading. That is 1 unless it names a smaller unit.
+
+    >>> [cores_per_unit(heading) for heading in ("cpu_milli", "CPU usage (m)", "web (millicores)", "cpu")]
+    [0.001, 0.001, 0.001, 1.0]
+    """
+    if match := _SMALL_CORES.search(squash(heading)):
+        return _SCALE_WORDS[match[1] or match[2]]
+    column = USAGE.match(heading)
+    is_milli = column in ((CPU, "m"), (column_of(CPU), None)) or heading.endswith(("(m)", "[m]"))
+    return 1e-3 if is_milli else 1.0
+
+
+def other_unit(heading: str) -> str:
+    """Return what a heading says that its series holds, if that is no amount of CPU, or ""."""
+    column = USAGE.match(heading)
+    word = squash(heading.partition("{")[0])
+    if word.endswith("bytes") or (column is not None and column.name in (MEMORY, column_of(MEMORY))):
+        return "memory"
+    return "percentages" if word.endswith(("%", "percent", "percentage", "pct")) else ""
+
+
 def read_series(content: bytes, name: str, column: str | None = None, time_unit: str | None = None) -> pd.Series[Any]:
-    """Return the values of a table's series, indexed by seconds. Missing samples are NaN.
+    """Return the values of a table's series in the unit of its name, indexed by seconds. Missing samples are NaN.
 
     The table has a time column, and either one column per series or the columns Series and Value. `column` names one
     of several series. Raises InputError with the line of an invalid cell, or if the choice is unclear.
@@ -100,7 +125,7 @@ class _Table(NamedTuple):
         samples = _read_values(cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE))), self.notices)
         cells(values).reject(samples < 0, "0 or more")
         self.notices.extend(read.notices)
-        return pd.Series(samples, index=read.seconds[0])
+        return pd.Series(samples, index=read.seconds[0], name=values.name)
 
 
 def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Notice]]:
@@ -157,7 +182,7 @@ def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[No
         raise InputError(f"{name}: {UnknownName('series', column, names)}")
     if names.count(column) > 1:
         raise InputError(f"{name}: column {column!r} appears twice. Remove or rename one of them.")
-    return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column] if is_long else frame[column]
+    return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column) if is_long else frame[column]
 
 
 def _unit_of(times: pd.Series[Any]) -> str:
@@ -168,13 +193,17 @@ def _unit_of(times: pd.Series[Any]) -> str:
 
 def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
     units = set()
+    heading_cores = cores_per_unit(cells.heading)
 
     def parse(text: str) -> float:
         match = _FORMATTED.fullmatch(text)
         if match is None:
             return float(text)
         units.add(match[3])
-        return float(cells.number_format.number(match[1])) * _SCALES[match[2]] / (100 if match[3] == "%" else 1)
+        value = float(cells.number_format.number(match[1])) * _SCALES[match[2]] / (100 if match[3] == "%" else 1)
+        # A cell's own unit of CPU takes precedence over that of the heading.
+        is_in_cores = _SCALES[match[2]] < 1 or (match[3] or "").lstrip("v").startswith(("cpu", "core"))
+        return value / heading_cores if is_in_cores else value
 
     values = cells.numbers(parse, _EXPECTED)
     if "%" in units:

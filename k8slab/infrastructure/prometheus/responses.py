@@ -38,7 +38,8 @@ def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
             f"{origin}: the result has {len(samples_by_labels):,} series, such as {shown}; expected one. "
             "Wrap the query in sum(...), or select one series by its labels."
         )
-    return _series(next(iter(samples_by_labels.values())), origin)
+    ((labels, samples),) = samples_by_labels.items()
+    return _series(samples, origin).rename(_metric_name(json.loads(labels)))
 
 
 def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
@@ -55,12 +56,19 @@ def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
         name = _workload_name(json.loads(labels), origin)
         if name in columns:
             raise InputError(f"{origin}: several series are of {name!r}. Use sum by (namespace, workload) (...).")
+        if (metric := _metric_name(json.loads(labels)) or "").endswith("_total{}"):
+            raise InputError(f"{origin}: {metric[:-2]} is a counter. Use sum by (namespace, workload) (rate(...)).")
         series = _series(samples, origin)
         by_time = series.groupby(level=0)
         if (by_time.max() > by_time.min()).any():
             raise InputError(f"{origin}: {name!r} has different values at the same time")
         columns[name] = series[~series.index.duplicated()]
     return pd.concat(columns, axis="columns", sort=True)
+
+
+def _metric_name(labels: Any) -> str | None:
+    """Return NAME{} for a stored series. The result of a function such as rate has no name."""
+    return f"{labels['__name__']}{{}}" if isinstance(labels, dict) and labels.get("__name__") else None
 
 
 def _workload_name(labels: Any, origin: str) -> str:
