@@ -185,6 +185,7 @@ _MESSAGES: Final = {
         "DeschedulerPolicy file", "Only simulations, and what-if questions that apply it, run the descheduler of {1}."
     ),
     "descheduler-setting": ("part", "Left out {0} of the descheduler's policy that cannot be simulated: {1}."),
+    "descheduler-ignored": ("field", "The descheduler ignores {0} of its policy, and so does the simulation: {1}."),
     "descheduler-time": (
         "", "The dump does not say when it was taken, so the descheduler counts ages from its latest timestamp."
     ),

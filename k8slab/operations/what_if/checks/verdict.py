@@ -17,7 +17,7 @@ _DESCRIPTIVE: Final = frozenset({
     "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
     "resized", "scheduler-alias", "security-context", "unused-kind", "unused-weight", "vertical-autoscaler",
-    "tiny-request",
+    "descheduler-ignored", "tiny-request",
 })  # fmt: skip
 # Notices about which another check decides: `workloads.check_new_pods` about a class that is not in the dump,
 # and the reader about each object that Kueue's reader passes over.
