@@ -66,6 +66,8 @@ _CONTROLLER_ANNOTATIONS: Final = (
     "downscaler/",
     "goldilocks.fairwinds.com/vpa-",
     "kueue.x-k8s.io/",
+    "oci.oraclecloud.com/instancepool-id",
+    "oci.oraclecloud.com/node-pool-id",
     "reloader.stakater.com/auto",
     "secret.reloader.stakater.com/",
 )

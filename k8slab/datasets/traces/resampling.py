@@ -17,6 +17,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import DEPENDS_ON, GANG, JOB
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
+from k8slab.limits import BLOCKS
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
@@ -135,6 +136,11 @@ class Blocks:
             raise InputError(
                 f"{trace.card.file}: the jobs were submitted in {span}, which is {counted(count, 'block')} of "
                 f"{format_duration(block_ns)}; resampling needs at least {MIN_BLOCKS}. Choose a shorter block"
+            )
+        if count > BLOCKS.maximum:
+            raise InputError(
+                f"{trace.card.file}: {count:,} blocks of {format_duration(block_ns)} exceed the limit of "
+                f"{BLOCKS.maximum:,}. Choose a longer block"
             )
         first_s = _first_of_group(trace.jobs, _SESSION_GAP_S / trace.load_factor, length_s / 2)
         # Rounding must not move a job at the very start of a block into the one before.

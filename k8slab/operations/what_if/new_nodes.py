@@ -21,6 +21,7 @@ Content = dict[str, Any]
 _TRANSIENT_TAINTS: Final = (
     "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "ToBeDeletedByClusterAutoscaler",
     "DeletionCandidateOfClusterAutoscaler", "karpenter.sh/disrupt", "karpenter.sh/unregistered",
+    "NodeWithImpairedVolumes", "cloud.google.com/impending-node-termination",
 )  # fmt: skip
 
 
