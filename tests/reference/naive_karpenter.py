@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 PENDING, LEAVING, MOVING = range(3)
 
@@ -38,6 +39,7 @@ class Problem:
     zone, option_zone, price : zone of each node; zone and price of each option
     soft_tainted, option_soft_tainted : whether each node or option has a PreferNoSchedule taint
     tolerates_soft_taint : whether each pod tolerates that taint
+    family, min_families : each option's value of a label, or -1; how many values a claim of each pool must keep
     """
 
     pod_role: list[int]
@@ -62,6 +64,8 @@ class Problem:
     soft_tainted: list[bool] = field(default_factory=list)
     option_soft_tainted: list[bool] = field(default_factory=list)
     tolerates_soft_taint: list[bool] = field(default_factory=list)
+    family: list[int] = field(default_factory=list)
+    min_families: list[int] = field(default_factory=list)
 
 
 def fits(request, available):
@@ -80,15 +84,18 @@ def can_hold(problem, option, pods):
     return all(w <= 0 or t <= h for w, t, h in zip(last, requested, problem.allocatable[option], strict=True))
 
 
-def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**6, among=()):
-    """Return (node of each pod, new claims), or the name of the failure.
+def are_enough(problem, options):
+    if not (options and problem.family):
+        return bool(options)
+    return len({problem.family[g] for g in options} - {-1}) >= problem.min_families[problem.pool[options[0]]]
 
-    `among` lists other pods that may also be scheduled.
-    """
+
+def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**6):
+    """Return (node of each pod, new claims), or the name of the failure."""
     free = [list(row) for row in problem.free]
     remaining = [list(row) for row in problem.remaining]
     claims, by_pods, assignments = [], [], {}
-    topology = Topology(problem, queue, closed, {*queue, *among})
+    topology = Topology(problem, queue, closed)
     pending, failures = list(queue), 0
     while failures < len(pending):
         pod = pending[0]
@@ -101,7 +108,7 @@ def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**
             and m not in closed
             and problem.allowed[kind][m]
             and fits(request, row)
-            and topology.is_feasible(pod, m)
+            and topology.allows_node(pod, m)
         ]
         if nodes:
             if strict and problem.pod_role[pod] == MOVING and nodes[0] >= problem.ready:
@@ -114,10 +121,9 @@ def simulate_scheduling(problem, queue, closed=(), strict=False, max_claims=10**
             continue
         by_pods.sort(key=lambda claim: len(claim.pods))
         for claim in by_pods:
-            options = [
-                g for g in topology.allowed_options(pod, claim.options) if can_hold(problem, g, [*claim.pods, pod])
-            ]
-            if options and topology.is_feasible(pod, claim):
+            options = [g for g in claim.options if can_hold(problem, g, [*claim.pods, pod])]
+            options = topology.narrow(pod, claim, options)
+            if are_enough(problem, options):
                 claim.options = options
                 claim.pods.append(pod)
                 topology.join(pod, claim)
@@ -148,46 +154,50 @@ def new_claim(problem, pod, remaining, topology):
     for k, left in enumerate(remaining):
         options = [
             g
-            for g in topology.allowed_options(pod, range(len(problem.allocatable)))
+            for g in range(len(problem.allocatable))
             if problem.pool[g] == k
             and can_hold(problem, g, [pod])
             and all(c <= limit for c, limit in zip(problem.capacity[g], left, strict=True))
         ]
-        options = topology.restrict_to_zone(pod, options)
-        if options:
+        options = topology.narrow(pod, Claim(k, []), options)
+        if are_enough(problem, options):
             for r in range(len(left)):
                 left[r] -= max(problem.capacity[g][r] for g in options)
             return Claim(k, options, [pod])
     return None
 
 
+class Place(NamedTuple):
+    """A node index or a claim, and the zones that it can be in."""
+
+    host: object
+    zones: frozenset
+
+    def domains(self, kind):
+        return {self.host} if kind == "host" else self.zones
+
+
 class Topology:
-    """Pod locations and remaining constraints. A location is a node index or a claim."""
+    """The place of each pod at the time when it was added, and the remaining constraints."""
 
-    def __init__(self, problem, queue, closed, among):
-        self.problem, self.zones_matter = problem, False
-        self.placed = [(pod, node) for pod, node in enumerate(problem.current_node) if node >= 0 and node not in closed]
-        self.locations = [node for node in range(len(problem.zone)) if node not in closed]
-        self.locations += [Claim(-1, [g]) for g in range(len(problem.option_zone))]
+    def __init__(self, problem, queue, closed):
+        self.problem = problem
+        self.placed = []
+        for pod, node in enumerate(problem.current_node):
+            if node >= 0 and node not in closed:
+                self.join(pod, node)
+        self.places = [self.place_of(node) for node in range(len(problem.zone)) if node not in closed]
+        self.places += [self.place_of(Claim(-1, [g])) for g in range(len(problem.option_zone))]
         self.constraints = {pod: RemainingConstraints(problem, pod) for pod in queue} if problem.required else {}
-        has_anti_affinity = any(rule.kind == "far" for rules in problem.required for rule in rules)
-        if problem.required and (
-            has_anti_affinity or any(RemainingConstraints(problem, pod).is_constrained() for pod in among)
-        ):
-            self.zones_matter = any(
-                (constraint.domain == "zone" and constraint.kind != "node")
-                or (constraint.kind == "spread" and RemainingConstraints(problem, pod).zones)
-                for pod, constraints in [
-                    *enumerate(problem.required),
-                    *((pod, problem.preferred[pod]) for pod in among),
-                ]
-                for constraint in constraints
-            )
 
-    def join(self, pod, place):
-        self.placed.append((pod, place))
-        if place not in self.locations:
-            self.locations.append(place)
+    def place_of(self, host):
+        if isinstance(host, Claim):
+            return Place(host, frozenset(self.problem.option_zone[g] for g in host.options))
+        return Place(host, frozenset([self.problem.zone[host]]))
+
+    def join(self, pod, host):
+        if self.problem.required:
+            self.placed.append((pod, self.place_of(host)))
 
     def relax(self, pod):
         """Relax the pod's next constraint, and return whether there was one."""
@@ -198,68 +208,60 @@ class Topology:
         if pod in self.constraints:
             self.constraints[pod] = RemainingConstraints(self.problem, pod)
 
-    def allowed_options(self, pod, options):
-        if pod not in self.constraints:
+    def allows_node(self, pod, node):
+        problem = self.problem
+        return not problem.required or self.is_feasible(pod, self.place_of(node), problem.soft_tainted[node])
+
+    def narrow(self, pod, claim, options):
+        """Return the options that a claim keeps. Spread, and the first pod of a self-affine app, choose one zone."""
+        problem, zone = self.problem, self.problem.option_zone
+        if not problem.required:
             return options
-        remaining, problem = self.constraints[pod], self.problem
-        return [
+        options = [
             g
             for g in options
-            if remaining.allows_zone(problem.option_zone[g])
-            and not (remaining.avoids_soft_taints and problem.option_soft_tainted[g])
+            if self.is_feasible(pod, Place(claim, frozenset([zone[g]])), problem.option_soft_tainted[g])
         ]
-
-    def restrict_to_zone(self, pod, options):
-        """Return the options, limited to the zone of the cheapest feasible one if zones matter."""
-        if not self.problem.required:
+        zonal = [rule for rule in self.constraints[pod].inter_pod_constraints() if rule.domain == "zone"]
+        if options and any(rule.kind == "spread" for rule in zonal):
+            chosen = min(options, key=lambda g: self.certain_domains(problem.app[pod], "zone").count(zone[g]))
+        elif options and any(rule.kind == "near" and not self.certain_domains(rule.target, "zone") for rule in zonal):
+            chosen = options[0]
+        else:
             return options
-        for g in sorted(options, key=lambda g: self.problem.price[g]):
-            if self.is_feasible(pod, Claim(-1, [g])):
-                zone = self.problem.option_zone
-                return [other for other in options if zone[other] == zone[g] or not self.zones_matter]
-        return []
+        return [g for g in options if zone[g] == zone[chosen]]
 
-    def domain(self, place, kind):
-        if kind == "host":
-            return id(place) if isinstance(place, Claim) else place
-        return self.problem.option_zone[place.options[0]] if isinstance(place, Claim) else self.problem.zone[place]
+    def certain_domains(self, app, kind):
+        """Return the domain of each pod of an app that had only one when it was placed."""
+        domains = [place.domains(kind) for pod, place in self.placed if self.problem.app[pod] == app]
+        return [domain for possible in domains if len(possible) == 1 for domain in possible]
 
-    def is_feasible(self, pod, place):
-        if not self.problem.required:
-            return True
+    def is_feasible(self, pod, place, is_soft_tainted):
         rejected = any(
             rule.kind == "far"
             and rule.target == self.problem.app[pod]
-            and self.domain(other_place, rule.domain) == self.domain(place, rule.domain)
+            and other_place.domains(rule.domain) & place.domains(rule.domain)
             for other, other_place in self.placed
             for rule in self.problem.required[other]
         )
         remaining = self.constraints[pod]
-        if not isinstance(place, Claim):  # `allowed_options` checks each option of a claim
-            rejected |= not remaining.allows_zone(self.problem.zone[place]) or (
-                remaining.avoids_soft_taints and self.problem.soft_tainted[place]
-            )
+        rejected |= not remaining.allows_zone(*place.zones) or (remaining.avoids_soft_taints and is_soft_tainted)
         return not rejected and all(
             self.satisfies(constraint, pod, place) for constraint in remaining.inter_pod_constraints()
         )
 
     def satisfies(self, constraint, pod, place):
-        domain, app = self.domain(place, constraint.domain), self.problem.app
+        kind, app = constraint.domain, self.problem.app
+        (domain,) = place.domains(kind)
         if constraint.kind == "spread":
             zones = self.constraints[pod].zones
-            places = [item for item in (*self.locations, place) if not zones or self.domain(item, "zone") in zones]
-            counts = dict.fromkeys([self.domain(item, constraint.domain) for item in places], 0)
-            for other, other_place in self.placed:
-                if self.domain(other_place, constraint.domain) in counts:
-                    counts[self.domain(other_place, constraint.domain)] += app[other] == app[pod]
-            return counts[domain] + 1 - min(counts.values()) <= 1
-        occupied = [
-            self.domain(other_place, constraint.domain)
-            for other, other_place in self.placed
-            if app[other] == constraint.target
-        ]
+            eligible = [item for item in (*self.places, place) if not zones or item.zones <= set(zones)]
+            occupied = self.certain_domains(app[pod], kind)
+            fewest = min(occupied.count(*item.domains(kind)) for item in eligible)
+            return occupied.count(domain) + 1 - fewest <= 1
         if constraint.kind == "far":
-            return domain not in occupied
+            return all(domain not in at.domains(kind) for other, at in self.placed if app[other] == constraint.target)
+        occupied = self.certain_domains(constraint.target, kind)
         # The first pod of an app with affinity to itself may be placed anywhere.
         return domain in occupied or (not occupied and app[pod] == constraint.target)
 
@@ -299,10 +301,6 @@ class RemainingConstraints:
             self.avoids_soft_taints and not self.can_tolerate_soft_taints,
         )
         return avoided and self.can_tolerate_soft_taints
-
-    def is_constrained(self):
-        """Return whether the pod has inter-pod constraints or a constraint that can be relaxed."""
-        return bool(self.inter_pod_constraints()) or self.relax()
 
     def inter_pod_constraints(self):
         return [

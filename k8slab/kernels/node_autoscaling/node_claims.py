@@ -27,6 +27,8 @@ from k8slab.kernels.node_autoscaling.node_claims_columns import (
     UNSCHEDULABLE,
     UNTRIED,
     UPCOMING,
+    ClaimPods,
+    LaunchOptions,
 )
 
 # The target of a pod that the simulation did not reach.
@@ -93,46 +95,94 @@ def advance_starts(pods, nodes):
 
 
 @no_refcount_kernel
-def _narrow_claim(c, pods, options, claim_options, used, claim, commit):
-    """Return whether any option of the claim also fits the pod. With `commit`, add it and drop the others."""
-    found = False
-    for g in range(options.available.shape[0]):
-        if not claim_options[claim, g]:
-            continue
-        fits = options.on_option[c, g]
-        for r in range(options.available.shape[1]):
-            request = pods.request[c, r]
-            fits = fits and (request <= 0 or used[claim, r] + request <= options.available[g, r])
-        found = found or fits
-        if commit:
-            claim_options[claim, g] = fits
-    if commit:
-        for r in range(options.available.shape[1]):
-            used[claim, r] += pods.request[c, r]
-    return found
+def _count_values(kept: Mask, codes: Ints, most: int) -> int:
+    """Return the number of distinct codes of the kept options, up to `most`. The code -1 does not count."""
+    last = -1
+    for count in range(most):
+        following = last
+        for g in range(kept.shape[0]):
+            if kept[g] and codes[g] > last and (following == last or codes[g] < following):
+                following = codes[g]
+        if following == last:
+            return count
+        last = following
+    return most
 
 
 @no_refcount_kernel
-def _open_claim(c, pods, options, remaining, claim_options, used, claim):
-    """Fill a new claim's options from the first pool that fits the pod within its limits. Return the pool or -1."""
-    for k in range(remaining.shape[0]):
-        found = False
-        for g in range(options.available.shape[0]):
-            claim_options[claim, g] = options.pool[g] == k and options.on_option[c, g]
-            for r in range(options.available.shape[1]):
-                fits = pods.request[c, r] <= 0 or pods.request[c, r] <= options.available[g, r]
-                claim_options[claim, g] = claim_options[claim, g] and fits and options.capacity[g, r] <= remaining[k, r]
-            found = found or claim_options[claim, g]
-        if found:
-            for r in range(options.available.shape[1]):
-                used[claim, r] = pods.request[c, r]
-                largest = 0
-                for g in range(options.available.shape[0]):
-                    if claim_options[claim, g]:
-                        largest = max(largest, options.capacity[g, r])
-                remaining[k, r] -= largest
-            return k
-    return -1
+def has_enough_options(kept: Mask, options: LaunchOptions) -> bool:
+    """Return whether a claim may be left with these options of one pool: at least one, and its `minValues`."""
+    first = 0
+    while first < kept.shape[0] and not kept[first]:
+        first += 1
+    if first == kept.shape[0]:
+        return False
+    for v in range(options.label.shape[0]):
+        needed = options.min_values[options.pool[first], v]
+        if _count_values(kept, options.label[v], needed) < needed:
+            return False
+    return True
+
+
+@inlined_kernel
+def fits_option(c: int, g: int, used: Ints, pods: ClaimPods, options: LaunchOptions) -> bool:
+    """Return whether option g fits a pod of class c in addition to `used`, int64[R]."""
+    fits = options.on_option[c, g]
+    for r in range(used.shape[0]):
+        request = pods.request[c, r]
+        fits = fits and (request <= 0 or used[r] + request <= options.available[g, r])
+    return bool(fits)
+
+
+@no_refcount_kernel
+def find_pool_options(pool: int, options: LaunchOptions, remaining: Ints, found: Mask) -> None:
+    """Set `found`, bool[G], to the options of a pool that are within its remaining limits, int64[K, R]."""
+    for g in range(found.shape[0]):
+        found[g] = options.pool[g] == pool
+        for r in range(remaining.shape[1]):
+            found[g] = found[g] and options.capacity[g, r] <= remaining[pool, r]
+
+
+@no_refcount_kernel
+def charge_limits(pool: int, kept: Mask, options: LaunchOptions, remaining: Ints) -> None:
+    """Subtract the largest capacity among the options of a new claim from its pool's remaining limits."""
+    for r in range(remaining.shape[1]):
+        largest = 0
+        for g in range(kept.shape[0]):
+            if kept[g]:
+                largest = max(largest, options.capacity[g, r])
+        remaining[pool, r] -= largest
+
+
+@no_refcount_kernel
+def add_request(c: int, kept: Mask, pods: ClaimPods, claim_options: Mask, used: Ints) -> None:
+    """Add a pod of class c to a claim with these options, bool[G], and requests, int64[R], leaving it with `kept`."""
+    for g in range(kept.shape[0]):
+        claim_options[g] = kept[g]
+    for r in range(used.shape[0]):
+        used[r] += pods.request[c, r]
+
+
+@no_refcount_kernel
+def _narrow(c: int, before: Mask, used: Ints, pods: ClaimPods, options: LaunchOptions, kept: Mask) -> bool:
+    """Set `kept` to the options of a claim that also fit a pod of class c, and return whether they are enough."""
+    for g in range(kept.shape[0]):
+        kept[g] = before[g] and fits_option(c, g, used, pods, options)
+    return bool(has_enough_options(kept, options))
+
+
+@no_refcount_kernel
+def _open_claim(c: int, pods: ClaimPods, options: LaunchOptions, remaining: Ints, kept: Mask, used: Ints) -> bool:
+    """Fill a new claim's options and requests from the first pool that fits the pod. Return whether one does."""
+    for r in range(used.shape[0]):
+        used[r] = 0
+    for pool in range(remaining.shape[0]):
+        find_pool_options(pool, options, remaining, kept)
+        if _narrow(c, kept, used, pods, options, kept):
+            add_request(c, kept, pods, kept, used)
+            charge_limits(pool, kept, options, remaining)
+            return True
+    return False
 
 
 @no_refcount_kernel
@@ -165,15 +215,14 @@ def _add_to_claim(c, pods, options, remaining, claim_options, used, count, order
 
     order : int64[max_claims]  claims by pod count; ties are in the order in which they reached the count
     """
+    kept = claim_options[claims]  # The row after the last claim is scratch, until a claim is opened in it.
     for position in range(claims):
         claim = order[position]
-        if _narrow_claim(c, pods, options, claim_options, used, claim, False):
-            _narrow_claim(c, pods, options, claim_options, used, claim, True)
+        if _narrow(c, claim_options[claim], used[claim], pods, options, kept):
+            add_request(c, kept, pods, claim_options[claim], used[claim])
             count_claim_pod(position, claims, count, order)
             return claim
-    # The row after the last claim is scratch, used to test whether a claim can be opened.
-    opened = _open_claim(c, pods, options, remaining, claim_options, used, claims)
-    if opened < 0:
+    if not _open_claim(c, pods, options, remaining, kept, used[claims]):
         return -1
     if claims == max_claims:
         return max_claims

@@ -16,6 +16,8 @@ PENDING, DRAINING, MOVING = range(3)
 UNSCHEDULABLE, CLAIM_LIMIT, UPCOMING = -1, -2, -3
 # Outcomes of single-node consolidation for one candidate.
 UNTRIED, DELETE, REPLACE, NO_CAPACITY, MULTIPLE_CLAIMS, NEEDS_UPCOMING, TOO_EXPENSIVE = range(7)
+# In `TopologyHosts.value`: the layout gives each node a value of its own, as the hostname does.
+OWN_VALUE = -1
 
 
 class ClaimPods(NamedTuple):
@@ -59,12 +61,14 @@ class ClaimNodes(NamedTuple):
 class LaunchOptions(NamedTuple):
     """G launch options, each an instance type in a node pool. The K pools are in order of precedence.
 
-    on_option : bool[C, G]   whether the class may use the option and the option can be launched now
-    available : int64[G, R]  free capacity of an empty node
-    capacity  : int64[G, R]  amount that counts against the pool's limits
-    pool      : int64[G]
-    price     : float64[G]   per hour
-    remaining : int64[K, R]  unused part of each pool's limits
+    on_option  : bool[C, G]   whether the class may use the option and the option can be launched now
+    available  : int64[G, R]  free capacity of an empty node
+    capacity   : int64[G, R]  amount that counts against the pool's limits
+    pool       : int64[G]
+    price      : float64[G]   per hour
+    remaining  : int64[K, R]  unused part of each pool's limits
+    label      : int64[V, G]  the code of each option's value of the V labels that have `minValues`, or -1
+    min_values : int64[K, V]  how many values of each label a claim of each pool must keep
     """
 
     on_option: Mask
@@ -73,6 +77,8 @@ class LaunchOptions(NamedTuple):
     pool: Ints
     price: npt.NDArray[np.float64]
     remaining: Ints
+    label: Ints
+    min_values: Ints
 
 
 class RelaxationSteps(NamedTuple):
@@ -107,13 +113,13 @@ class TopologyHosts(NamedTuple):
 
     of_node : int64[M]     host of each node in `ClaimNodes`
     empty   : int64[D]     a host in each domain that stays empty
-    new     : int64[., D]  the hosts in each domain that represent its claims
+    new     : int64[., D]  the hosts in each domain for the claims that may be launched in it
     domain  : int64[G]     domain of each option
-    ranked  : int64[G]     options, cheapest first
+    value   : int64[L, D]  the code of each domain's value of the topology key of each layout, or OWN_VALUE
     """
 
     of_node: Ints
     empty: Ints
     new: Ints
     domain: Ints
-    ranked: Ints
+    value: Ints

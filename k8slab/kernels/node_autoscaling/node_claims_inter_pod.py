@@ -1,9 +1,11 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
 The resident tables count the pods on H hosts: the existing nodes, the upcoming nodes, and some empty nodes for each
-domain (zone, rack, ...) that a claim can be in. Resources are checked as in `node_claims`. All changes are undone on
-return, and the caller makes room for them in the log. Each pod and relaxation step costs at most one pass over the
-nodes.
+domain (zone, rack, ...) that a claim can be in. A claim has a host in each domain that its pods still allow, and a pod
+keeps only the options of the domains whose hosts pass its filters. Resources are checked as in `node_claims`.
+
+All changes are undone on return, and the caller makes room for them in the log. Each pod and relaxation step costs at
+most one pass over the nodes and the hosts of the claims.
 """
 
 from __future__ import annotations
@@ -16,12 +18,17 @@ import numpy.typing as npt
 from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.node_autoscaling.node_claims import (
+    add_request,
     candidate_outcome,
     charge,
+    charge_limits,
     copy_rows,
     count_claim_pod,
     count_new_claim,
+    find_pool_options,
     fits_node,
+    fits_option,
+    has_enough_options,
     merge_pods,
     sort_pods,
 )
@@ -29,6 +36,7 @@ from k8slab.kernels.node_autoscaling.node_claims_columns import (
     CLAIM_LIMIT,
     DELETE,
     MOVING,
+    OWN_VALUE,
     PENDING,
     REPLACE,
     UNSCHEDULABLE,
@@ -39,19 +47,38 @@ from k8slab.kernels.node_autoscaling.node_claims_columns import (
     RelaxationSteps,
     TopologyHosts,
 )
-from k8slab.kernels.trials.placement import passes_inter_pod
-from k8slab.kernels.trials.tables import Tables, add_pod, change_node, count_domains, undo
+from k8slab.kernels.scheduling.inter_pod import AFFINITY, HARD_SPREAD, INCREMENTS
+from k8slab.kernels.scheduling.scan import SELECTOR_KEY
+from k8slab.kernels.trials.placement import _conflicts, _count_at, passes_inter_pod
+from k8slab.kernels.trials.tables import (
+    AMOUNT,
+    COUNTER,
+    COUNTER_LAYOUT,
+    FIRST_SLOT,
+    LAYOUT,
+    Tables,
+    add_pod,
+    change_node,
+    count_domains,
+    undo,
+)
 
 # A further failure code: a domain has no host left for another claim.
 TOO_FEW_HOSTS = -4
+# The host of a claim in a domain that it no longer allows.
+_NO_HOST = -1
 
 
 class _Constraints(NamedTuple):
-    """The inter-pod tables of one call. Pod p may use the hosts by_volumes[volume_row[p]]."""
+    """The inter-pod tables of one call. Pod p may use the hosts by_volumes[volume_row[p]].
+
+    possible : the resident tables with other counts, those of the pods whose claim left the topology key open
+    """
 
     steps: RelaxationSteps
     hosts: TopologyHosts
     resident: Tables
+    possible: Tables
     volume_row: Ints
     by_volumes: Mask
 
@@ -59,29 +86,33 @@ class _Constraints(NamedTuple):
 class _Claims(NamedTuple):
     """At most X NodeClaims.
 
-    options   : bool[X, G]   the remaining options of each claim
-    used      : int64[X, R]  the total requests of its pods
-    pod_count : int64[X]     the number of its pods
-    order     : int64[X]     the claims by that number
-    host      : int64[X]
-    in_domain : int64[D]     the number of claims in each domain
-    remaining : int64[K, R]  the unused part of each pool's limits
-    feasible  : bool[G]      scratch
-    no_usage  : int64[R]     zeros
+    options    : bool[X, G]   the remaining options of each claim
+    used       : int64[X, R]  the total requests of its pods
+    pod_count  : int64[X]     the number of its pods
+    order      : int64[X]     the claims by that number
+    hosts      : int64[X, D]  its host in each domain, or _NO_HOST
+    counted_on : int64[P, D]  the hosts that each pod's claim had after the pod was added
+    in_domain  : int64[D]     the number of hosts that claims have taken in each domain
+    remaining  : int64[K, R]  the unused part of each pool's limits
+    kept       : bool[G]      scratch: the options that a claim would keep
+    allowed    : bool[D]      scratch
+    no_usage   : int64[R]     zeros
     """
 
     options: Mask
     used: Ints
     pod_count: Ints
     order: Ints
-    host: Ints
+    hosts: Ints
+    counted_on: Ints
     in_domain: Ints
     remaining: Ints
-    feasible: Mask
+    kept: Mask
+    allowed: Mask
     no_usage: Ints
 
 
-# -- inter-pod filters -----------------------------------------------------------------
+# -- inter-pod filters and counts ------------------------------------------------------
 
 
 @no_refcount_kernel
@@ -90,120 +121,181 @@ def _satisfies(pod: int, step: int, host: int, tables: _Constraints) -> bool:
     if not tables.by_volumes[tables.volume_row[pod], host]:
         return False
     for variant in range(tables.steps.first_variant[step], tables.steps.first_variant[step + 1]):
-        if not passes_inter_pod(tables.resident, tables.steps.variant_class[variant], host):
+        c = tables.steps.variant_class[variant]
+        if not passes_inter_pod(tables.resident, c, host) or _conflicts(tables.possible, c, host):
             return False
     return True
+
+
+@no_refcount_kernel
+def _is_open(values: Ints, hosts: Ints) -> bool:
+    """Return whether the domains in which a claim has hosts differ in these values. Both are int64[D]."""
+    previous = -1
+    for domain in range(hosts.shape[0]):
+        if hosts[domain] != _NO_HOST:
+            if previous >= 0 and values[domain] != values[previous]:
+                return True
+            previous = domain
+    return False
+
+
+@no_refcount_kernel
+def _count_on_claim(c: int, hosts: Ints, sign: int, tables: _Constraints) -> None:
+    """Count a pod of class c on a claim with these hosts, int64[D] (sign 1), or undo that (sign -1).
+
+    As in upstream's Topology.Record, a pod whose claim has several values of a topology key counts in all of them for
+    anti-affinity, and in none for affinity and spread. That stays so when later pods narrow the claim.
+    """
+    inter_pod = tables.resident.inter_pod
+    key = tables.resident.classes.key[SELECTOR_KEY, c]
+    for j in range(inter_pod.start[INCREMENTS, key], inter_pod.start[INCREMENTS, key + 1]):
+        counter = inter_pod.rows[j, COUNTER]
+        layout = inter_pod.counter[counter, COUNTER_LAYOUT]
+        amount = sign * inter_pod.rows[j, AMOUNT]
+        is_open = _is_open(tables.hosts.value[layout], hosts)
+        for domain in range(hosts.shape[0]):
+            if hosts[domain] == _NO_HOST or inter_pod.layout[layout, hosts[domain]] == 0:
+                continue
+            index = inter_pod.counter[counter, FIRST_SLOT] + inter_pod.layout[layout, hosts[domain]]
+            if is_open:
+                tables.possible.counts[index] += amount
+                continue
+            tables.resident.counts[index] += amount
+            tables.resident.totals[counter] += amount
+            if tables.hosts.value[layout, domain] != OWN_VALUE:  # The other hosts have the same slot.
+                break
 
 
 # -- NodeClaims --------------------------------------------------------------------------
 
 
 @no_refcount_kernel
-def _fits_option(c, step, g, used, pods, options, steps):
-    """Return whether option g fits a pod of class c in addition to `used`."""
-    fits = options.on_option[c, g] and steps.on_option[steps.requirement[step], g]
-    for r in range(used.shape[0]):
-        request = pods.request[c, r]
-        fits = fits and (request <= 0 or used[r] + request <= options.available[g, r])
-    return fits
+def _keep_emptiest(row: int, hosts: Ints, tables: _Constraints, kept: Mask) -> None:
+    """Keep the options with one value of a constraint's topology key: the first with the fewest matching pods."""
+    domain_of = tables.hosts.domain
+    values = tables.hosts.value[tables.resident.inter_pod.rows[row, LAYOUT]]
+    chosen = OWN_VALUE
+    fewest = 2**62
+    for g in range(kept.shape[0]):
+        if kept[g]:
+            count = _count_at(tables.resident, row, hosts[domain_of[g]])
+            if count < fewest:
+                chosen = values[domain_of[g]]
+                fewest = count
+    for g in range(kept.shape[0]):
+        kept[g] = kept[g] and values[domain_of[g]] == chosen
 
 
 @no_refcount_kernel
-def _narrow_claim(c, step, pods, options, steps, claim_options, used):
-    """Add a pod to the claim if one of its options fits the pod too, and return whether it was added."""
-    found = False
-    for g in range(claim_options.shape[0]):
-        found = found or (claim_options[g] and _fits_option(c, step, g, used, pods, options, steps))
-    if found:
-        for g in range(claim_options.shape[0]):
-            claim_options[g] = claim_options[g] and _fits_option(c, step, g, used, pods, options, steps)
-        for r in range(used.shape[0]):
-            used[r] += pods.request[c, r]
-    return found
+def _fix_topology_keys(c: int, hosts: Ints, tables: _Constraints, kept: Mask) -> None:
+    """Choose a value for the key of each spread constraint, and of each affinity that no pod matches yet."""
+    inter_pod = tables.resident.inter_pod
+    key = tables.resident.classes.key[SELECTOR_KEY, c]
+    for j in range(inter_pod.start[HARD_SPREAD, key], inter_pod.start[HARD_SPREAD, key + 1]):
+        _keep_emptiest(j, hosts, tables, kept)
+    for j in range(inter_pod.start[AFFINITY, key], inter_pod.start[AFFINITY, key + 1]):
+        if tables.resident.totals[inter_pod.rows[j, COUNTER]] == 0:
+            _keep_emptiest(j, hosts, tables, kept)
 
 
 @no_refcount_kernel
-def _cheapest_option(
-    pod: int, step: int, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
-) -> int:
-    """Return the cheapest option that fits the pod in the first pool that has one, or -1.
+def _narrow(
+    pod: int,
+    step: int,
+    before: Mask,
+    used: Ints,
+    hosts: Ints,
+    pods: ClaimPods,
+    options: LaunchOptions,
+    tables: _Constraints,
+    claims: _Claims,
+) -> bool:
+    """Set `claims.kept` to the options that a claim keeps with a further pod, and return whether they are enough.
 
-    `claims.feasible` is set to all options that fit in the same pool and domain.
+    before, used, hosts : the claim's options, bool[G], its requests, int64[R], and its hosts, int64[D]
     """
-    c = pods.pod_class[pod]
-    hosts = tables.hosts
-    feasible = claims.feasible
-    for k in range(claims.remaining.shape[0]):
-        for g in range(feasible.shape[0]):
-            feasible[g] = options.pool[g] == k and _fits_option(
-                c, step, g, claims.no_usage, pods, options, tables.steps
-            )
-            for r in range(claims.no_usage.shape[0]):
-                feasible[g] = feasible[g] and options.capacity[g, r] <= claims.remaining[k, r]
-        for i in range(feasible.shape[0]):
-            best = hosts.ranked[i]
-            host = hosts.empty[hosts.domain[best]]
-            if feasible[best] and _satisfies(pod, step, host, tables):
-                for g in range(feasible.shape[0]):
-                    feasible[g] = feasible[g] and hosts.domain[g] == hosts.domain[best]
-                return int(best)
-    return -1
+    steps = tables.steps
+    is_allowed_somewhere = False
+    for domain in range(hosts.shape[0]):
+        claims.allowed[domain] = hosts[domain] != _NO_HOST and _satisfies(pod, step, hosts[domain], tables)
+        is_allowed_somewhere = is_allowed_somewhere or claims.allowed[domain]
+    if not is_allowed_somewhere:
+        return False
+    for g in range(before.shape[0]):
+        matches = before[g] and claims.allowed[tables.hosts.domain[g]] and steps.on_option[steps.requirement[step], g]
+        claims.kept[g] = matches and fits_option(pods.pod_class[pod], g, used, pods, options)
+    for variant in range(steps.first_variant[step], steps.first_variant[step + 1]):
+        _fix_topology_keys(steps.variant_class[variant], hosts, tables, claims.kept)
+    return bool(has_enough_options(claims.kept, options))
 
 
 @no_refcount_kernel
-def _open_claim(c: int, pool: int, claim: int, pods: ClaimPods, options: LaunchOptions, claims: _Claims) -> None:
-    """Open a claim with the options `claims.feasible` and a first pod of class c."""
+def _update_hosts(claim: int, hosts: TopologyHosts, claims: _Claims) -> bool:
+    """Leave a claim with a host in each domain of `claims.kept`. Return False if a domain has none left for it."""
+    for domain in range(claims.allowed.shape[0]):
+        claims.allowed[domain] = False
+    for g in range(claims.kept.shape[0]):
+        if claims.kept[g]:
+            claims.allowed[hosts.domain[g]] = True
+    for domain in range(claims.allowed.shape[0]):
+        if not claims.allowed[domain]:
+            claims.hosts[claim, domain] = _NO_HOST
+        elif claims.hosts[claim, domain] == _NO_HOST:
+            if claims.in_domain[domain] == hosts.new.shape[0]:
+                return False
+            claims.hosts[claim, domain] = hosts.new[claims.in_domain[domain], domain]
+            claims.in_domain[domain] += 1
+    return True
+
+
+@no_refcount_kernel
+def _open_claim(claim: int, pool: int, options: LaunchOptions, claims: _Claims) -> None:
+    """Open a claim for a first pod that leaves it with `claims.kept`."""
+    charge_limits(pool, claims.kept, options, claims.remaining)
     for r in range(claims.used.shape[1]):
-        largest = 0
-        for g in range(claims.feasible.shape[0]):
-            largest = max(largest, options.capacity[g, r] if claims.feasible[g] else 0)
-        claims.remaining[pool, r] -= largest
-        claims.used[claim, r] = pods.request[c, r]
-    for g in range(claims.feasible.shape[0]):
-        claims.options[claim, g] = claims.feasible[g]
+        claims.used[claim, r] = 0
+    for domain in range(claims.hosts.shape[1]):
+        claims.hosts[claim, domain] = _NO_HOST
     count_new_claim(claim, claims.pod_count, claims.order)
 
 
 @no_refcount_kernel
-def _add_to_claim(
+def _choose_claim(
     pod: int, step: int, opened: int, pods: ClaimPods, options: LaunchOptions, tables: _Constraints, claims: _Claims
 ) -> int:
-    """Add a pod to the feasible claim with the fewest pods, or to a new claim. Return that claim or a failure code."""
-    c = pods.pod_class[pod]
+    """Return the feasible claim with the fewest pods, or else a new claim, or a failure code. Sets `claims.kept`."""
     for position in range(opened):
         claim = claims.order[position]
-        if not _satisfies(pod, step, claims.host[claim], tables):
-            continue
-        if _narrow_claim(c, step, pods, options, tables.steps, claims.options[claim], claims.used[claim]):
+        before = claims.options[claim]
+        if _narrow(pod, step, before, claims.used[claim], claims.hosts[claim], pods, options, tables, claims):
             count_claim_pod(position, opened, claims.pod_count, claims.order)
             return int(claim)
-    best = _cheapest_option(pod, step, pods, options, tables, claims)
-    if best < 0:
-        return UNSCHEDULABLE
-    if opened == claims.options.shape[0]:
-        return CLAIM_LIMIT
-    domain = tables.hosts.domain[best]
-    if claims.in_domain[domain] == tables.hosts.new.shape[0]:
-        return TOO_FEW_HOSTS
-    claims.host[opened] = tables.hosts.new[claims.in_domain[domain], domain]
-    claims.in_domain[domain] += 1
-    _open_claim(c, options.pool[best], opened, pods, options, claims)
-    return opened
+    for pool in range(claims.remaining.shape[0]):
+        find_pool_options(pool, options, claims.remaining, claims.kept)
+        if _narrow(pod, step, claims.kept, claims.no_usage, tables.hosts.empty, pods, options, tables, claims):
+            if opened == claims.options.shape[0]:
+                return CLAIM_LIMIT
+            _open_claim(opened, pool, options, claims)
+            return opened
+    return UNSCHEDULABLE
 
 
 @kernel
-def _no_claims(claim_options: Mask, options: LaunchOptions, hosts: TopologyHosts) -> _Claims:
+def _no_claims(claim_options: Mask, pods: ClaimPods, options: LaunchOptions, hosts: TopologyHosts) -> _Claims:
     most = claim_options.shape[0]
     resources = options.available.shape[1]
+    domains = hosts.empty.shape[0]
     return _Claims(
         claim_options,
         np.zeros((most, resources), dtype=np.int64),
         np.zeros(most, dtype=np.int64),
         np.zeros(most, dtype=np.int64),
-        np.zeros(most, dtype=np.int64),
-        np.zeros(hosts.empty.shape[0], dtype=np.int64),
+        np.empty((most, domains), dtype=np.int64),
+        np.empty((pods.role.shape[0], domains), dtype=np.int64),
+        np.zeros(domains, dtype=np.int64),
         options.remaining.copy(),
         np.zeros(options.pool.shape[0], dtype=np.bool_),
+        np.zeros(domains, dtype=np.bool_),
         np.zeros(resources, dtype=np.int64),
     )
 
@@ -232,7 +324,7 @@ def _find_target(
             fits = fits_node(c, node, pods, nodes) and steps.on_node[steps.requirement[step], node]
             if fits and _satisfies(pod, step, tables.hosts.of_node[node], tables):
                 return node
-        claim = _add_to_claim(pod, step, opened, pods, options, tables, claims)
+        claim = _choose_claim(pod, step, opened, pods, options, tables, claims)
         if claim != UNSCHEDULABLE:
             return int(count + claim if claim >= 0 else claim)
     return UNSCHEDULABLE
@@ -241,13 +333,20 @@ def _find_target(
 @no_refcount_kernel
 def _add_to_target(
     pod: int, target: int, pods: ClaimPods, nodes: ClaimNodes, tables: _Constraints, claims: _Claims
-) -> None:
-    if target < nodes.row.shape[0]:
+) -> bool:
+    """Add a pod to the result of `_find_target`. Return False if a new claim lacks a host."""
+    claim = target - nodes.row.shape[0]
+    if claim < 0:
         charge(pods.pod_class[pod], target, pods, nodes, 1)
-        host = tables.hosts.of_node[target]
-    else:
-        host = claims.host[target - nodes.row.shape[0]]
-    add_pod(tables.resident, tables.steps.pod_class[pod], host)
+        add_pod(tables.resident, tables.steps.pod_class[pod], tables.hosts.of_node[target])
+        return True
+    if not _update_hosts(claim, tables.hosts, claims):
+        return False
+    add_request(pods.pod_class[pod], claims.kept, pods, claims.options[claim], claims.used[claim])
+    for domain in range(claims.hosts.shape[1]):
+        claims.counted_on[pod, domain] = claims.hosts[claim, domain]
+    _count_on_claim(tables.steps.pod_class[pod], claims.counted_on[pod], np.int64(1), tables)
+    return True
 
 
 @no_refcount_kernel
@@ -272,7 +371,8 @@ def _place_pods(
         if strict and pods.role[pod] == MOVING and nodes.ready <= found < nodes.row.shape[0]:
             return UPCOMING
         if found >= 0:
-            _add_to_target(pod, found, pods, nodes, tables, claims)
+            if not _add_to_target(pod, found, pods, nodes, tables, claims):
+                return TOO_FEW_HOSTS
             target[pod] = found
             opened = max(opened, found - nodes.row.shape[0] + 1)
             failures = 0
@@ -315,7 +415,9 @@ def _simulate(
         claims.in_domain[domain] = 0
     result = _place_pods(queue.copy(), strict, pods, nodes, options, tables, claims, target)
     for pod in queue:
-        if 0 <= target[pod] < nodes.row.shape[0]:
+        if target[pod] >= nodes.row.shape[0]:
+            _count_on_claim(tables.steps.pod_class[pod], claims.counted_on[pod], np.int64(-1), tables)
+        elif target[pod] >= 0:
             charge(pods.pod_class[pod], target[pod], pods, nodes, -1)
     for i in range(closed.shape[0]):
         nodes.is_open[closed[i]] = was_open[i]
@@ -334,6 +436,7 @@ def schedule_with_constraints(
     steps: RelaxationSteps,
     hosts: TopologyHosts,
     resident: Tables,
+    possible: Tables,
     volume_row: Ints,
     by_volumes: Mask,
     target: Ints,
@@ -348,12 +451,13 @@ def schedule_with_constraints(
     queue         : int64[n]    pods in scheduling order
     closed        : int64[.]    nodes that are removed with their pods
     strict        : as in `node_claims.schedule`
+    possible      : `resident` with zeros of its own as `counts`
     volume_row    : int64[P]    each pod's row in `by_volumes`, bool[., H]: the hosts that its volumes allow
     target        : int64[P]    output for the pods of the queue: a node, M + claim, or -1
     claim_options : bool[X, G]  output: remaining options of each of at most X claims
     """
-    tables = _Constraints(steps, hosts, resident, volume_row, by_volumes)
-    claims = _no_claims(claim_options, options, hosts)
+    tables = _Constraints(steps, hosts, resident, possible, volume_row, by_volumes)
+    claims = _no_claims(claim_options, pods, options, hosts)
     return int(_simulate(queue, closed, strict, pods, nodes, options, tables, claims, target))
 
 
@@ -372,14 +476,15 @@ def find_consolidatable_with_constraints(
     steps: RelaxationSteps,
     hosts: TopologyHosts,
     resident: Tables,
+    possible: Tables,
     outcome: npt.NDArray[np.int8],
 ) -> int:
     """The counterpart of `node_claims.find_consolidatable` for pods with constraints, but without volumes."""
     target = np.empty(pods.role.shape[0], dtype=np.int64)
     queue = np.empty_like(target)
     all_hosts = np.ones((1, resident.present.shape[0]), dtype=np.bool_)
-    tables = _Constraints(steps, hosts, resident, np.zeros_like(target), all_hosts)
-    claims = _no_claims(np.zeros((1, options.pool.shape[0]), dtype=np.bool_), options, hosts)
+    tables = _Constraints(steps, hosts, resident, possible, np.zeros_like(target), all_hosts)
+    claims = _no_claims(np.zeros((1, options.pool.shape[0]), dtype=np.bool_), pods, options, hosts)
     for n in range(begin, candidates.shape[0]):
         sort_pods(movers, head[n], head[n + 1], pods.sort_key)
         length = merge_pods(base, movers, head[n], head[n + 1], pods.sort_key, queue)

@@ -262,6 +262,11 @@ class ResidentTables:
         """The number of node rows in use: those of the state, then the added ones."""
         return len(self.nodes) + len(self._additions)
 
+    @property
+    def layout_keys(self) -> tuple[str, ...]:
+        """The topology key of each layout."""
+        return tuple(rule.key for rule in self._topology.layouts.rules)
+
     def add_node(self, results: TemplateResults) -> int:
         """Add a node of a template, and return its row."""
         row = self.node_count

@@ -38,7 +38,14 @@ from k8slab.simulation.node_autoscaling.instance_types import (
     InstanceType,
     NodeGroup,
 )
-from k8slab.simulation.node_autoscaling.karpenter import MAX_GROUP_SIZE, POOL_LABEL, Karpenter, NodePool
+from k8slab.simulation.node_autoscaling.karpenter import (
+    MAX_GROUP_SIZE,
+    MAX_MIN_VALUES,
+    OFFERING_LABELS,
+    POOL_LABEL,
+    Karpenter,
+    NodePool,
+)
 from k8slab.simulation.node_autoscaling.node_labels import pod_specs
 from k8slab.simulation.workloads.specs import Part
 from k8slab.units import amount
@@ -87,6 +94,7 @@ class _PoolReader:
         self, dump: Dump, cluster: Cluster, parts: Sequence[Part], catalogue: InstanceCatalogue | None
     ) -> None:
         self._cluster, self._report = cluster, dump.report
+        self._has_catalogue = catalogue is not None
         self._nodes = {node.name: node for node in dump.of("Node")}
         running = [] if cluster.bound is None else [cluster.bound]
         specs = {spec for part in (*parts, *running) for spec in pod_specs(part)}
@@ -114,6 +122,7 @@ class _PoolReader:
         if template.inside("metadata", "annotations").get(DO_NOT_DISRUPT) in ("true", True):
             labels[DO_NOT_DISRUPT] = "true"
         self._report_ignored(pool)
+        min_values = self._min_values(pool, types)
         drifted = self._drifted_nodes(pool, requirements, rows)
         drifted_types = list({item.name: item for item in drifted.values()}.values())
         try:
@@ -124,6 +133,7 @@ class _PoolReader:
                 label_choices=choices or None,
                 labels={key: value for key, value in labels.items() if key not in choices},
                 drifted_types=drifted_types or None,
+                min_values=min_values or None,
                 **_settings(pool),
             )
             current = {row: has for row, has in members.items() if row not in drifted}
@@ -180,8 +190,21 @@ class _PoolReader:
         spec = pool.spec.inside("template", "spec")
         if spec.get("startupTaints"):
             self._report.add("node-pool-setting", f"startupTaints of {pool.name}")
-        if any(entry.get("minValues") is not None for entry in spec.items("requirements")):
-            self._report.add("node-pool-setting", f"minValues of {pool.name}")
+
+    def _min_values(self, pool: ApiObject, types: list[InstanceType]) -> dict[str, int]:
+        """Return the pool's minValues by label, and report those that the known types cannot answer."""
+        min_values: dict[str, int] = {}
+        for entry in pool.spec.inside("template", "spec").items("requirements"):
+            key = entry.required_text("key")
+            if entry.get("minValues") is None or key in OFFERING_LABELS:
+                continue
+            count = entry.integer("minValues", 1, MAX_MIN_VALUES)
+            # Without a catalog, the types are a small part of the provider's, and would seem too few.
+            if self._has_catalogue and any(key in _labels_of(item) for item in types):
+                min_values[key] = max(count, min_values.get(key, 0))
+            else:
+                self._report.add("node-pool-setting", f"minValues of {pool.name} for {key}")
+        return min_values
 
     def _assign(self, members: Mapping[int, Mapping[str, str]], groups: Sequence[NodeGroup], own: list[str]) -> None:
         """Find each node's group: the one of its type, capacity type and zone that shares the most own labels."""

@@ -30,6 +30,7 @@ from k8slab.domain.node_autoscaling.karpenter import budgets
 from k8slab.domain.node_autoscaling.karpenter.budgets import REASONS
 from k8slab.domain.node_autoscaling.karpenter.cron import Cron
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
+from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import PODS, ResourceSchema
 from k8slab.errors import InputError, UnknownName
@@ -38,7 +39,13 @@ from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor, po
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cloud import Cloud
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
-from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup, check_groups
+from k8slab.simulation.node_autoscaling.instance_types import (
+    PLATFORM_LABELS,
+    TYPE_LABEL,
+    InstanceType,
+    NodeGroup,
+    check_groups,
+)
 from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
@@ -47,6 +54,10 @@ from k8slab.validation import check_positive, is_integer
 POOL_LABEL: Final = "karpenter.sh/nodepool"
 # The maximum size of each of a pool's groups. In practice, the pool's resource limits bound its size.
 MAX_GROUP_SIZE: Final = 1_000_000
+# The largest minValues that the NodePool schema accepts.
+MAX_MIN_VALUES: Final = 50
+# Karpenter counts all values of these labels in which a type is offered, whatever the pool and the pods require.
+OFFERING_LABELS: Final = (ZONE, CAPACITY_TYPE)
 PREFERENCE_POLICIES: Final = ("Respect", "Ignore")
 _DURATION_FIELDS: Final = ("batch_idle", "batch_max", "poll", "validation", "registration")
 
@@ -123,7 +134,7 @@ class NodePool:
         The allowed types, or their names in the autoscaler's catalog. The default is the whole catalog. A type with the
         label ``karpenter.sh/capacity-type=spot`` is spot capacity.
     weight : int, default 0
-        From 0 to 100. Pools are tried by decreasing weight, and then by name.
+        From 0 to 100. Pools are tried by decreasing weight, and then by decreasing name.
     limits : mapping of str to quantity, optional
         Limits on the total `capacity` of the pool's nodes, such as ``{"cpu": 1000, "memory": "1000Gi"}``, or on their
         number, as in ``{"nodes": 20}``. Nodes that are being deleted do not count. The default is no limit.
@@ -160,6 +171,10 @@ class NodePool:
     drifted_types : sequence of InstanceType or str, optional
         The types whose `initial` nodes have drifted, as after an edit of the pool or a new machine image. Karpenter
         replaces these nodes within `budgets`. It launches such a type only if `instance_types` allows it too.
+    min_values : mapping of str to int, optional
+        Labels of instance types, each with the number of its values that a new node must still be able to have, such as
+        ``{"node.kubernetes.io/instance-type": 3}``. A pod joins a planned node only if enough types remain, and a
+        replacement needs enough cheaper types.
 
     Raises
     ------
@@ -184,6 +199,7 @@ class NodePool:
     label_choices: Mapping[str, Sequence[str]] | None = None
     replicas: int | None = None
     drifted_types: Sequence[InstanceType | str] | None = None
+    min_values: Mapping[str, int] | None = None
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}", initial={"general-4": 2}, limits={"cpu": 1000, "memory": "1000Gi"})
@@ -207,6 +223,10 @@ class NodePool:
         for key, values in (self.label_choices or {}).items():
             if not expect_list(values, f"{self}: label_choices, {key}", "label values", str):
                 raise InputError(f"{self}: label_choices, {key} is empty; expected one or more values")
+        for key, count in (self.min_values or {}).items():
+            expect_integer(count, f"{self}: min_values, {key}", 1, MAX_MIN_VALUES)
+            if key in OFFERING_LABELS:
+                raise InputError(f"{self}: min_values has {key}, which pods do not narrow; expected a type's own label")
         _duration_or_never(self, "consolidate_after", 0)
         _duration_or_never(self, "expire_after", 1)
         if self.termination_grace_period is not None:
@@ -225,6 +245,11 @@ class NodePool:
 
     def __str__(self) -> str:
         return f"node pool {self.name!r}"
+
+    @property
+    def delays_consolidation(self) -> bool:
+        """Whether the pool's nodes are consolidated, but only some time after their last pod event."""
+        return self.replicas is None and 0 < _duration_or_never(self, "consolidate_after", 0) < NEVER
 
     def _budget(self, value: NodeBudget | Mapping[str, Any]) -> NodeBudget:
         if isinstance(value, NodeBudget):
@@ -260,12 +285,15 @@ class NodePool:
         Raises
         ------
         UnknownName
-            If `initial` names a type that is in neither.
+            If `initial` names a type that is in neither, or `min_values` a label that no type has.
         """
         known = [instance_type.name for instance_type in (*types, *drifted)]
         for name in self.initial:
             if name not in known:
                 raise UnknownName("instance type", name, known, f"In {self}, initial.")
+        described = {TYPE_LABEL, *PLATFORM_LABELS}.union(*(instance_type.labels for instance_type in types))
+        for key in sorted({*(self.min_values or ())} - described) if types else ():
+            raise UnknownName("instance type label", key, sorted(described), f"In {self}, min_values.")
         drifted_names = {instance_type.name for instance_type in drifted}
         current = {name: count for name, count in self.initial.items() if name not in drifted_names}
         groups = self._groups_of(types, current)
@@ -352,6 +380,7 @@ class NodePool:
             NEVER if grace is None else duration_ns(grace),
             float(self.balanced_k),
             self.replicas,
+            dict(self.min_values or {}),
         )
 
 
@@ -391,6 +420,9 @@ class Karpenter:
         The name of the autoscaler in results and error messages.
     node_ages : mapping of str to str or float, optional
         The age of initial nodes at the start, by name, which counts toward `expire_after`. The default is 0.
+    pod_event_ages : mapping of str to str or float, optional
+        How long before the start a pod was last added to or removed from initial nodes, by name, which counts toward
+        `consolidate_after`. The default is 0.
 
     Raises
     ------
@@ -425,6 +457,7 @@ class Karpenter:
     starts: str | datetime = DEFAULT_START
     name: str = "karpenter"
     node_ages: Mapping[str, Duration] | None = None
+    pod_event_ages: Mapping[str, Duration] | None = None
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}")
@@ -445,9 +478,8 @@ class Karpenter:
         groups: tuple[NodeGroup, ...] = self._groups  # type: ignore[attr-defined]  # set above: the dataclass is frozen
         return groups
 
-    def _ordered_pools(self) -> list[NodePool]:
-        pools: Any = self.node_pools
-        return sorted(pools, key=lambda pool: (-pool.weight, pool.name))
+    def _pools(self) -> tuple[NodePool, ...]:
+        return parse_pools(self.node_pools, f"{self}")
 
     def _build_groups(self) -> tuple[NodeGroup, ...]:
         types = as_catalogue(self.catalogue, f"{self}")
@@ -456,7 +488,7 @@ class Karpenter:
             return [types[entry] if isinstance(entry, str) else entry for entry in entries]
 
         groups: list[NodeGroup] = []
-        for pool in self._ordered_pools():
+        for pool in sorted(self._pools(), key=lambda pool: (-pool.weight, pool.name)):
             try:
                 allowed = resolved(pool.instance_types or list(types.values()))
                 groups += pool.groups(allowed, resolved(pool.drifted_types or ()))
@@ -476,7 +508,6 @@ class Karpenter:
         ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         if ns["batch_idle"] > ns["batch_max"]:
             raise InputError(f"{self}: batch_idle={self.batch_idle!r} is above batch_max={self.batch_max!r}")
-        ages = {name: duration_ns(age, f"{self}: node_ages, {name}") for name, age in (self.node_ages or {}).items()}
         return KarpenterConfig(
             idle_ns=ns["batch_idle"],
             max_ns=ns["batch_max"],
@@ -486,8 +517,12 @@ class Karpenter:
             spot_to_spot=self.spot_to_spot,
             respect_preferences=self.preference_policy == "Respect",
             starts=self._start_date(),
-            node_ages_ns=ages,
+            node_ages_ns=self._ages_ns("node_ages"),
+            pod_event_ages_ns=self._ages_ns("pod_event_ages"),
         )
+
+    def _ages_ns(self, key: str) -> dict[str, int]:
+        return {name: duration_ns(age, f"{self}: {key}, {name}") for name, age in (getattr(self, key) or {}).items()}
 
     def _start_date(self) -> datetime:
         try:
@@ -514,7 +549,7 @@ class Karpenter:
         InputError
             If a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
         """
-        pools = self._ordered_pools()
+        pools = sorted(self._pools(), key=lambda pool: (pool.weight, pool.name), reverse=True)
         cloud = Cloud(world, self.groups)
         evictor, pdbs = ensure_evictor(world)
         pods = DisruptionClassifier(

@@ -68,11 +68,14 @@ class FakeProvider:
         self._state = state
         self._coming = np.bincount(coming, minlength=len(problem.allocatable)).astype(np.int64)
         self.groups = tuple(
-            ManagedGroup(name, template(name, cores, zone, (SLOW,) if slow else ()), 0, MANY, float(price), name)
-            for name, (cores,), zone, price, slow in zip(
+            ManagedGroup(
+                name, template(name, cores, zone, family, (SLOW,) if slow else ()), 0, MANY, float(price), name
+            )
+            for name, (cores,), zone, family, price, slow in zip(
                 [f"option-{g}" for g in range(len(problem.allocatable))],
                 problem.allocatable,
                 problem.option_zone,
+                problem.family,
                 problem.price,
                 problem.option_soft_tainted,
                 strict=True,
@@ -86,13 +89,17 @@ class FakeProvider:
         return self._coming
 
 
-def template(name, cores, zone, taints):
-    return NodeTemplate(name, np.array([cores, 0, MANY]), np.zeros(3, dtype=np.int64), {ZONE: str(zone)}, taints)
+def template(name, cores, zone, family, taints):
+    labels = {ZONE: str(zone), "family": str(family)}
+    return NodeTemplate(name, np.array([cores, 0, MANY]), np.zeros(3, dtype=np.int64), labels, taints)
 
 
-def make_simulator(problem, coming=(), *, wishes=True):
+def make_simulator(problem, coming=(), *, wishes=True, compiled=True):
     """Build a SchedulingSimulator for the problem. Pod rows equal pod numbers."""
-    return make_simulator_parts(problem, coming, wishes=wishes)[-1]
+    simulator = make_simulator_parts(problem, coming, wishes=wishes)[-1]
+    if not compiled:
+        simulator._relational._compiled.run = lambda *_, **__: None
+    return simulator
 
 
 def make_simulator_parts(problem, coming=(), *, wishes=True):
@@ -122,8 +129,9 @@ def make_simulator_parts(problem, coming=(), *, wishes=True):
     templates = [group.template for group in provider.groups]
     relaxing = RelaxationPolicy.from_taints([one.taints for one in templates], preferences=wishes)
     fits = FeasibilityCache(tries, state, templates, provider.group_of, relaxation=relaxing)
-    offerings = Offerings.from_provider(provider, problem.pool)
     limits = np.array([[left, 0, MANY * MANY] for (left,) in problem.remaining])
+    pools = [PoolConfig(str(k), limits[k], (), min_values={"family": n}) for k, n in enumerate(problem.min_families)]
+    offerings = Offerings.from_provider(provider, problem.pool, pools=pools)
     np.add.at(limits[:, 0], offerings.pool, provider.upcoming() * offerings.capacity[:, 0])
     return (
         state,
@@ -133,7 +141,7 @@ def make_simulator_parts(problem, coming=(), *, wishes=True):
             provider,
             SortedNodeIndex(state, provider, fits),
             fits,
-            [PoolConfig(str(k), row, ()) for k, row in enumerate(limits)],
+            pools,
             offerings,
             lambda: np.zeros(state.node_count, dtype=np.bool_),
             tries,
@@ -141,12 +149,13 @@ def make_simulator_parts(problem, coming=(), *, wishes=True):
     )
 
 
-def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), ()), easy=()):
+def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), ()), easy=(), min_sizes=(1, 1)):
     """Build a problem for the reference implementation.
 
     pods    : (cores, app, rules, preferences, node or -1)     nodes : (zone, cores, open)
     options : (zone, cores, price, pool)     coming : options of upcoming nodes     limits : cores of each pool
     slow    : nodes and pools with a PreferNoSchedule taint     easy : pods that tolerate it
+    min_sizes : how many sizes of options a claim of each pool must keep
     """
     home, every = [pod[4] for pod in pods], [True] * (len(nodes) + len(coming))
     left = [size - sum(pod[0] for pod in pods if pod[4] == n) for n, (_, size, _) in enumerate(nodes)]
@@ -175,6 +184,8 @@ def cluster(pods, options, nodes=(), coming=(), limits=(MANY, MANY), slow=((), (
         soft_tainted=[*(n in slow[0] for n in range(len(nodes))), *(one[3] in slow[1] for one in asked)],
         option_soft_tainted=[one[3] in slow[1] for one in options],
         tolerates_soft_taint=[pod in easy for pod in range(len(pods))],
+        family=[one[1] for one in options],
+        min_families=list(min_sizes),
     )
 
 
@@ -183,6 +194,8 @@ def clusters(draw):
     """Draw a few pods of two apps, a few nodes in two zones, and the options of upcoming nodes."""
     about, cores, weight = st.integers(0, 1), st.integers(1, 4), st.integers(1, 3)
     options = draw(st.lists(st.tuples(about, cores, st.integers(1, 3), about), min_size=1, max_size=4))
+    if draw(st.booleans()):
+        options += [(1 - zone, *rest) for zone, *rest in options]
     nodes = draw(st.lists(st.tuples(about, cores, st.sampled_from([True, True, True, False])), max_size=3))
     coming = draw(st.lists(st.integers(0, len(options) - 1), max_size=1))
     rule = st.builds(
@@ -200,7 +213,8 @@ def clusters(draw):
     limits = draw(st.sampled_from([(6, MANY), (MANY, MANY)]))
     slow, easy = (draw(st.sets(about)), draw(st.sets(about))), draw(st.sets(st.integers(0, 5)))
     pods = draw(st.lists(pod, min_size=1, max_size=6))
-    return cluster(pods, options, nodes, coming, limits, slow, easy), coming
+    min_sizes = draw(st.sampled_from([(1, 1), (1, 1), (2, 1)]))
+    return cluster(pods, options, nodes, coming, limits, slow, easy, min_sizes), coming
 
 
 def as_reference_result(trial):
@@ -222,10 +236,10 @@ def expected(problem, queue, **how):
 
 @pytest.mark.long
 @settings(max_examples=examples(100), deadline=None)
-@given(clusters(), st.sampled_from([True, True, False]))
-def test_placement_with_preferences_matches_reference(case, heeded):
+@given(clusters(), st.sampled_from([True, True, False]), st.booleans())
+def test_placement_with_preferences_matches_reference(case, heeded, compiled):
     problem, coming = case
-    trials = make_simulator(problem, coming, wishes=heeded)
+    trials = make_simulator(problem, coming, wishes=heeded, compiled=compiled)
     problem = problem if heeded else replace(problem, preferred=[[] for _ in problem.preferred])
     usable = np.ones(len(problem.allocatable), dtype=np.bool_)
     waiting = np.flatnonzero(np.array(problem.current_node) < 0)
@@ -238,15 +252,13 @@ def test_placement_with_preferences_matches_reference(case, heeded):
     for node in range(problem.ready):
         queue = [pod for pod in pods.tolist() if problem.current_node[pod] in (-1, node)]
         found = trials.simulate_removal(scene, np.array([node]), np.array(queue, dtype=np.int64))
-        assert as_reference_result(found) == expected(
-            problem, queue, closed=(node,), strict=True, max_claims=1, among=pods.tolist()
-        )
+        assert as_reference_result(found) == expected(problem, queue, closed=(node,), strict=True, max_claims=1)
 
 
 # -- examples -------------------------------------------------------------------------------------
 
 
-def placed(*pods, options, free=3, slow=((), ()), wishes=True):
+def placed(*pods, options, free=3, slow=((), ()), wishes=True, compiled=True):
     """Return each pod's node number, the possible zones of its new node, or None.
 
     Node 0 in zone 0 has a pod of app 0 and `free` cores. Node 1 in zone 1 is full with app 1.
@@ -254,7 +266,7 @@ def placed(*pods, options, free=3, slow=((), ()), wishes=True):
     there = [(1, 0, [], [], 0), (4, 1, [], [], 1)]
     problem = cluster([*there, *pods], options, [(0, 1 + free, True), (1, 4, True)], slow=slow)
     waiting = np.arange(len(there), len(there) + len(pods))
-    trials, duty = make_simulator(problem, wishes=wishes), np.full(len(pods), PENDING, dtype=np.int8)
+    trials, duty = make_simulator(problem, wishes=wishes, compiled=compiled), np.full(len(pods), PENDING, dtype=np.int8)
     found = trials.place(trials.build_input(waiting, duty, np.ones(len(options), dtype=np.bool_)))
     where = {pod: node for pod, node in zip(found.pods.tolist(), found.node.tolist(), strict=True) if node >= 0}
     for claim in found.claims:
@@ -278,6 +290,62 @@ def test_preference_launches_node_or_is_relaxed(wish, zones):
     assert placed((1, 0, [], [], -1), options=both) == [0]
     assert placed((1, 0, [], [wish], -1), options=both) == [zones]
     assert placed((1, 0, [], [wish], -1), options=too_small) == [0]
+
+
+def pending(app, *rules):
+    return 1, app, [PlacementConstraint(*rule) for rule in rules], [], -1
+
+
+IN_ZONE_1, SPREAD, HOST_SPREAD = ("node", "zone", 1), ("spread", "zone"), ("spread", "host")
+OPEN_ZONE_CASES = {
+    "a later pod fixes the zone": ([pending(2, HOST_SPREAD), pending(3, IN_ZONE_1)], [{1}, {1}]),
+    "hostname rules leave it open": ([pending(2, HOST_SPREAD)], [{0, 1}]),
+    "spread takes the first of equal zones": ([pending(2, SPREAD), pending(2, SPREAD)], [{0}, {1}]),
+    "an open zone counts as none for spread": ([pending(2), pending(2, SPREAD)], [{0}, {0}]),
+    "a fixed zone counts for spread": ([pending(2, ("node", "zone", 0)), pending(2, SPREAD)], [{0}, {1}]),
+    "an open zone counts as all for anti-affinity": ([pending(2, ("far", "zone", 2))] * 2, [{0, 1}, None]),
+    "also after it is fixed": ([pending(2), pending(3, IN_ZONE_1), pending(4, ("far", "zone", 2))], [{1}, {1}, None]),
+    "an open zone counts as none for affinity": ([pending(2), pending(3, ("near", "zone", 2))], [{0, 1}, None]),
+    "a fixed zone counts for affinity": ([pending(2, IN_ZONE_1), pending(3, ("near", "zone", 2))], [{1}, {1}]),
+    "the first self-affine pod fixes the zone": ([pending(2, ("near", "zone", 2))] * 2, [{0}, {0}]),
+    "the host counts in each open zone": (
+        [pending(2), pending(3, IN_ZONE_1, ("near", "host", 2)), pending(4, ("far", "host", 2))],
+        [{1}, {1}, {0, 1}],
+    ),
+}
+
+
+@pytest.mark.parametrize("compiled", [True, False])
+@pytest.mark.parametrize("case", OPEN_ZONE_CASES)
+def test_zone_of_a_claim_stays_open_until_a_pod_needs_one(case, compiled):
+    pods, zones = OPEN_ZONE_CASES[case]
+    assert placed(*pods, options=[(0, 8, 1, 0), (1, 8, 1, 0)], free=0, compiled=compiled) == zones
+
+
+@pytest.mark.parametrize("compiled", [True, False])
+def test_affinity_keeps_all_zones_that_have_a_match(compiled):
+    pods = [(4, 1, [PlacementConstraint("node", "zone", 0)], [], -1), pending(2, ("near", "zone", 1))]
+    assert placed(*pods, options=[(0, 4, 1, 0), (1, 4, 1, 0)], free=0, compiled=compiled) == [{0}, {0, 1}]
+
+
+@pytest.mark.parametrize("compiled", [True, False])
+def test_open_zone_keeps_pods_with_anti_affinity_off_existing_nodes(compiled):
+    large, small = (4, 2, [], [], -1), pending(3, ("far", "zone", 2))
+    assert placed(large, small, options=[(0, 4, 1, 0), (1, 4, 1, 0)], compiled=compiled) == [{0, 1}, None]
+    assert placed(large, small, options=[(1, 4, 1, 0)], compiled=compiled) == [{1}, 0]
+
+
+@pytest.mark.parametrize(
+    ("rules", "compiled"), [([], True), ([("far", "host", 9)], True), ([("far", "host", 9)], False)]
+)
+@pytest.mark.parametrize(("min_sizes", "pods_per_claim"), [(1, [5]), (2, [4, 1]), (3, [2, 2, 1]), (4, [])])
+def test_pod_joins_a_claim_only_if_enough_values_remain(rules, compiled, min_sizes, pods_per_claim):
+    options = [(zone, cores, cores, 0) for cores in (2, 4, 8) for zone in (0, 1)]
+    trials = make_simulator(cluster([pending(0, *rules)] * 5, options, min_sizes=(min_sizes, 1)), compiled=compiled)
+    found = trials.place(
+        trials.build_input(np.arange(5), np.full(5, PENDING, dtype=np.int8), np.ones(6, dtype=np.bool_))
+    )
+    assert [len(claim.pods) for claim in found.claims] == pods_per_claim
 
 
 def test_pod_relaxes_preferences_before_next_pod_is_placed():

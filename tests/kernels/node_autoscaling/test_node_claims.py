@@ -46,6 +46,8 @@ def problems(draw, most_pods=9, least_options=0):
         capacity=some(amounts, options),
         pool=some(st.integers(0, pools - 1), options),
         remaining=some(st.lists(st.integers(-1, 20), min_size=resources, max_size=resources), pools),
+        family=some(st.integers(-1, 2), options),
+        min_families=some(st.sampled_from([0, 0, 1, 2, 3]), pools),
     )
 
 
@@ -80,6 +82,8 @@ def arrays(problem, price=None):
         whole(problem.pool, options),
         np.array(price if price is not None else [0.0] * options, dtype=np.float64),
         whole(problem.remaining, len(problem.remaining), resources),
+        whole(problem.family, 1, options),
+        whole(problem.min_families, len(problem.remaining), 1),
     )
     return pods, nodes, choice
 

@@ -182,7 +182,7 @@ def test_given_autoscaler_replaces_the_one_for_the_same_workload():
 
 
 def test_node_pool_settings_that_are_not_modeled_are_reported():
-    pool = node_pool({"key": "kubernetes.io/os", "operator": "Exists", "minValues": 1})
+    pool = node_pool({"key": "team", "operator": "Exists", "minValues": 1})
     pool["spec"]["template"]["spec"]["startupTaints"] = [{"key": "agent", "effect": "NoSchedule"}]
     with pytest.warns(InputWarning, match="Ignored 2 NodePool settings.*startupTaints of main.*minValues of main"):
         k8slab.Simulation.from_kubernetes([*NODES, pool], catalogue=InstanceCatalogue.example())

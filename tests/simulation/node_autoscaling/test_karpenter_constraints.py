@@ -36,6 +36,7 @@ def random_spec(random, app):
     in_zone = {"matchExpressions": [{"key": ZONE, "operator": "In", "values": random.sample("abc", 2)}]}
     affinities = [
         {"podAntiAffinity": {REQUIRED: [term(other, HOSTNAME)]}},
+        {"podAntiAffinity": {REQUIRED: [term(other, ZONE)]}},
         {"podAffinity": {REQUIRED: [term(app, key)]}},
         {"podAntiAffinity": {PREFERRED: [{"weight": 5, "podAffinityTerm": term(app, key)}]}},
         {"podAffinity": {PREFERRED: [{"weight": 5, "podAffinityTerm": term(other, key)}]}},
@@ -63,9 +64,6 @@ def random_simulation(seed):
         )
         for app in APPS
     ]
-    # This constraint makes the zone a topology domain in every simulation, whichever pods it has.
-    anchor = spread("anchor", ZONE)
-    parts.append(sim.Deployment("anchor", {"cpu": "100m"}, labels={"app": "anchor"}, replicas=1, spec=anchor))
     pool = sim.NodePool(
         instance_types=TYPES,
         zones=["a", "b", "c"],

@@ -59,7 +59,6 @@ class CandidateFinder:
 
     marked : returns the nodes that are marked for deletion, bool[N]
     starts : the UTC date at time 0, for budgets with a schedule
-    ages_ns : the age at time 0 of initial nodes, by name
     """
 
     def __init__(
@@ -72,7 +71,6 @@ class CandidateFinder:
         offerings: Offerings,
         marked: Callable[[], Mask],
         starts: datetime,
-        ages_ns: Mapping[str, int],
     ) -> None:
         self._state = state
         self._provider = provider
@@ -85,9 +83,6 @@ class CandidateFinder:
         self._last_event_ns: Ints = np.zeros(state.node_count, dtype=np.int64)
         self._nominated_until_ns: Ints = self._last_event_ns.copy()
         self._joined_ns: Ints = self._last_event_ns.copy()
-        for name, age_ns in ages_ns.items():
-            if (row := state.node_row(name)) >= 0:
-                self._joined_ns[row] = -age_ns
         # Each node's pool, or -1 for an unmanaged node.
         self._pool: Ints = np.zeros(0, dtype=np.int64)
         self._activity: dict[NodeBudget, tuple[bool, int]] = {}
@@ -97,6 +92,13 @@ class CandidateFinder:
         self.next_change_ns = NEVER
         # By pool: the node count, and the count of disrupted or unready nodes. Cached until the next `find`.
         self._cached_counts: tuple[list[int], list[int]] | None = None
+
+    def set_history(self, ages_ns: Mapping[str, int], pod_event_ages_ns: Mapping[str, int]) -> None:
+        """Record how long before time 0 initial nodes joined and had their last pod event, both by name."""
+        for times_ns, ages in ((self._joined_ns, ages_ns), (self._last_event_ns, pod_event_ages_ns)):
+            for name, age_ns in ages.items():
+                if (row := self._state.node_row(name)) >= 0:
+                    times_ns[row] = -age_ns
 
     def apply_events(self, record: Record) -> None:
         """Record the times of pod events and node additions."""
@@ -176,8 +178,8 @@ class CandidateFinder:
 
     def _settled_ns(self, nodes: Ints) -> Ints:
         last_event_ns = self._last_event_ns[nodes]
-        delay_ns = np.minimum(self._consolidate_after_ns[self._pool[nodes]], NEVER - last_event_ns)
-        return np.asarray(last_event_ns + delay_ns)
+        delay_ns = self._consolidate_after_ns[self._pool[nodes]]
+        return np.where(delay_ns < NEVER - np.maximum(last_event_ns, 0), last_event_ns + delay_ns, NEVER)
 
     def _not_before_ns(self, nodes: Ints) -> Ints:
         """Return the earliest time at which each of these nodes may be consolidated."""

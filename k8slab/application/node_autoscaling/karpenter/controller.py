@@ -58,6 +58,7 @@ class KarpenterConfig:
     respect_preferences : False for the preference policy Ignore
     starts              : the UTC date at time 0
     node_ages_ns        : the age at time 0 of initial nodes, by name
+    pod_event_ages_ns   : how long before time 0 the last pod event of initial nodes was, by name
     """
 
     idle_ns: int = BATCH_IDLE_NS
@@ -70,6 +71,7 @@ class KarpenterConfig:
     respect_preferences: bool = True
     starts: datetime = DEFAULT_START
     node_ages_ns: Mapping[str, int] = field(default_factory=dict)
+    pod_event_ages_ns: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, eq=False)
@@ -151,7 +153,7 @@ class Karpenter:
         self._pods = pods
         self._budgets = budgets
         trial_policy = filters_only(policy, scoring=False)
-        self._offerings = offerings = Offerings.from_provider(provider, pool_of, capacity)
+        self._offerings = offerings = Offerings.from_provider(provider, pool_of, capacity, pools)
         templates = [group.template for group in provider.groups]
         relaxation = RelaxationPolicy.from_taints(
             [template.taints for template in templates], preferences=config.respect_preferences
@@ -163,9 +165,8 @@ class Karpenter:
         self._simulator = simulator = SchedulingSimulator(
             state, provider, node_index, self._feasibility, pools, offerings, marked, trial_policy
         )
-        self._finder = CandidateFinder(
-            state, provider, pods, budgets, pools, offerings, marked, config.starts, config.node_ages_ns
-        )
+        self._finder = CandidateFinder(state, provider, pods, budgets, pools, offerings, marked, config.starts)
+        self._finder.set_history(config.node_ages_ns, config.pod_event_ages_ns)
         reasons = KeepReasons()
         self._disruption = DisruptionPlanner(
             simulator,
@@ -346,6 +347,8 @@ class Karpenter:
         key = (self._state.version, int(self._provider.upcoming().sum()))
         if key == loop.no_op_key and now_ns < loop.until_ns:
             return None
+        fruitless = self._disruption.fruitless
+        fruitless.update(key, now_ns)
         usable = self._launcher.usable(now_ns)
         candidates = self._disruption.find_candidates(now_ns)
         first, loop.method = loop.method, 0
@@ -357,7 +360,7 @@ class Karpenter:
         self._recorder.kept(candidates, now_ns)
         if not first:
             loop.no_op_key = key
-            loop.until_ns = min(self._finder.next_change_ns, self._launcher.next_change_ns(now_ns))
+            loop.until_ns = min(self._finder.next_change_ns, self._launcher.next_change_ns(now_ns), fruitless.repeat_ns)
         return None
 
     def _execute(self, command: DisruptionCommand, now_ns: int) -> bool:

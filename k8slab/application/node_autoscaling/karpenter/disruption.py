@@ -34,6 +34,7 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
     within_budgets,
 )
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
+from k8slab.domain.node_autoscaling.karpenter.scans import FruitlessSearches
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
     DRAINING,
     MOVING,
@@ -72,6 +73,8 @@ _KEEP_REASONS: Final = {
 _BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 _NEEDS_SETTLING: Final = "its pods would need a node whose consolidateAfter has not passed"
 _NO_REPLACEMENT: Final = "it has drifted, but a pod would find no node or would need one that is still booting"
+_AWAITS_SEARCH: Final = "the last search found nothing, and is repeated after a change or five minutes"
+_TOO_FEW_VALUES: Final = "the cheaper instance types do not meet the pool's minValues"
 _AT_NODE_LIMIT: Final = "the pool's limit on nodes allows no replacement"
 
 
@@ -126,6 +129,7 @@ class DisruptionPlanner:
         self._unplaced = unplaced
         self._spot_to_spot = spot_to_spot
         self._reasons = reasons
+        self.fruitless = FruitlessSearches()
         self._scan_ns = 0
         self._settling: Ints = np.zeros(0, dtype=np.int64)
         self._cached_unplaced: tuple[Ints, Ints] | None = None
@@ -172,9 +176,14 @@ class DisruptionPlanner:
         chosen = candidates.take(indices[within_budget])
         if not len(chosen.rows):
             return None
-        if method == Method.MULTI_NODE:
-            return self._multi_node(chosen, usable)
-        return self._single_node(chosen, usable)
+        command = self._multi_node(chosen, usable) if method == Method.MULTI_NODE else self._single_node(chosen, usable)
+        if command is not None and method in self.fruitless.methods:
+            # Upstream skips this search. Here it runs, so that each node that is kept has a current reason.
+            self._reasons.record(command.nodes.rows, _AWAITS_SEARCH)
+            return None
+        if command is None and within_budget.all():
+            self.fruitless.methods.add(method)
+        return command
 
     def validate(self, command: DisruptionCommand, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command if it is still valid, or None. An emptiness command may lose some nodes."""
@@ -190,7 +199,9 @@ class DisruptionPlanner:
         result = self._simulator.simulate_removal(inputs, nodes.rows, np.arange(len(node_index)))
         if result is None or len(result.claims) != len(command.replacements) or self._uses_settling_node(result):
             return None
-        if command.replacements and (command.replacements[0] & ~result.claims[0].options).any():
+        # As upstream, only the instance types are compared, so the pods may now need another zone.
+        machine = self._offerings.machine
+        if result.claims and not np.isin(machine[command.replacements[0]], machine[result.claims[0].options]).all():
             return None
         return replace(command, nodes=nodes)
 
@@ -330,24 +341,38 @@ class DisruptionPlanner:
         replacements: tuple[Mask, ...] = ()
         price = 0.0
         if result.claims:
-            groups = self._provider.group_of()[nodes.rows]
-            offerings, claimed = self._offerings, result.claims[0].options
-            if offerings.spot[groups].all() and (claimed & offerings.spot).any():
-                # As upstream, only spot replaces spot if a spot option fits, and this is decided before prices.
-                claimed = claimed & offerings.spot
-            options = cheaper_options(claimed, offerings.price, offerings.kind, offerings.kind[groups], nodes.price)
-            options, reason = spot_options(
-                options, offerings.price, offerings.spot, offerings.spot[groups], spot_to_spot=self._spot_to_spot
-            )
-            if not options.any():
-                self._record_reason(nodes, reason or _KEEP_REASONS[TOO_EXPENSIVE])
+            options = self._replacement_options(nodes, result.claims[0].options)
+            if options is None:
                 return None
             replacements = (options,)
-            price = float(offerings.price[options].min())
+            price = float(self._offerings.price[options].min())
         if not self._is_balanced(nodes, price):
             return None
         savings = float(nodes.price.sum()) - price
         return DisruptionCommand(method, nodes, savings, float(nodes.cost.sum()), replacements, result.destinations)
+
+    def _replacement_options(self, nodes: Candidates, claimed: Mask) -> Mask | None:
+        """Return those of a claim's options that may replace these nodes, or None."""
+        offerings, groups = self._offerings, self._provider.group_of()[nodes.rows]
+        if (claimed & offerings.spot).any():
+            # As upstream, a replacement is spot if a spot option fits, and this is decided before prices.
+            claimed = claimed & offerings.spot
+        cheaper = cheaper_options(claimed, offerings.price, offerings.machine, offerings.machine[groups], nodes.price)
+        options, reason = spot_options(
+            cheaper,
+            offerings.price,
+            offerings.spot,
+            offerings.spot[groups],
+            spot_to_spot=self._spot_to_spot,
+            kind=offerings.machine,
+        )
+        if not options.any():
+            self._record_reason(nodes, reason or _KEEP_REASONS[TOO_EXPENSIVE])
+            return None
+        if not offerings.are_enough(cheaper):
+            self._record_reason(nodes, _TOO_FEW_VALUES)
+            return None
+        return options
 
     def _is_balanced(self, nodes: Candidates, price: float) -> bool:
         """Return whether each pool with the Balanced policy accepts its share of the move."""

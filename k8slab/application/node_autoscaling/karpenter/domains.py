@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -12,7 +12,12 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.claims.index import INSTANCE_TYPE, ClaimIndex
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.kernels.node_autoscaling.node_claims_columns import OWN_VALUE
+from k8slab.policies.resident.layouts import EACH_NODE
 from k8slab.policies.selection.specs import cached_by_identity
+
+# The factor by which the empty nodes of the domains grow when a simulation opens more claims than they can represent.
+HOST_GROWTH: Final = 4
 
 
 class ClaimDomains(NamedTuple):
@@ -20,6 +25,15 @@ class ClaimDomains(NamedTuple):
 
     of_option: Ints
     templates: list[NodeTemplate]
+
+    def values(self, keys: Sequence[str]) -> Ints:
+        """Return a code for each domain's value of each topology key, int64[n, D], or OWN_VALUE for a hostname."""
+        codes = np.full((len(keys), len(self.templates)), OWN_VALUE, dtype=np.int64)
+        for row, key in enumerate(keys):
+            if key not in (HOSTNAME, EACH_NODE):
+                values = [template.labels.get(key) for template in self.templates]
+                codes[row] = [values.index(value) for value in values]
+        return codes
 
 
 def claim_domains(

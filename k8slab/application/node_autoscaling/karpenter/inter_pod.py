@@ -8,11 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
-from k8slab.application.node_autoscaling.karpenter.domains import ClaimDomains, claim_domains, topology_keys
+from k8slab.application.node_autoscaling.karpenter.domains import (
+    HOST_GROWTH,
+    ClaimDomains,
+    claim_domains,
+    topology_keys,
+)
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.steps import StepTable
 from k8slab.application.node_autoscaling.karpenter.volumes import BoundVolumes, has_only_bound_volumes
@@ -34,20 +39,19 @@ if TYPE_CHECKING:
     from k8slab.application.node_autoscaling.karpenter.simulation import SimulationInput, SingleNodeSearch
     from k8slab.kernels.trials.tables import Tables
 
-# The factor by which the empty nodes grow when a simulation opens more claims than they can represent.
-_HOST_GROWTH: Final = 4
-
 
 class _Encoding(NamedTuple):
     """The kernel's arguments for one input.
 
+    possible    : `tables` with counts of its own, which are 0
     with_claims : bool[P]  the pods that have volumes or resource claims
-    volumes     : None if no pod has claims, or if a preference splits a topology domain
+    volumes     : None if no pod has claims
     """
 
     steps: RelaxationSteps
     hosts: TopologyHosts
     tables: Tables
+    possible: Tables
     with_claims: Mask
     volumes: BoundVolumes | None
 
@@ -72,7 +76,6 @@ class CompiledSimulator:
         self._relaxation = relaxation
         self._claim_filters = [item for item in policy.filters if type(item) in CLAIM_FILTERS]
         self._cache = TableCache(replace(policy, filters=(NodeResourcesFit(), *policy.filters)), state)
-        self._ranked = np.argsort(offerings.price, kind="stable")
         self._steps: StepTable | None = None
         self._encoded_pods: ClaimPods | None = None
         self._encoding: _Encoding | None = None
@@ -102,7 +105,7 @@ class CompiledSimulator:
             result = self._schedule(encoding, inputs, queue, closed, strict=strict, max_claims=max_claims)
             if result is None or result[0] != TOO_FEW_HOSTS:
                 return result
-            encoding = self._encoding = self._encode(inputs, marked, _HOST_GROWTH * len(encoding.hosts.new))
+            encoding = self._encoding = self._encode(inputs, marked, HOST_GROWTH * len(encoding.hosts.new))
         return None
 
     def _schedule(
@@ -138,14 +141,16 @@ class CompiledSimulator:
             encoding.steps,
             hosts,
             encoding.tables,
+            encoding.possible,
             *by_volumes,
             target,
             claim_options,
         )
         if volumes is not None:
-            host_of = np.append(hosts.of_node, [hosts.new[0, hosts.domain[claim_options.argmax()]], -1])
-            if not volumes.stay_within_limits(with_claims, host_of[target[with_claims]]):
-                return None
+            for claim_host in {*hosts.new[0, hosts.domain[claim_options[0]]].tolist()} or {-1}:
+                host_of = np.append(hosts.of_node, [claim_host, -1])
+                if not volumes.stay_within_limits(with_claims, host_of[target[with_claims]]):
+                    return None
         return result, target, claim_options[: max(result, 0)]
 
     def search(self, inputs: SimulationInput, search: SingleNodeSearch, marked: Mask, begin: int, skip: Mask) -> int:
@@ -178,6 +183,7 @@ class CompiledSimulator:
             encoding.steps,
             encoding.hosts,
             encoding.tables,
+            encoding.possible,
             search.outcome,
         )
         return found
@@ -228,15 +234,18 @@ class CompiledSimulator:
             tables.remove_node(node)
         tables.add_hosts(added)
         spare = np.arange(first, tables.node_count).reshape(1 + claims, -1)
-        hosts = TopologyHosts(inputs.nodes.row, spare[0], spare[1:], domains.of_option, self._ranked)
+        hosts = TopologyHosts(
+            inputs.nodes.row, spare[0], spare[1:], domains.of_option, domains.values(tables.layout_keys)
+        )
         volumes = None
-        # Which volumes a claim can attach must not depend on the preferences of pods that a simulation leaves out.
-        if index is not None and np.array_equal(domains.of_option, self._claim_domains(keys, index).of_option):
+        if index is not None:
             volumes = BoundVolumes(
                 self._claim_filters, tables.nodes, marked, added, self._state.pod_columns(inputs.rows)
             )
         tables.make_room_in_log(len(inputs.rows) + len(inputs.nodes.row))
-        return _Encoding(steps, hosts, tables.arrays(), with_claims & bool(self._claim_filters), volumes)
+        arrays = tables.arrays()
+        possible = arrays._replace(counts=np.zeros(len(arrays.counts), dtype=np.int64))
+        return _Encoding(steps, hosts, arrays, possible, with_claims & bool(self._claim_filters), volumes)
 
     def _claim_domains(self, keys: frozenset[str], index: ClaimIndex | None) -> ClaimDomains:
         if (keys, index) not in self._domains:

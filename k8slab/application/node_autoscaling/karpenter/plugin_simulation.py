@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
+from k8slab.application.node_autoscaling.karpenter.claim_hosts import ClaimHosts
 from k8slab.application.node_autoscaling.karpenter.devices import SimulatedDevices
-from k8slab.application.node_autoscaling.karpenter.domains import claim_domains, topology_keys
+from k8slab.application.node_autoscaling.karpenter.domains import HOST_GROWTH, claim_domains, topology_keys
 from k8slab.application.node_autoscaling.karpenter.inter_pod import CompiledSimulator
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.preferences import PodPreferences, PodStep, matching_nodes
@@ -26,7 +27,7 @@ from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.devices import device_requests
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns, with_node_name, with_templates
+from k8slab.domain.node_autoscaling.node_template import template_columns, with_node_name, with_templates
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
     CLAIM_LIMIT,
@@ -56,9 +57,8 @@ class RelationalSimulator:
     before the next pod is tried. If it still does not fit and has pod affinity or spread constraints, it is retried
     after all other pods, with its preferences restored. The simulation ends after a full pass that places no pod.
 
-    Pods can be counted on a NodeClaim only if its topology domain (zone, rack, ...) is known. The first pod therefore
-    fixes the claim to the domain of its cheapest feasible option. Upstream leaves the domain open for pods that do not
-    constrain it.
+    A NodeClaim starts with all options of its pool, and each pod narrows them. Its topology domain (zone, rack, ...)
+    thus stays open until a pod needs one; see `ClaimHosts`.
     """
 
     def __init__(
@@ -133,11 +133,12 @@ class RelationalSimulator:
 
 
 class _FeasibleTargets(NamedTuple):
-    """The targets that pass a pod's filters, ignoring capacity.
+    """The targets that pass a pod's filters at one relaxation step, ignoring capacity.
 
     `columns` is a mask over the snapshot's nodes, `nodes` is bool[M], and `options` is bool[G].
     """
 
+    step: PodStep
     columns: Mask
     nodes: Mask
     options: Mask
@@ -178,13 +179,19 @@ class _SimulationState:
         keys = topology_keys(nodes.bound_specs) | topology_keys(pods.columns.specs.compact().values)
         index = claim_ledger(nodes).index if has_claims(pods.columns.specs).any() else None
         self._domain, self._spare = claim_domains(templates, offerings.pool, keys, index)
-        self._claims: list[NodeTemplate] = []
+        # The snapshot has rounds of one empty host per domain. The first round stays empty, and claims take the others.
+        self._empty = len(nodes) + len(self._upcoming) + np.arange(len(self._spare))
+        self._hosts_taken = np.zeros(len(self._spare), dtype=np.int64)
+        # By claim: its host in each domain, int64[D], which is valid for the domains of its options.
+        self._claim_hosts: list[Ints] = []
+        # The pods that were placed, each with its node or the hosts that its claim then had.
+        self._assumed: dict[int, Ints] = {}
         self._count: list[int] = []
         self._order: list[int] = []
         self._used: list[Ints] = []
         self.claim_options: list[Mask] = []
         self.target = np.full(len(queue), -1, dtype=np.int64)
-        self._rebuild_snapshot()
+        self._build_snapshot(1)
 
     def options(self) -> Mask:
         """Return the remaining options of each claim, bool[claims, G]."""
@@ -226,18 +233,16 @@ class _SimulationState:
                 return UPCOMING
             self._free[nodes[0]] -= request
             self._devices.add_to_node(pod, int(inputs.nodes.row[nodes[0]]))
-            self._assume(pod, int(nodes[0]))
+            self._assume(pod, int(nodes[0]), inputs.nodes.row[nodes[:1]])
             return 0
-        if self._try_claims(pod, c, feasible):
+        if self._try_claims(pod, feasible):
             return 0
-        opened = self._new_claim_options(
-            c, feasible._replace(options=self._devices.fit_claim(pod, len(self.claim_options), feasible.options))
-        )
+        opened = self._new_claim_options(pod, feasible)
         if opened is None:
             return UNSCHEDULABLE
         if len(self.claim_options) == max_claims:
             return CLAIM_LIMIT
-        self._open_claim(pod, c, opened)
+        self._open_claim(pod, opened)
         return 0
 
     def _feasible_targets(self, step: PodStep, c: int) -> _FeasibleTargets | None:
@@ -250,80 +255,81 @@ class _SimulationState:
             return None
         filters = self._policy.filters if self._pods.columns.spec(step.rows[0]).claims else self._without_claims
         columns = reduce(and_, [passing_nodes(filters, Decision.on(self._snapshot, row)) for row in step.rows])
-        return _FeasibleTargets(columns, nodes & columns[inputs.nodes.row], options)
+        return _FeasibleTargets(step, columns, nodes & columns[inputs.nodes.row], options)
 
-    def _try_claims(self, pod: int, c: int, feasible: _FeasibleTargets) -> bool:
+    def _try_claims(self, pod: int, feasible: _FeasibleTargets) -> bool:
         self._order.sort(key=lambda claim: self._count[claim])
         for claim in self._order:
-            target = len(self._open) + claim
-            options = self.claim_options[claim] & feasible.options & self._fitting_options(c, self._used[claim])
-            options = self._devices.fit_claim(pod, claim, options)
-            if feasible.columns[self._snapshot_rows[target]] and options.any():
-                self.claim_options[claim] = options
-                self._used[claim] = self._used[claim] + self._request[c]
-                self._count[claim] += 1
-                self._assume(pod, target)
+            options = self.claim_options[claim] & self._fitting_options(pod, self._used[claim])
+            options = self._narrowed(pod, feasible, claim, options, self._claim_hosts[claim])
+            if self._offerings.are_enough(options):
+                self._add_to_claim(pod, claim, options)
                 return True
         return False
 
-    def _fitting_options(self, c: int, used: Ints) -> Mask:
-        """Return the options, bool[G], that fit a pod of class c in addition to `used`."""
-        request = self._request[c]
-        return np.asarray(((request <= 0) | (used + request <= self._offerings.available)).all(axis=1))
-
-    def _new_claim_options(self, c: int, feasible: _FeasibleTargets) -> Mask | None:
-        """Return the options of a new claim, bool[G], from one domain of the first pool that fits, or None."""
+    def _new_claim_options(self, pod: int, feasible: _FeasibleTargets) -> Mask | None:
+        """Return the options of a new claim, bool[G], from the first pool that fits, or None."""
         offerings = self._offerings
-        for k in range(len(self._remaining)):
-            fitting = (
-                feasible.options & self._fitting_options(c, np.zeros_like(self._request[c])) & (offerings.pool == k)
-            )
-            fitting &= (offerings.capacity <= self._remaining[k]).all(axis=1)
-            for option in offerings.ranked(fitting).tolist():
-                if feasible.columns[self._empty[self._domain[option]][0]]:
-                    return np.asarray(fitting & (self._domain == self._domain[option]))
+        fitting = self._fitting_options(pod, np.zeros(self._request.shape[1], dtype=np.int64))
+        for pool, remaining in enumerate(self._remaining):
+            options = fitting & (offerings.pool == pool) & (offerings.capacity <= remaining).all(axis=1)
+            options = self._narrowed(pod, feasible, len(self.claim_options), options, self._empty)
+            if offerings.are_enough(options):
+                return options
         return None
 
-    def _open_claim(self, pod: int, c: int, options: Mask) -> None:
+    def _fitting_options(self, pod: int, used: Ints) -> Mask:
+        """Return the options, bool[G], that have the capacity for a pod in addition to `used`."""
+        request = self._request[self._class[pod]]
+        return np.asarray(((request <= 0) | (used + request <= self._offerings.available)).all(axis=1))
+
+    def _narrowed(self, pod: int, feasible: _FeasibleTargets, claim: int, options: Mask, hosts: Ints) -> Mask:
+        """Return those of a claim's options that a pod accepts. `hosts`, int64[D], are the claim's."""
+        host_of_option = hosts[self._domain]
+        options = self._devices.fit_claim(pod, claim, options & feasible.options & feasible.columns[host_of_option])
+        for row in feasible.step.rows:
+            options = self._hosts.fix_topology_keys(row, options, host_of_option)
+        claims = self._pods.columns.spec(pod).claims
+        if claims is not None and claims.devices and options.any():  # A resource claim is allocated on one host.
+            options = options & (self._domain == self._domain[self._offerings.ranked(options)[0]])
+        return options
+
+    def _open_claim(self, pod: int, options: Mask) -> None:
         offerings, claim = self._offerings, len(self.claim_options)
-        option = int(np.flatnonzero(options)[0])
-        self._remaining[int(offerings.pool[option])] -= offerings.capacity[options].max(axis=0)
-        domain = self._domain[option]
-        self._claims.append(with_node_name(self._spare[domain], f"claim-{claim}"))
+        self._remaining[offerings.pool[options.argmax()]] -= offerings.capacity[options].max(axis=0)
+        self._hosts_taken[np.unique(self._domain[options])] += 1
+        if self._hosts_taken.max() > self._rounds:
+            self._build_snapshot(HOST_GROWTH * self._rounds)
+        self._claim_hosts.append(self._empty + self._hosts_taken * len(self._spare))
         self.claim_options.append(options)
-        self._used.append(self._request[c].copy())
-        self._count.append(1)
+        self._used.append(np.zeros(self._request.shape[1], dtype=np.int64))
+        self._count.append(0)
         self._order.append(claim)
-        if len(self._empty[domain]) > 1:
-            self._snapshot_rows.append(self._empty[domain].pop())
-        else:
-            self._rebuild_snapshot()
-        self._assume(pod, len(self._open) + claim)
+        self._add_to_claim(pod, claim, options)
 
-    def _assume(self, pod: int, target: int) -> None:
+    def _add_to_claim(self, pod: int, claim: int, options: Mask) -> None:
+        self.claim_options[claim] = options
+        self._used[claim] += self._request[self._class[pod]]
+        self._count[claim] += 1
+        self._devices.add_to_claim(pod, claim, options)
+        self._assume(pod, len(self._open) + claim, self._claim_hosts[claim][np.unique(self._domain[options])])
+
+    def _assume(self, pod: int, target: int, hosts: Ints) -> None:
         self.target[pod] = target
-        if (claim := target - len(self._open)) >= 0:
-            self._devices.add_to_claim(pod, claim, self.claim_options[claim])
-        self._snapshot.assume(pod, self._snapshot_rows[target])
+        self._assumed[pod] = hosts
+        self._hosts.assume(pod, hosts)
 
-    def _rebuild_snapshot(self) -> None:
-        """Rebuild the snapshot with the current claims and several empty nodes per domain.
-
-        The first empty node of a domain stays empty. The others become later claims, because a rebuild for each claim
-        would dominate the run time.
-        """
-        claims, domains = len(self._claims), len(self._spare)
-        first = len(self._nodes) + len(self._upcoming)
+    def _build_snapshot(self, rounds: int) -> None:
+        """Build the snapshot with hosts for so many claims in each domain, and add the pods that were placed."""
+        self._rounds = rounds
         spare = [
             with_node_name(template, f"spare-{domain}-{k}")
-            for k in range(1 + min(max(claims, 1), 32))
+            for k in range(1 + rounds)
             for domain, template in enumerate(self._spare)
         ]
-        columns = with_templates(self._nodes, [*self._upcoming, *self._claims, *spare])
-        self._snapshot = self._policy.snapshot(columns, self._pods.columns)
         # As in the simulation input, upcoming nodes follow all node rows of the state.
-        self._snapshot_rows = [*self._inputs.nodes.row.tolist(), *range(first, first + claims)]
-        self._empty = [list(range(first + claims + domain, len(columns), domains)) for domain in range(domains)]
-        placed = np.flatnonzero(self.target >= 0)
-        if len(placed):
-            self._snapshot.assume_all(placed, np.array(self._snapshot_rows, dtype=np.int64)[self.target[placed]])
+        columns = with_templates(self._nodes, [*self._upcoming, *spare])
+        self._snapshot = self._policy.snapshot(columns, self._pods.columns)
+        self._hosts = ClaimHosts(self._snapshot, self._policy.filters)
+        for pod, hosts in self._assumed.items():
+            self._hosts.assume(pod, hosts)

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
-from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.claims.index import INSTANCE_TYPE
+from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.node_autoscaling.karpenter.budgets import NodeBudget
 from k8slab.domain.node_autoscaling.karpenter.consolidation import SPOT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import BALANCED_K
@@ -33,9 +34,10 @@ UNLIMITED: Final = 2**61
 class PoolConfig:
     """The settings of a node pool. A duration of NEVER disables its feature.
 
-    limits   : int64[R]  UNLIMITED for a resource without a limit. A limit on nodes takes the place of that on pods
-    k        : parameter of the Balanced policy
-    replicas : the number of nodes of a static pool, or None for a pool that follows the pods
+    limits     : int64[R]  UNLIMITED for a resource without a limit. A limit on nodes takes the place of that on pods
+    k          : parameter of the Balanced policy
+    replicas   : the number of nodes of a static pool, or None for a pool that follows the pods
+    min_values : by label, how many of its values the options of a NodeClaim must keep
     """
 
     name: str
@@ -47,19 +49,23 @@ class PoolConfig:
     grace_ns: int = NEVER
     k: float = BALANCED_K
     replicas: int | None = None
+    min_values: Mapping[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, eq=False)
 class Offerings:
     """The launch options. Option g corresponds to the provider's node group g.
 
-    pool      : int64[G]     node pool; pools are numbered in order of precedence
-    kind      : int64[G]     instance type, as an index into `kinds`
-    spot      : bool[G]
-    available : int64[G, R]  free capacity of an empty node
-    capacity  : int64[G, R]  amount that counts against the pool's limits
-    price     : float64[G]   per hour
-    drifted   : bool[G]      the groups of drifted nodes, which only give these nodes a pool and a price
+    pool       : int64[G]     node pool; pools are numbered in order of precedence
+    kind       : int64[G]     instance type, as an index into `kinds`
+    spot       : bool[G]
+    available  : int64[G, R]  free capacity of an empty node
+    capacity   : int64[G, R]  amount that counts against the pool's limits
+    price      : float64[G]   per hour
+    drifted    : bool[G]      the groups of drifted nodes, which only give these nodes a pool and a price
+    machine    : int64[G]     the code of the instance type label, which the spot and the on-demand type share
+    label      : int64[V, G]  the codes of the V labels that have `minValues`, or -1
+    min_values : int64[K, V]  how many values of each a claim of each pool must keep
     """
 
     pool: Ints
@@ -70,14 +76,24 @@ class Offerings:
     price: npt.NDArray[np.float64]
     kinds: tuple[str, ...]
     drifted: npt.NDArray[np.bool_]
+    machine: Ints
+    label: Ints
+    min_values: Ints
 
     @classmethod
     def from_provider(
-        cls, provider: NodeProviderPort, pool_of: Sequence[int], capacity: Ints | None = None
+        cls,
+        provider: NodeProviderPort,
+        pool_of: Sequence[int],
+        capacity: Ints | None = None,
+        pools: Sequence[PoolConfig] = (),
     ) -> Offerings:
         """Build the options from a provider's groups, given the pool index of each and optionally its capacity."""
         groups: tuple[ManagedGroup, ...] = provider.groups
         kinds = tuple(dict.fromkeys(group.kind for group in groups))
+        keys = list(dict.fromkeys(key for pool in pools for key in pool.min_values))
+        labels = [Codes.of(group.template.labels.get(key) for group in groups).codes for key in keys]
+        min_values = [[pool.min_values.get(key, 0) for key in keys] for pool in pools]
         return cls(
             np.array(pool_of, dtype=np.int64),
             np.array([kinds.index(group.kind) for group in groups], dtype=np.int64),
@@ -87,6 +103,19 @@ class Offerings:
             np.array([group.price_per_hour for group in groups], dtype=np.float64),
             kinds,
             np.array([DRIFTED_LABEL in group.template.labels for group in groups], dtype=np.bool_),
+            Codes.of(group.template.labels.get(INSTANCE_TYPE, group.kind) for group in groups).codes.astype(np.int64),
+            np.array(labels, dtype=np.int64).reshape(len(keys), len(groups)),
+            np.array(min_values, dtype=np.int64).reshape(len(pools), len(keys)),
+        )
+
+    def are_enough(self, options: Mask) -> bool:
+        """Return whether a claim may be left with these options of one pool: at least one, and its `minValues`."""
+        if not options.any():
+            return False
+        pool = self.pool[options.argmax()]
+        return all(
+            len(np.unique(codes[options & (codes >= 0)])) >= self.min_values[pool, number]
+            for number, codes in enumerate(self.label)
         )
 
     def format_types(self, options: npt.NDArray[np.bool_]) -> str:

@@ -23,6 +23,7 @@ _NO_MATCH = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "unavailable"
 _STATIC = "belong to a static pool"
 _LIMITS = "would exceed the pool's limits"
+_MIN_VALUES = "are too few for the pool's minValues"
 
 
 class Provisioner:
@@ -105,6 +106,11 @@ class Provisioner:
         """Summarize why the launch options reject a pod class, as in "3 Insufficient cpu"."""
         request, available = self._simulator.request[pod_class], self._offerings.available
         matches = self._simulator.on_option(pod_class)
+        fitting = matches & usable & ((request <= 0) | (request <= available)).all(axis=1)
+        pool_of = self._offerings.pool
+        lacks_values = {
+            pool: not self._offerings.are_enough(fitting & (pool_of == pool)) for pool in {*pool_of.tolist()}
+        }
         counts: Counter[str] = Counter()
         for option in np.flatnonzero(~self._offerings.drifted).tolist():
             short = np.flatnonzero((request > 0) & (request > available[option]))
@@ -114,7 +120,9 @@ class Provisioner:
                 counts[f"Insufficient {self._state.schema.names[int(short[0])]}"] += 1
             elif self._launcher.static[option]:
                 counts[_STATIC] += 1
+            elif not usable[option]:
+                counts[_UNAVAILABLE] += 1
             else:
-                counts[_LIMITS if usable[option] else _UNAVAILABLE] += 1
+                counts[_MIN_VALUES if lacks_values[pool_of[option]] else _LIMITS] += 1
         ranked = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
         return f"no instance type fits: {', '.join(f'{count} {reason}' for reason, count in ranked)}"

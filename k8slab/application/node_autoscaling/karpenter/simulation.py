@@ -127,6 +127,8 @@ class SchedulingSimulator:
             offerings.pool,
             offerings.price,
             np.zeros((0, 0), dtype=np.int64),
+            offerings.label,
+            offerings.min_values,
         )
         self._marked = marked
         self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, LaunchOptions] | None = None

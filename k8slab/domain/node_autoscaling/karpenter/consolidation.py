@@ -102,7 +102,7 @@ def cheaper_options(options: Mask, price: Floats, kind: Ints, removed_kind: Ints
 
 
 def spot_options(
-    options: Mask, price: Floats, spot: Mask, removed_spot: Mask, *, spot_to_spot: bool
+    options: Mask, price: Floats, spot: Mask, removed_spot: Mask, *, spot_to_spot: bool, kind: Ints | None = None
 ) -> tuple[Mask, str]:
     """Apply the spot-to-spot rules. Return the remaining options, bool[G], and a reason if none remain.
 
@@ -110,9 +110,10 @@ def spot_options(
     spot         : bool[G]  whether each option is spot capacity
     removed_spot : bool[N]  whether each replaced node is spot capacity
     spot_to_spot : the SpotToSpotConsolidation feature gate
+    kind         : int64[G] instance type of each option. By default, each is a type of its own
 
     Spot may replace nodes that are all spot only if the gate is enabled. A single node also needs 15 cheaper spot
-    options and launches from the cheapest 15, because always moving to the cheapest type leads to early interruptions.
+    types and launches from the cheapest 15, because always moving to the cheapest type leads to early interruptions.
     """
     if not removed_spot.all() or not (options & spot).any():
         return options, ""
@@ -121,13 +122,12 @@ def spot_options(
     spot_only = options & spot
     if len(removed_spot) > 1:
         return spot_only, ""
-    count = int(spot_only.sum())
+    kind = np.arange(len(options)) if kind is None else kind
+    by_price = list(dict.fromkeys(kind[spot_only][np.argsort(price[spot_only], kind="stable")].tolist()))
+    count = len(by_price)
     if count < MIN_SPOT_TYPES:
         return (
             options & False,
             f"{counted(count, 'cheaper spot type')}; replacing a single spot node requires {MIN_SPOT_TYPES}",
         )
-    ranked = np.flatnonzero(spot_only)[np.argsort(price[spot_only], kind="stable")][:MIN_SPOT_TYPES]
-    selected = np.zeros(len(options), dtype=np.bool_)
-    selected[ranked] = True
-    return selected, ""
+    return spot_only & np.isin(kind, by_price[:MIN_SPOT_TYPES]), ""

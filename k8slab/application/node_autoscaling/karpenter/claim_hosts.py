@@ -1,0 +1,95 @@
+"""NodeClaims in a scheduling snapshot. A claim has one host in each topology domain that its pods still allow."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.policies.plugins import Filter, InterPodAffinity, PodTopologySpread
+from k8slab.policies.selection.counters import DomainCounter, Layout
+from k8slab.policies.snapshot import NodeTrial, SchedulingSnapshot
+
+
+class _Count(NamedTuple):
+    """The pods that a hard spread constraint or a required affinity counts. `layout` has all values of `key`."""
+
+    key: str
+    counter: DomainCounter
+    layout: Layout
+    is_spread: bool
+
+
+class ClaimHosts:
+    """Counts pods on the hosts of claims, and chooses the values of topology keys, as upstream's Topology does."""
+
+    def __init__(self, snapshot: SchedulingSnapshot, filters: Sequence[Filter]) -> None:
+        self._snapshot = snapshot
+        self._filters = filters
+
+    def fix_topology_keys(self, pod: int, options: Mask, hosts: Ints) -> Mask:
+        """Return the options with one value for the key of each spread constraint and of each unmatched affinity.
+
+        That value is the first with the fewest matching pods. `hosts`, int64[G], has the host of each option.
+        """
+        if self._snapshot.placements is None or not options.any():
+            return options
+        for count in self._counts_read_by(int(self._snapshot.incoming.selector_class[pod])):
+            if count.key != HOSTNAME and (count.is_spread or not count.counter.counts.any()):
+                values = count.layout.slot[hosts]
+                emptiest = values[options][count.counter.counts[values[options]].argmin()]
+                options = options & (values == emptiest)
+        return options
+
+    def assume(self, pod: int, hosts: Ints) -> None:
+        """Add a pod to a node, or to all hosts of a claim. It gets its unbound volumes on the first.
+
+        If the hosts differ in a topology key, the pod counts in all of these domains for anti-affinity, and in none
+        for affinity and spread.
+        """
+        snapshot = self._snapshot
+        corrected = self._after_adding(pod, hosts) if len(hosts) > 1 and snapshot.placements is not None else {}
+        snapshot.assume(pod, int(hosts[0]))
+        for host in hosts[1:].tolist():
+            NodeTrial(snapshot, host).add(snapshot.incoming, pod)
+        for counter, counts in corrected.items():
+            counter.counts[:] = counts
+
+    def _after_adding(self, pod: int, hosts: Ints) -> dict[DomainCounter, Ints]:
+        """Return the counts that the counters of affinity and spread must have once a pod is on a claim."""
+        pod_class = int(self._snapshot.incoming.selector_class[pod])
+        result = {}
+        for count in self._counts_of_class[pod_class]:
+            counts = result[count.counter] = count.counter.counts.copy()
+            if count.key == HOSTNAME or len(np.unique(count.layout.slot[hosts])) == 1:
+                slots = count.counter.layout.slot[hosts]
+                counts[np.unique(slots[slots > 0])] += count.counter.gain.get(pod_class, 0)
+        return result
+
+    @cached_property
+    def _counts_of_class(self) -> defaultdict[int, list[_Count]]:
+        """By selector class, the counts that its pods change and that a pod to schedule reads."""
+        read = (count for reader in self._snapshot.incoming_classes for count in self._counts_read_by(reader))
+        by_class = defaultdict(list)
+        for count in {count.counter: count for count in read}.values():
+            for pod_class in count.counter.trial_gain:
+                by_class[pod_class].append(count)
+        return by_class
+
+    def _counts_read_by(self, pod_class: int) -> Iterator[_Count]:
+        """Yield the counts of the spread constraints of a selector class, and then those of its affinity."""
+        snapshot = self._snapshot
+        for plugin in self._filters:
+            if isinstance(plugin, PodTopologySpread):
+                for spread in plugin.class_state(snapshot, pod_class).hard:
+                    yield _Count(spread.constraint.topology_key, spread.counter, spread.layout, is_spread=True)
+        keys = dict.fromkeys(term.topology_key for term in snapshot.selector_classes.spec(pod_class).affinity)
+        for plugin in self._filters:
+            if isinstance(plugin, InterPodAffinity):
+                for key, term in zip(keys, plugin.class_state(snapshot, pod_class).affinity, strict=True):
+                    yield _Count(key, term.counter, term.layout, is_spread=False)
