@@ -150,7 +150,7 @@ def configured_duration_ns(text: str, where: str = "") -> int:
     if " " in text or _DURATION_WORD.search(text):
         prefix = f"{where}: " if where else ""
         raise QuantityError(f'{prefix}{text!r} is not a duration; expected Go syntax such as "15s", "5m" or "1h30m"')
-    return duration_ns(text, where)
+    return duration_ns(0 if text in ("0", "+0", "-0") else text, where)  # Go needs no unit for zero.
 
 
 def format_duration(span_ns: int) -> str:

@@ -35,7 +35,7 @@ IMPORTS = {
         "admission claims custom_controllers disruption pod_autoscaling readers runtime saved scheduling sweeps "
         "trials workloads"
     ),
-    "plans": "adoption claims disruption node_autoscaling readers removal scheduling trials what_if",
+    "plans": "admission adoption claims disruption node_autoscaling readers removal scheduling trials what_if",
     "pod_autoscaling": "admission disruption runtime storage workloads",
     "prometheus": "",
     "raft": "health runtime storage sweeps workloads",

@@ -76,7 +76,7 @@ class Descheduler:
         if np.count_nonzero(cycle.considered) >= 2:
             for strategy in self._policy.strategies:
                 STRATEGIES[strategy.name](cycle, strategy, partial(self._evict, cycle, strategy))
-        return self._per_node.total()
+        return int(np.count_nonzero(cycle.is_evicted))
 
     def _record_creations(self) -> None:
         record = self._state.record(self._seen)
@@ -97,16 +97,16 @@ class Descheduler:
             or _at_limit(self._per_namespace[namespace], limits.per_namespace)
         ):
             return False
-        if cycle.is_evicted[pod] or is_terminating(self._state, row):
-            return False
         if not cycle.passes_last_check(pod, strategy.protections):
             return False
-        if not self._evictor.evict(np.array([row]), strategy.name, cycle.now_ns)[0]:
-            return False
-        cycle.is_evicted[pod] = True
+        # The API server accepts another eviction of a terminating pod. It changes nothing, but upstream counts it.
+        if not (cycle.is_evicted[pod] or is_terminating(self._state, row)):
+            if not self._evictor.evict(np.array([row]), strategy.name, cycle.now_ns)[0]:
+                return False
+            cycle.is_evicted[pod] = True
+            self._sink.emit("descheduling", time_ns=cycle.now_ns, strategy=strategy.name, pod_row=row, node_row=node)
         self._per_node[node] += 1
         self._per_namespace[namespace] += 1
-        self._sink.emit("descheduling", time_ns=cycle.now_ns, strategy=strategy.name, pod_row=row, node_row=node)
         return True
 
 

@@ -126,10 +126,17 @@ class Cycle:
     # -- the DefaultEvictor -------------------------------------------------------------------
 
     def evictable(self, strategy: Strategy) -> Mask:
-        """Return the pods on the considered nodes that are in a strategy's scope and are not protected."""
-        is_allowed = self.has_label(ALWAYS_DESCHEDULE) | ~self._protected(strategy.protections)
-        is_gone = self.is_evicted | is_terminating(self.state, self.rows)
-        return np.asarray(self.considered[self.node] & self._in_scope(strategy.scope) & is_allowed & ~is_gone)
+        """Return the pods on the considered nodes that are in a strategy's scope and are not protected.
+
+        The evict annotation overrides every protection, also that of a terminating pod.
+        """
+        is_protected = self._protected(strategy.protections) | self.terminating()
+        is_allowed = self.has_label(ALWAYS_DESCHEDULE) | ~is_protected
+        return np.asarray(self.considered[self.node] & self._in_scope(strategy.scope) & is_allowed)
+
+    def terminating(self) -> Mask:
+        """Return the pods that this cycle has evicted, or that were terminating before."""
+        return np.asarray(self.is_evicted | is_terminating(self.state, self.rows))
 
     def passes_last_check(self, pod: int, protections: Protections) -> bool:
         """Return whether a pod passes the checks that apply just before its eviction, also to annotated pods."""

@@ -132,7 +132,7 @@ class _Spread(NamedTuple):
 
 def balance_spread(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
     """Evict pods from domains that exceed a constraint's skew. As upstream, protected pods do not count at all."""
-    evictable = cycle.evictable(strategy)
+    evictable = cycle.evictable(strategy) & ~cycle.terminating()
     spreads: dict[_Spread, None] = {}
     for pod in _indices(evictable & cycle.with_spec(lambda spec: spec.spread)):
         spec = cycle.pods.spec(pod)
@@ -147,7 +147,7 @@ def balance_spread(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
                 )
                 spreads[spread] = None
     victims = [pod for spread in spreads for pod in _spread_victims(cycle, spread, evictable, strategy.needs_room)]
-    for pod in victims:
+    for pod in dict.fromkeys(victims):
         evict(pod)
 
 

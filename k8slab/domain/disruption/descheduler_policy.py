@@ -116,9 +116,11 @@ class DeschedulerPolicy:
 
     node_selector : the nodes that a cycle considers
     unmodeled     : the parts of the policy that are left out, for a notice
+    ignored       : the unknown fields that the descheduler itself ignores, for a notice
     """
 
     strategies: tuple[Strategy, ...]
     limits: EvictionLimits = EvictionLimits()
     node_selector: Selector = ()
     unmodeled: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()

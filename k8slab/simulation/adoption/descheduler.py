@@ -16,7 +16,7 @@ from k8slab.domain.disruption.descheduler_policy import (
 )
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, InputWarning
-from k8slab.simulation.disruption.descheduler_policy import read_policy
+from k8slab.simulation.disruption.descheduler_policy import read_policy, report_left_out
 from k8slab.simulation.disruption.descheduling import Descheduler
 
 
@@ -32,8 +32,7 @@ def adopt_descheduler(dump: Dump) -> list[Descheduler]:
             raise
         dump.report.add("descheduler-setting", f"the whole policy of the dump ({error})")
         return []
-    for part in policy.unmodeled:
-        dump.report.add("descheduler-setting", part)
+    report_left_out(policy, dump.report)
     reads_ages = any(strategy.name == LIFETIME or strategy.protections.min_age_ns for strategy in policy.strategies)
     if reads_ages and dump.snapshot_ns is None:
         dump.report.add("descheduler-time")

@@ -25,7 +25,8 @@ POOL_KEYS: Final = (
     "kubernetes.azure.com/agentpool", "agentpool", "kops.k8s.io/instancegroup", "cluster.x-k8s.io/deployment-name",
     "cluster.x-k8s.io/owner-name", "worker.gardener.cloud/pool", "doks.digitalocean.com/node-pool-id",
     "k8s.scaleway.com/pool", "lke.linode.com/pool-id", "alibabacloud.com/nodepool-id", "hcloud/node-group",
-    "magnum.openstack.org/nodegroup", GROUP_LABEL, "nodegroup",
+    "magnum.openstack.org/nodegroup", "oci.oraclecloud.com/node-pool-id", "oci.oraclecloud.com/instancepool-id",
+    GROUP_LABEL, "nodegroup",
 )  # fmt: skip
 # The annotations with the name of a node's Machine or MachineSet, in Cluster API and OpenShift.
 _MACHINE_KEYS: Final = ("cluster.x-k8s.io/owner-name", "cluster.x-k8s.io/machine", "machine.openshift.io/machine")

@@ -26,7 +26,7 @@ from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, Instan
 # The taints of a node's condition, its startup or its removal, which a new node does not keep.
 _TRANSIENT_TAINTS: Final = (
     "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "cloud.google.com/impending-node-termination",
-    "ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler",
+    "ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler", "NodeWithImpairedVolumes",
     "ignore-taint.cluster-autoscaler.kubernetes.io/", "startup-taint.cluster-autoscaler.kubernetes.io/",
     "status-taint.cluster-autoscaler.kubernetes.io/",
 )  # fmt: skip

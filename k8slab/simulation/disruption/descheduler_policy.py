@@ -1,13 +1,17 @@
-"""Read a DeschedulerPolicy (descheduler/v1alpha2). An unknown field is an error, as it is for the descheduler."""
+"""Read a DeschedulerPolicy (descheduler/v1alpha2).
+
+As for the descheduler, an unknown field is an error only in the `args` of a plugin.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.disruption import descheduler_policy as names
 from k8slab.domain.disruption.descheduler_policy import (
@@ -19,6 +23,7 @@ from k8slab.domain.disruption.descheduler_policy import (
 )
 from k8slab.domain.pod_spec import Requirement, Selector
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.disruption.descheduler_validation import check_evictor, check_metrics_providers, check_strategy
 from k8slab.units import configured_duration_ns
 
 _API_VERSION: Final = "descheduler/v1alpha2"
@@ -30,6 +35,8 @@ _POLICY_FIELDS: Final = (
     "apiVersion kind metadata profiles nodeSelector maxNoOfPodsToEvictPerNode maxNoOfPodsToEvictPerNamespace "
     "maxNoOfPodsToEvictTotal evictionFailureEventNotification metricsCollector metricsProviders gracePeriodSeconds"
 )
+_EVICTOR_POINTS: Final = ("filter", "preevictionfilter", "presort", "sort")
+_POINTS: Final = ("deschedule", "balance", *_EVICTOR_POINTS)
 _ARGUMENTS: Final = {
     _EVICTOR: "nodeSelector labelSelector namespaceLabelSelector priorityThreshold nodeFit minReplicas minPodAge "
     "noEvictionPolicy podProtections evictLocalStoragePods evictDaemonSetPods evictSystemCriticalPods ignorePvcPods "
@@ -50,7 +57,6 @@ _ARGUMENTS: Final = {
 }
 _DEFAULT_PROTECTIONS: Final = ("PodsWithLocalStorage", "DaemonSetPods", "SystemCriticalPods", "FailedBarePods")
 _EXTRA_PROTECTIONS: Final = ("PodsWithPVC", "PodsWithoutPDB", "PodsWithResourceClaims")
-_SYSTEM_CLASSES: Final = {"system-cluster-critical": names.SYSTEM_CRITICAL, "system-node-critical": 2_000_001_000}
 _SELECTOR_TERM: Final = re.compile(
     r"\s*(?P<absent>!)?\s*(?P<key>[\w./-]+)\s*"
     r"(?:(?P<sign>==?|!=)\s*(?P<value>[\w.-]*)|(?<=\s)(?P<set>in|notin)\s*\((?P<values>[^)]*)\))?\s*(?:,|$)"
@@ -61,11 +67,15 @@ def read_policy(content: Mapping[str, Any], origin: str = "") -> DeschedulerPoli
     """Convert a parsed policy. Raises InputError if it is invalid."""
     root = ApiObject("DeschedulerPolicy", {**content, "metadata": {"name": "policy"}}, origin=origin).root
     root.choice("apiVersion", (_API_VERSION,))
-    _check_keys(root, _POLICY_FIELDS)
+    check_metrics_providers(root)
+    ignored = tuple(_ignored_fields(root))
     unmodeled = ["gracePeriodSeconds"] if root.get("gracePeriodSeconds") is not None else []
     strategies = [strategy for profile in root.items("profiles") for strategy in _read_profile(profile, unmodeled)]
     if not strategies and not unmodeled:
-        raise InputError(f"{root.where('profiles')} enables no strategy. List one under plugins.balance or .deschedule")
+        remedy = (
+            f"Correct the unknown field {ignored[0]}" if ignored else "List one under plugins.balance or .deschedule"
+        )
+        raise InputError(f"{root.where('profiles')} enables no strategy. {remedy}")
     return DeschedulerPolicy(
         strategies=tuple(sorted(strategies, key=lambda strategy: strategy.name in names.BALANCE)),
         limits=EvictionLimits(
@@ -75,26 +85,51 @@ def read_policy(content: Mapping[str, Any], origin: str = "") -> DeschedulerPoli
         ),
         node_selector=_selector_text(root, "nodeSelector"),
         unmodeled=tuple(unmodeled),
+        ignored=ignored,
     )
 
 
+def report_left_out(policy: DeschedulerPolicy, report: Report) -> None:
+    """Record the parts of a policy that are not simulated, and those that the descheduler ignores."""
+    for part in policy.unmodeled:
+        report.add("descheduler-setting", part)
+    for path in policy.ignored:
+        report.add("descheduler-ignored", path)
+
+
+def _ignored_fields(root: Fields) -> Iterator[str]:
+    """Yield the paths of the unknown fields outside the arguments of plugins, and of repeated entries for a plugin."""
+    yield from _unknown_paths(root, _POLICY_FIELDS.split())
+    for profile in root.items("profiles"):
+        yield from _unknown_paths(profile, ("name", "pluginConfig", "plugins"))
+        yield from _unknown_paths(profile.inside("plugins"), _POINTS)
+        for point in _POINTS:
+            yield from _unknown_paths(profile.inside("plugins", point), ("enabled", "disabled"))
+        seen = set()
+        for entry in profile.items("pluginConfig"):
+            yield from _unknown_paths(entry, ("name", "args"))
+            if entry.text("name") in seen:
+                yield f"{entry.path.removeprefix('.')} (the first entry for {entry.text('name')} applies)"
+            seen.add(entry.text("name"))
+
+
+def _unknown_paths(fields: Fields, known: Collection[str]) -> list[str]:
+    return [f"{fields.path}.{key}".removeprefix(".") for key in fields.content if key not in known]
+
+
 def _read_profile(profile: Fields, unmodeled: list[str]) -> list[Strategy]:
-    _check_keys(profile, "name pluginConfig plugins")
-    arguments = {}
+    arguments: dict[str, Fields] = {}
     for entry in profile.items("pluginConfig"):
-        _check_keys(entry, "name args")
         name = entry.choice("name", tuple(_ARGUMENTS))
-        arguments[name] = entry.inside("args")
-        _check_keys(arguments[name], _ARGUMENTS[name])
+        _validate(name, entry.inside("args"))
+        arguments.setdefault(name, entry.inside("args"))
     plugins = profile.inside("plugins")
-    _check_keys(plugins, "deschedule balance filter preevictionfilter preEvictionFilter presort sort")
-    for point in plugins.content:
-        _check_keys(plugins.inside(point), "enabled disabled")
+    for point in _POINTS:
         if plugins.inside(point).texts("disabled"):
             unmodeled.append(f"plugins.{point}.disabled")
-        if point not in ("deschedule", "balance"):
+        if point in _EVICTOR_POINTS:
             _choices(plugins.inside(point), "enabled", (_EVICTOR,))
-    no_arguments = profile.inside("args")
+    no_arguments = Fields(profile.owner, {}, profile.path)
     protections = _read_protections(arguments.get(_EVICTOR, no_arguments), unmodeled)
     enabled = (
         *_choices(plugins.inside("deschedule"), "enabled", (*names.DESCHEDULE, _FAILED_PODS)),
@@ -109,6 +144,17 @@ def _read_profile(profile: Fields, unmodeled: list[str]) -> list[Strategy]:
         else:
             strategies.append(replace(_read_strategy(name, arguments[name]), protections=protections))
     return strategies
+
+
+def _validate(name: str, arguments: Fields) -> None:
+    """Raise InputError for arguments with which the descheduler exits, even if their plugin is not enabled."""
+    _check_keys(arguments, _ARGUMENTS[name])
+    if name == _EVICTOR:
+        check_evictor(arguments)
+        _read_protections(arguments, [])
+    else:
+        check_strategy(name, arguments)
+        _read_strategy(name, arguments)
 
 
 def _unmodeled_part(name: str, arguments: Fields) -> str:
@@ -130,11 +176,9 @@ def _read_protections(arguments: Fields, unmodeled: list[str]) -> Protections:
         unmodeled.append("podProtections.config")
     threshold = arguments.inside("priorityThreshold")
     _check_keys(threshold, "name value")
-    if threshold.text("name") not in ("", *_SYSTEM_CLASSES):
+    if threshold.text("name") not in ("", "system-cluster-critical"):
         unmodeled.append("priorityThreshold.name (give its value instead)")
-    priority = threshold.integer(
-        "value", -_MAX, _MAX, _SYSTEM_CLASSES.get(threshold.text("name"), names.SYSTEM_CRITICAL)
-    )
+    priority = threshold.integer("value", -_MAX, names.SYSTEM_CRITICAL, names.SYSTEM_CRITICAL)
     evicts_critical = arguments.flag("evictSystemCriticalPods") or "SystemCriticalPods" in disabled
     return Protections(
         daemon_sets=not (arguments.flag("evictDaemonSetPods") or "DaemonSetPods" in disabled),
@@ -142,7 +186,7 @@ def _read_protections(arguments: Fields, unmodeled: list[str]) -> Protections:
         volume_claims=arguments.flag("ignorePvcPods") or "PodsWithPVC" in extra,
         resource_claims="PodsWithResourceClaims" in extra,
         without_budget=arguments.flag("ignorePodsWithoutPDB") or "PodsWithoutPDB" in extra,
-        priority=None if evicts_critical else min(priority, names.SYSTEM_CRITICAL),
+        priority=None if evicts_critical else priority,
         selector=_selector(arguments, "labelSelector"),
         min_replicas=arguments.integer("minReplicas", 0, _MAX, 0),
         min_age_ns=configured_duration_ns(arguments.text("minPodAge") or "0s", arguments.where("minPodAge")),
@@ -186,7 +230,8 @@ def _read_strategy(name: str, arguments: Fields) -> Strategy:
                 counts_init_restarts=arguments.flag("includingInitContainers"),
             )
         case names.LIFETIME:
-            return replace(strategy, max_lifetime_s=arguments.integer("maxPodLifeTimeSeconds", 0, _MAX))
+            # Without a limit, pods of any age match the other filters.
+            return replace(strategy, max_lifetime_s=arguments.integer("maxPodLifeTimeSeconds", 0, _MAX, -1))
     return strategy
 
 

@@ -19,7 +19,7 @@ from k8slab.domain.disruption.descheduler_policy import (
 )
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError, UnknownName
-from k8slab.simulation.disruption.descheduler_policy import read_policy
+from k8slab.simulation.disruption.descheduler_policy import read_policy, report_left_out
 from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.runtime.world import World
@@ -136,9 +136,9 @@ class Descheduler:
         if dump.descheduler_policy is None:
             raise InputError(f"{self}: policy has no DeschedulerPolicy (descheduler/v1alpha2), or ConfigMap with one")
         content = {key: value for key, value in dump.descheduler_policy.content.items() if key != "metadata"}
-        for part in read_policy(content, dump.descheduler_policy.origin).unmodeled:
-            dump.report.add("descheduler-setting", part)
-        emit_warnings(notice for notice in dump.report.notices() if notice.code == "descheduler-setting")
+        report_left_out(read_policy(content, dump.descheduler_policy.origin), dump.report)
+        codes = ("descheduler-setting", "descheduler-ignored")
+        emit_warnings(notice for notice in dump.report.notices() if notice.code in codes)
         object.__setattr__(self, "policy", content)
 
     def _rules(self) -> DeschedulerPolicy:

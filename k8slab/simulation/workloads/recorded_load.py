@@ -15,6 +15,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_documents
 from k8slab.files.text import TextSource, read_bytes, read_text, source_name
+from k8slab.simulation.workloads.load_units import as_cores
 from k8slab.units import Quantity, counted, format_cpu, format_duration, parse_quantity
 
 if TYPE_CHECKING:
@@ -44,8 +45,8 @@ class RecordedLoad:
     series : pandas.Series
         The total demand, indexed by datetimes, timedeltas or seconds.
     cpu_per_unit : str or float, default 1
-        The CPU that one unit of the series needs. The default means that the series is in cores. For requests per
-        second that take 5 ms of CPU each, pass "5m".
+        The CPU that one unit of the series needs. The default means that the series is in cores, or in the unit that
+        its name states, as in "cpu_milli". For requests per second that take 5 ms of CPU each, pass "5m".
     gaps : {"hold", "interpolate", "zero", "error"}, optional
         How to fill NaN, infinite and missing samples. A sample is missing if its neighbors are more than 1.5 times the
         median step apart. The default is "hold" with a warning.
@@ -79,16 +80,17 @@ class RecordedLoad:
         if gaps is not None and gaps not in get_args(Gaps):
             raise UnknownName("rule for gaps", gaps, get_args(Gaps))
         times_ns, values = _samples(series)
+        values = as_cores(str(series.name), times_ns, values, cores_per_unit)
         step_ns = _median_step(times_ns)
         times_ns, values = _with_missing_samples(times_ns, values, step_ns)
         self.duration_ns = int(times_ns[-1]) + step_ns
         if np.isnan(values).any():
             _report_gaps(times_ns, values, self.duration_ns, gaps)
             values = _filled(times_ns, values, gaps or "hold")
-        if (peak := values.max() * cores_per_unit) > _MAX_CORES:
+        if (peak := values.max()) > _MAX_CORES:
             raise InputError(f"load: the peak is {peak:g} cores. Check the query and cpu_per_unit.")
         self.times_ns: Ints = times_ns
-        self.cpu_milli: Ints = np.rint(values * cores_per_unit * 1000).astype(np.int64)
+        self.cpu_milli: Ints = np.rint(values * 1000).astype(np.int64)
 
     @classmethod
     def from_prometheus(

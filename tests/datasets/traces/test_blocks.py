@@ -106,3 +106,9 @@ def test_session_of_more_than_half_a_block_is_split():
 def test_members_are_listed_for_each_copy_of_a_job():
     rows, job = _members(np.array([7, 5, 7, 9]), np.array([7, 6, 5, 7]))
     assert (rows.tolist(), job.tolist()) == ([0, 2, 1, 0, 2], [0, 0, 2, 3, 3])
+
+
+def test_number_of_blocks_is_limited():
+    assert Blocks.of(trace([0, 1000]), 10**6).count == 1_000_000
+    with pytest.raises(InputError, match="1,001,000 blocks of 1ms exceed the limit of 1,000,000"):
+        trace([0, 1001]).resample(0, block="1ms")

@@ -62,3 +62,8 @@ def test_labels_that_balancing_ignores(command, ignored):
 
 def test_balancing_labels_accumulate():
     assert parse_flags("--balancing-label a --balancing-label b").settings == {"balancing_labels": ("a", "b")}
+
+
+@pytest.mark.parametrize(("text", "expected"), [("0", "0s"), ("-0", "0s"), ("10m", "10m"), ("10", None)])
+def test_only_a_duration_of_zero_needs_no_unit(text, expected):
+    assert parse_flags([f"--scale-down-delay-after-delete={text}"]).settings.get("delay_after_delete") == expected

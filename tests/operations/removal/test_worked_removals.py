@@ -9,7 +9,7 @@ import k8slab
 from k8slab.application.node_autoscaling.running_pods import BARE, BLOCK_REASONS
 from k8slab.operations.removal.drain_blockers import BlockCause, DrainBlockers
 from k8slab.operations.removal.removable_nodes import RemovableNodes
-from tests.support.kubernetes.cluster_objects import budget, live_pod, node
+from tests.support.kubernetes.cluster_objects import budget, live_pod, node, pod_spec
 from tests.support.kubernetes.volume_claims import bound_claim, mounting_pod
 from tests.support.scheduling.small_states import add_pod, state_of, term
 
@@ -131,3 +131,20 @@ def test_reason_tells_one_scarce_resource_from_a_scarce_combination():
         add_pod(state, 2, cpu=0)
     reasons = k8slab.removable_nodes(state, bare_pods_move=True, progress=False).frame["reason"]
     assert reasons[0] == "no other node has enough of everything"
+
+
+@pytest.mark.parametrize(("cpu", "held_by"), [("1", "room"), ("2", "")])
+def test_pod_with_a_claim_that_only_lacks_room_is_not_blamed_on_its_constraints(cpu, held_by):
+    objects = [node("a", "x", cpu), node("b", "x"), *bound_claim("data")]
+    objects += [mounting_pod("p", "b"), mounting_pod("q", "b", "data")]
+    frame = k8slab.removable_nodes(k8slab.Cluster.from_kubernetes(objects), progress=False).frame
+    assert frame.set_index("node").loc["b", "held_by"] == held_by
+
+
+def test_anti_affinity_that_the_other_node_satisfies_is_not_blamed():
+    """The second pod avoids only pods of another app, and the first takes the room."""
+    avoided = {"labelSelector": {"matchLabels": {"app": "db"}}, "topologyKey": "kubernetes.io/hostname"}
+    spec = pod_spec(affinity={"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [avoided]}})
+    objects = [node("a"), node("b", cpu="1"), pod(), pod("q", spec=spec)]
+    frame = k8slab.removable_nodes(k8slab.Cluster.from_kubernetes(objects), progress=False).frame
+    assert frame["reason"][0] == "other pods of this node take the remaining capacity"

@@ -162,3 +162,25 @@ def test_evictions_and_moved_pods_name_the_same_targets():
     assert "apply the given objects?" in answer.question
     assert len(set(targets.values())) == 4
     assert answer.moved.set_index("pod")["to_node"].to_dict() == targets
+
+
+def test_field_that_the_descheduler_ignores_is_a_caveat():
+    with pytest.warns(InputWarning, match="ignores 1 field of its policy, and so does the simulation: ignorePvcPods"):
+        answer = apply(policy("LowNodeUtilization", LOW, ignorePvcPods=True))
+    assert answer.ok
+    assert "descheduler-ignored" in [notice.code for notice in answer.caveats]
+
+
+@pytest.mark.parametrize(("is_annotated", "evictions"), [(True, 1), (False, 2)])
+def test_annotated_pod_that_one_strategy_has_evicted_counts_for_the_next(is_annotated, evictions):
+    """Four pods fill a node, and one must go to reach 75 %. The oldest is already evicted for its age."""
+    objects = [node("a"), node("b"), *running("Deployment", "web", "aaaa")]
+    for pod in objects[4:]:
+        pod["metadata"]["creationTimestamp"] = NOW
+    if is_annotated:
+        objects[3]["metadata"]["annotations"] = {"descheduler.alpha.kubernetes.io/evict": "true"}
+    change = policy("LowNodeUtilization", {"thresholds": {"cpu": 20}, "targetThresholds": {"cpu": 75}})
+    (profile,) = change["profiles"]
+    profile["pluginConfig"].append({"name": "PodLifeTime", "args": {"maxPodLifeTimeSeconds": 3600}})
+    profile["plugins"]["deschedule"] = {"enabled": ["PodLifeTime"]}
+    assert len(apply(change, objects).evictions) == evictions

@@ -158,7 +158,8 @@ def test_autoscaler_without_replicas_is_off():
 
 
 def test_new_nodes_have_the_lasting_properties_of_the_typical_node():
-    taints = [{"key": key, "effect": "NoSchedule"} for key in ("team", "ToBeDeletedByClusterAutoscaler")]
+    keys = ("team", "ToBeDeletedByClusterAutoscaler", "NodeWithImpairedVolumes")
+    taints = [{"key": key, "effect": "NoSchedule"} for key in keys]
     nodes = [node(f"n{k}", {EKS: "web", "id": str(k)}, zone=zone, taints=taints) for k, zone in enumerate("abb")]
     _, proxy = replicas("proxy", ["n1"], {"cpu": "100m"})
     proxy["metadata"]["ownerReferences"] = [{"apiVersion": "v1", "kind": "Node", "name": "n1", "controller": True}]

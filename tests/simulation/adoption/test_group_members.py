@@ -2,6 +2,7 @@
 
 import pytest
 
+from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
 from k8slab.simulation.adoption.group_members import _pool_named_by, find_members, nodes_by_pool
@@ -83,3 +84,10 @@ def test_empty_group_gets_nodes_only_if_it_has_requested_some():
 )
 def test_size_tells_the_group_only_if_it_is_unambiguous(pools, sizes, expected):
     assert members([member(str(number), pool) for number, pool in enumerate(pools)], sizes) == expected
+
+
+@pytest.mark.parametrize("key", ["oci.oraclecloud.com/node-pool-id", "oci.oraclecloud.com/instancepool-id"])
+def test_pools_of_oracle_cloud_are_found_by_an_annotation_that_a_snapshot_keeps(key):
+    pools = {"ocid1.nodepool.oc1.xyz.first": ["a"], "ocid1.nodepool.oc1.xyz.second": ["b"]}
+    nodes = [redact(node(name, annotations={key: pool})) for pool, (name,) in pools.items()]
+    assert members(nodes, dict.fromkeys(pools, 1)) == pools

@@ -45,7 +45,7 @@ def _boolean(text: str) -> bool:
 
 def _duration(text: str) -> str:
     configured_duration_ns(text)
-    return text
+    return "0s" if text.endswith("0") else text  # Only zero may lack a unit.
 
 
 _EXPECTED: Final[dict[Callable[[str], Any], str]] = {

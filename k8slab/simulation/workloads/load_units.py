@@ -1,0 +1,60 @@
+"""Convert the samples of a recorded load to cores, by what the name of their series says about them."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import numpy as np
+
+from k8slab.datasets.time_series import cores_per_unit, other_unit
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError
+
+# A column such as cpu_total may be a sum, so only the forms of Prometheus count.
+_COUNTER_NAME: Final = re.compile(r"\w+(?:_seconds_total|_total\{.*\})")
+# A sum of counters has no name. It rises in most steps, and falls when a pod ends.
+_COUNTER_RISING_SHARE: Final = 0.8
+_MAX_PLAUSIBLE_CORES: Final = 1000
+
+
+def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> Floats:
+    """Return the demand at each time, with NaN where `values` has it. `given_cores` is cpu_per_unit."""
+    if _COUNTER_NAME.fullmatch(name):
+        _warn(f"{name} is a counter, so its increase per second is used. To choose the window, query its rate(...).")
+        return _rates(name, times_ns, values) * given_cores
+    named_cores = cores_per_unit(name)
+    if given_cores == 1 and (unit := other_unit(name)):
+        _warn(f"{name!r} seems to hold {unit}, but was read as cores. Give the CPU for one unit as cpu_per_unit.")
+    if given_cores != 1 and named_cores not in (1, given_cores):
+        _warn(f"cpu_per_unit applies to the numbers of {name!r} as they are, instead of the unit in that name.")
+    cores = values * (named_cores if given_cores == 1 else given_cores)
+    if _looks_like_counter(cores[~np.isnan(cores)]):
+        _warn(f"The series keeps rising, to {np.nanmax(cores):,.0f} cores. If it is a counter, query its rate(...).")
+    return cores
+
+
+def _rates(name: str, times_ns: Ints, totals: Floats) -> Floats:
+    """Return the increase per second up to the next sample. The last sample repeats the rate before it."""
+    (valid,) = np.nonzero(~np.isnan(totals))
+    if len(valid) < 2:
+        raise InputError(f"load: the counter {name} has one sample; expected at least two for its rate")
+    increases = np.diff(totals[valid])
+    # As in Prometheus, a counter that falls has restarted from 0.
+    increases = np.where(increases < 0, totals[valid[1:]], increases)
+    per_second = increases / (np.diff(times_ns[valid]) / SECOND_NS)
+    rates = np.full(len(totals), np.nan)
+    rates[valid] = np.append(per_second, per_second[-1])
+    return rates
+
+
+def _looks_like_counter(cores: Floats) -> bool:
+    if len(cores) < 3 or cores.max() <= _MAX_PLAUSIBLE_CORES:
+        return False
+    return bool(np.mean(np.diff(cores) > 0) >= _COUNTER_RISING_SHARE)
+
+
+def _warn(message: str) -> None:
+    emit_warnings([Notice("doubtful-unit", f"load: {message}")])
