@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import numpy as np
 
 from k8slab.datasets.tables.cells import NumberFormat
-from k8slab.datasets.tables.column import Cells, Numbers, unused_columns
+from k8slab.datasets.tables.column import Cells, Numbers, skipped_rows, unused_columns
+from k8slab.datasets.tables.extra_rows import find_text_rows, is_total_label
 from k8slab.datasets.tables.files import parquet_frame
 from k8slab.datasets.tables.headings import USAGE, squash
 from k8slab.datasets.tables.times import DATE_FORMS, MAX_SECONDS, TIME_UNITS, read_times
@@ -141,12 +142,25 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
     text = "\n" * start + "\n".join(lines[start:])
     header = find_header(text, name, lambda heading: False)
     rows = read_rows(text, name, header, lambda heading: False).frame
-    check_extra_cells(rows, name, header)
-    frame = rows.iloc[:, : len(header.cells)].set_axis([cell.strip() for cell in header.cells], axis="columns")
+    headings = [cell.strip() for cell in header.cells]
     notices = [Notice("skipped-sheets", skipped)] if skipped else []
+    for kind, found in _rows_without_data(rows, headings).items():
+        rows = rows.drop(index=[line for line, _ in found], errors="ignore")
+        notices += skipped_rows(name, kind, found)
+    check_extra_cells(rows, name, header)
+    frame = rows.iloc[:, : len(headings)].set_axis(headings, axis="columns")
     if titles := [line for line in lines[:start] if line.strip(',;\t" ') and "sep=" not in line]:
         notices.append(Notice("skipped-rows", f"{name}: skipped {counted(len(titles), 'title row')}", len(titles)))
     return frame.loc[:, (frame.columns != "") | frame.notna().any().to_numpy()], header.separator, notices
+
+
+def _rows_without_data(rows: pd.DataFrame, headings: list[str]) -> dict[str, list[tuple[int, str]]]:
+    """Return the line and the first cell of comments, rules, repeated headers and a last row of totals, by kind."""
+    found = find_text_rows(rows, headings, rows.index)
+    found.pop("footnote", None)  # A time without a value looks like one, but is a missing sample.
+    if len(rows) and is_total_label(label := str(rows.iloc[-1, 0])):
+        found["total"] = [(rows.index[-1], label)]
+    return found
 
 
 def _is_time_heading(heading: str) -> bool:

@@ -108,6 +108,13 @@ def show_cell(value: object) -> str:
     return f"{value:.15g}" if isinstance(value, float | np.number) else repr(str(value)[:80])
 
 
+def skipped_rows(origin: str, kind: str, lines: Sequence[tuple[int, str]]) -> list[Notice]:
+    """Return one notice for lines that are not data, given as (line number, text), if there are any."""
+    shown = ", ".join(f"line {number} ({text[:40]!r})" for number, text in lines[:3]) + (", ..." if lines[3:] else "")
+    message = f"{origin}: skipped {counted(len(lines), f'{kind} row')}: {shown}"
+    return [Notice("skipped-rows", message, len(lines))] if lines else []
+
+
 def unused_columns(prefix: str, headings: Sequence[str], remedy: str) -> list[Notice]:
     """Return one notice for the columns that are not used, if there are any."""
     shown = " ".join(", ".join(headings[:20]).split()) + (", ..." if headings[20:] else "")

@@ -8,12 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.cluster_spec import expand_cluster_spec, is_cluster_spec
-from k8slab.datasets.tables.column import unused_columns
+from k8slab.datasets.tables.column import skipped_rows, unused_columns
 from k8slab.datasets.tables.headings import PRICE, Layout, detect_layout, quantity_resource, resource_named_by
 from k8slab.datasets.tables.stamp import Stamp
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -102,10 +101,7 @@ class Table:
 
     def report_skipped(self, kind: str, lines: Sequence[tuple[int, str]]) -> None:
         """Add one notice for lines that are not data, given as (line number, text)."""
-        if lines:
-            shown = ", ".join(f"line {number} ({text[:40]!r})" for number, text in lines[:3])
-            message = f"{self.origin}: skipped {counted(len(lines), f'{kind} row')}: {shown}"
-            self.notices.append(Notice("skipped-rows", message + (", ..." if lines[3:] else ""), len(lines)))
+        self.notices += skipped_rows(self.origin, kind, lines)
 
     def report_columns(self, headings: Sequence[str], remedy: str) -> None:
         """Add one notice for columns that are not used."""

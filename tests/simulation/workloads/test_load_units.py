@@ -85,3 +85,12 @@ def test_unnamed_series_that_keeps_rising_beyond_1000_cores_gives_a_warning():
 def test_counters_by_workload_are_refused():
     with pytest.raises(InputError, match="http_requests_total is a counter"):
         RecordedLoad.by_workload(range_query({"__name__": "http_requests_total", "workload": "web"}, 1, 2))
+
+
+@pytest.mark.parametrize(
+    ("line", "kind"), [("Total,3", "total"), ("# exported,by hand,today", "comment"), ("Time,cpu", "repeated header")]
+)
+def test_rows_without_data_are_skipped_as_in_other_tables(line, kind):
+    with pytest.warns(InputWarning, match=f"skipped 1 {kind} row: line 4"):
+        load = RecordedLoad.from_file(io.StringIO(f"Time,cpu\n0,1\n60,2\n{line}\n"))
+    assert load.cpu_milli.tolist() == [1000, 2000]
