@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 # By question: the options that it takes.
 _SETTINGS: Final = {
-    "consolidate": ("catalogue", "requests", "move_local_data", "effort"),
+    "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive"),
     "cheapest_nodes": ("headroom", "survive", "requests", "effort"),
     "make_room": ("namespace", "move_local_data", "effort"),
 }
@@ -39,10 +39,10 @@ MakeRoomOption = Annotated[
     _option("--make-room", "Find the fewest moves that let this Pending pod, gang or manifest file fit.", "NAME"),
 ]
 HeadroomOption = Annotated[
-    str | None, _option("--headroom", "With --cheapest-nodes, keep this share of each node free, as in 20%.", "SHARE")
+    str | None, _option("--headroom", "Keep this share of the nodes' CPU and memory free, as in 20%.", "SHARE")
 ]
 SurviveOption = Annotated[
-    str | None, _option("--survive", "With --cheapest-nodes, leave room for the loss of any one of these.", "node|zone")
+    str | None, _option("--survive", "Leave room for the loss of any one of these.", "node|zone")
 ]
 RequestsOption = Annotated[
     str | None,
@@ -93,9 +93,9 @@ class PlanOptions:
         settings = {name: value for name, value in self._given().items() if name != self.question}
         if self.make_room is not None:
             return cluster.make_room(self.make_room, **settings)
+        settings["headroom"] = _share(self.headroom or "0")
         if self.cheapest_nodes is None:
             return cluster.consolidate(**settings)
-        settings["headroom"] = _share(self.headroom or "0")
         return cluster.cheapest_nodes(self.cheapest_nodes, **settings)
 
     def _given(self) -> dict[str, Any]:

@@ -40,6 +40,7 @@ class Scoring(NamedTuple):
     weights: Floats  # [5]
     resources: Ints  # [2]  CPU and memory among the model's resources
     capacity: Floats  # [N, 2]
+    headroom: Ints  # [N, 2]  what must stay free. The scheduler does not know it, so a pod that takes it fails
     zone_of: Ints  # [N]
     workload_of: Ints  # [P]
     workload_start: Ints  # [W + 1]  offsets into `replicas`
@@ -59,7 +60,8 @@ class Orders(NamedTuple):
     seeds: npt.NDArray[np.uint64]  # [T]  for ties
     first_row: int  # the row of the first new pod in a simulation, on which its tie depends
     counts: Ints  # [P + 1]  by the number of evicted pods: in how many of the first orders none may fail
-    # If all evictions are simultaneous, as in a simulation, the following fields let pods overtake each other.
+    # If all evictions are simultaneous, the following fields let pods overtake each other. Otherwise, each pod stays
+    # on its home node until its turn.
     is_simultaneous: Mask  # [T]
     rank_of: Ints  # [P]  0 for the highest priority, 1 for the next, and so on
     wait_of: Ints  # [P]  the rounds of evictions between that of a pod and its replacement
@@ -95,7 +97,7 @@ def estimate(model: Model, packing: Packing, scoring: Scoring, orders: Orders, d
         index = 0
         for node in nodes:
             for pod in orders.pods[number, orders.node_start[node] : orders.node_start[node + 1]]:
-                move(model, packing, pod, -1)
+                move(model, packing, pod, -1 if orders.is_simultaneous[number] else node)
                 drain.evicted[index] = pod
                 index += 1
         if orders.is_simultaneous[number]:
@@ -230,16 +232,29 @@ def _place(
         pod = drain.evicted[index]
         row = orders.first_row + index
         pod_class = model.class_of[pod]
+        if not orders.is_simultaneous[number]:
+            move(model, packing, pod, -1)
         feasible = _find_feasible(model, packing, scoring, pod_class, row)
+        fails = feasible == 0
         if feasible > 0:
             _count_replicas(packing, scoring, scoring.workload_of[pod], 1)
             node = _best(model, packing, scoring, pod_class, feasible, draw01(orders.seeds[number], row))
             _count_replicas(packing, scoring, scoring.workload_of[pod], -1)
             move(model, packing, pod, node)
-        else:
+            fails = _takes_headroom(model, packing, scoring, pod_class, node)
+        if fails:
             drain.blame[model.home[pod]] += model.size[pod_class]
             total += model.size[pod_class]
     return total
+
+
+@inlined_kernel
+def _takes_headroom(model: Model, packing: Packing, scoring: Scoring, pod_class: int, node: int) -> bool:
+    for column in (CPU, MEMORY):
+        resource = scoring.resources[column]
+        if model.request[pod_class, resource] > 0 and packing.free[node, resource] < scoring.headroom[node, column]:
+            return True
+    return False
 
 
 @kernel

@@ -23,6 +23,7 @@ from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
+from k8slab.operations.plans.migration import Migration, NewNode
 from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.offers import ARCH, Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
@@ -94,6 +95,7 @@ class CheapestNodes:
         self._survive = survive
         self._effort = effort
         self._kept: dict[str, Cause] = {}
+        self._chosen_kinds: Ints = np.zeros(0, dtype=np.int64)
         self._offers = Offers(cluster, catalogue, headroom)
         kinds = self._offers.kinds
         if not kinds:
@@ -309,7 +311,7 @@ class CheapestNodes:
         cluster = offers.cluster
         verified = self._verified(candidates)
         verifier = verified.verifier
-        kinds = candidates.kinds[verified.chosen]
+        kinds = self._chosen_kinds = candidates.kinds[verified.chosen]
         placed = np.array(verifier.sequence, dtype=np.int64)
         rows = candidates.rows[placed]
         moves = cluster.moves(rows, [verified.names[node] for node in verifier.node_of[placed].tolist()])
@@ -354,6 +356,17 @@ class CheapestNodes:
             headroom=self._headroom,
             survive=None if self._survive is None else self._survive.value,
         )
+
+    def with_migration(self, plan: CheapestNodesPlan) -> CheapestNodesPlan:
+        """Simulate the commands of the result of `plan`, and add the spare nodes that they need."""
+        offers = self._offers
+        kinds = self._chosen_kinds
+        allowance = self._limit - np.bincount(self._type[kinds], minlength=len(self._limit))
+        new_nodes = {
+            name: NewNode(offers.model_name(kind), int(self._type[kind]), int(allowance[self._type[kind]]))
+            for name, kind in zip(plan.nodes["node"], kinds.tolist(), strict=True)
+        }
+        return Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, self._effort).confirmed()
 
     def _node_frame(self, kinds: Ints, names: list[str]) -> pd.DataFrame:
         offers = [self._offers.kinds[kind] for kind in kinds.tolist()]

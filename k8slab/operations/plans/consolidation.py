@@ -8,9 +8,10 @@ from typing import Final
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NodeColumns
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.kernels.plans.search import Fleet, new_search
+from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
 from k8slab.operations.plans.answers import ConsolidationPlan
 from k8slab.operations.plans.bounds import (
     Solution,
@@ -22,8 +23,10 @@ from k8slab.operations.plans.bounds import (
 )
 from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
+from k8slab.operations.plans.given_up import given_up
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import read_problem
+from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
@@ -44,16 +47,19 @@ _MAX_EXPLAINED: Final = 50
 class Consolidation:
     """One search for a consolidation. A node costs its price, or 1 without a catalog."""
 
-    def __init__(self, cluster: Settled, prices: InstanceCatalogue | None, effort: Effort) -> None:
+    def __init__(self, cluster: Settled, prices: InstanceCatalogue | None, effort: Effort, reserves: Reserves) -> None:
         self._cluster = cluster
+        self._reserves = reserves
         self._effort = effort
         self._has_prices = prices is not None
         self._is_optional = cluster.nodes.alive.copy()
         self._is_optional[[item.node for item in cluster.blockers]] = False
         self._cost = np.where(self._is_optional, 1.0 if prices is None else self._prices(prices), 0.0)
         rows = cluster.relocating[self._is_optional[cluster.state.pod_node[cluster.relocating]]]
+        if reserves.survive:  # The nodes that must stay can be lost too.
+            rows = cluster.relocating[[bool(cluster.pods[row].workload) for row in cluster.relocating.tolist()]]
         home = cluster.state.pod_node[rows].astype(np.int64)
-        self._problem = read_problem(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home)
+        self._problem = read_problem(cluster.policy, self._without(rows), cluster.state.pod_columns(rows), home)
         self._rows = rows[self._problem.order]
         self._fleet = self._new_fleet()
         # By node, why a verification has kept it.
@@ -70,7 +76,11 @@ class Consolidation:
             other = self._verified(self._search()[0])
             best, moved = min((best, moved), other, key=lambda item: self._cost[item[0].is_open].sum())
         closed = cluster.nodes.alive & ~best.is_open
-        drain = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort).run(closed)
+        reserves = self._reserves
+        # The search for a drain does not know all reserves, but any part of the verified plan leaves more room.
+        may_go = self._is_optional if reserves.is_empty else closed
+        drain = DrainSearch(cluster, self._problem, self._rows, self._cost, may_go, self._effort, reserves).run(closed)
+        end = None if drain.rehearsal is None else drain.rehearsal.end
         names = cluster.nodes.names
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
@@ -92,8 +102,17 @@ class Consolidation:
             saving_per_hour=saving if self._has_prices else None,
             drain_saving_per_hour=drain_saving if self._has_prices else None,
             drain=drain.answer,
-            order_dependent=[names[node] for node in drain.order_dependent.tolist()],
+            order_dependent=[],
+            orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
+            headroom=reserves.headroom,
+            survive=reserves.survive,
+            stranded=[item.pod for item in reserves.stranded(end)],
+            given_up=() if end is None else tuple(given_up(cluster, self._problem, self._rows, end)),
         )
+
+    def _without(self, rows: Ints) -> NodeColumns:
+        """Return the nodes without these pods, and without the headroom."""
+        return self._reserves.subtracted_from(self._cluster.without(rows))
 
     def _prices(self, catalogue: InstanceCatalogue) -> Floats:
         prices = self._cluster.prices(catalogue)
@@ -119,8 +138,8 @@ class Consolidation:
             demand=np.ones(supply.shape[1]),
             group_of=np.zeros(nodes, dtype=np.int64),
             group_limit=np.array([nodes]),
-            failure_domain=np.full(nodes, -1),
-            domains=0,
+            failure_domain=self._reserves.domain_of,
+            domains=int(self._reserves.domain_of.max()) + 1,
             is_exempt=np.zeros(len(self._rows), dtype=np.bool_),
         )
 
@@ -132,6 +151,9 @@ class Consolidation:
         alive = self._cluster.nodes.alive
         packing = problem.packing(model.home, alive, self._effort.seed)
         search = new_search(fleet, packing)
+        if fleet.domains:
+            # With a spare node that is open already, this exempts the pods that cannot survive a loss now either.
+            first_stranded(model, packing, fleet, search, 0, np.flatnonzero(alive)[:1])
         lowest = 0.0
         with self._effort.interruptible():
             cover = cheapest_cover(
@@ -147,7 +169,7 @@ class Consolidation:
             with self._effort.interruptible():
                 bound, exact = exact_removal(problem, fleet.cost, fleet.is_optional)
                 lowest = max(lowest, self._rounded(bound))
-                if exact is not None:
+                if exact is not None and not fleet.domains:
                     exact = self._verified(exact._replace(is_open=exact.is_open & alive))[0]
                     best = min(best, exact, key=lambda item: fleet.cost[item.is_open].sum())
         return best, lowest
@@ -159,14 +181,14 @@ class Consolidation:
         """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node."""
         cluster = self._cluster
         home = self._problem.model.home
-        is_open = solution.is_open.copy()
+        is_open = self._with_total_headroom(solution.is_open)
         while True:
             moved = np.flatnonzero(~is_open[home])
             rows = self._rows[moved]
             if rejected := cluster.beyond_retries(rows):
                 reasons = dict.fromkeys(rejected, WORDING[BlockCause.JOB_FAILS].text)
             else:
-                verifier = Verifier(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows))
+                verifier = Verifier(cluster.policy, self._without(rows), cluster.state.pod_columns(rows))
                 rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
                 if not rejected:
                     node_of = home.copy()
@@ -179,13 +201,27 @@ class Consolidation:
             homes = np.unique(home[moved[rejected]])
             is_open[homes[: (len(homes) + 1) // 2]] = True
 
+    def _with_total_headroom(self, is_open: Mask) -> Mask:
+        """Keep the largest nodes too, until the nodes together have the headroom. Full nodes get no pods, but count."""
+        is_open = is_open.copy()
+        closed = np.flatnonzero(self._cluster.nodes.alive & ~is_open)
+        room = self._problem.room[closed] @ self._problem.model.scale
+        for node in closed[np.argsort(-room, kind="stable")].tolist():
+            if self._reserves.is_kept_in_total(is_open):
+                break
+            is_open[node] = True
+            self._rejections[node] = Cause("the other nodes together would have less than the headroom")
+        return is_open
+
     def _causes(self, best: Solution) -> dict[int, Cause]:
         cluster = self._cluster
         packing = self._problem.packing(best.node_of, best.is_open, self._effort.seed)
         causes = why_open(self._problem, packing, self._fleet, lambda pod: cluster.subject(int(self._rows[pod])))
         unexplained: Mask = best.is_open & self._is_optional
+        survives = f" that survives the loss of a {self._reserves.survive}" if self._reserves.survive else ""
+        unknown = Cause(f"the search found no verified plan without it{survives}")
         for node in np.flatnonzero(unexplained).tolist():
-            causes.setdefault(node, self._rejections.get(node, Cause("the search found no verified plan without it")))
+            causes.setdefault(node, self._rejections.get(node, unknown))
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(
                 item.text_with_hint, cluster.subject(item.pod) if item.pod in cluster.pods else ""

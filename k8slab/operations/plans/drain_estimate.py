@@ -25,20 +25,30 @@ _WEIGHTS: Final[dict[type, int]] = {
     plugins.BalanceImprovement: kernels.BALANCE_IMPROVEMENT,
     plugins.PodTopologySpread: kernels.SPREAD,
 }
+# The numbers of shuffled orders that a drain must pass in turn, as far as the cluster's size allows.
+_SHUFFLES: Final = (1, 4, 16, 64, 256)
+_PODS_IN_ALL_SHUFFLES: Final = 100_000
+
+
+def shuffle_counts(pods: int) -> list[int]:
+    """Return the growing numbers of shuffled orders for a drain that may evict so many pods."""
+    return [count for count in _SHUFFLES if count == 1 or count * pods <= _PODS_IN_ALL_SHUFFLES]
 
 
 class DrainEstimate:
     """A drain is given as its nodes in order. A node's blame is the size of its pods that find no other node.
 
     rows      : int64[P]  the state row of each pod of the model
+    headroom  : int64[2, N]  the CPU and memory that must stay free, and that the problem's room lacks
     simulated : the orders in which `drain` is simulated
     """
 
-    def __init__(self, cluster: Settled, problem: Problem, rows: Ints, seed: int) -> None:
+    def __init__(self, cluster: Settled, problem: Problem, rows: Ints, headroom: Ints, seed: int) -> None:
         self._model = problem.model
         self._random = np.random.default_rng(seed)
         self._packing = problem.packing(problem.model.home, cluster.nodes.alive, seed)
-        self._scoring = _scoring(cluster, problem, rows)
+        self._scoring = _scoring(cluster, problem, rows, headroom)
+        self._packing.free[:, self._scoring.resources] += self._scoring.headroom
         self.simulated = _simulated_orders(cluster, rows, problem.model.home, self._scoring.workload_of)
 
     @property
@@ -46,11 +56,19 @@ class DrainEstimate:
         """The effort so far."""
         return int(self._packing.totals[EFFORT])
 
+    def set_open(self, node: int, *, is_open: bool) -> None:
+        """Let a node that is not drained take pods, or not."""
+        self._packing.is_open[node] = is_open
+
     def blame(self, nodes: Ints, orders: Orders) -> Floats:
         """Return the blame of each node of a drain, summed over some orders."""
         drain = self._drain(nodes, nodes)
         kernels.estimate(self._model, self._packing, self._scoring, orders, drain, np.inf)
         return drain.blame[nodes]
+
+    def fails(self, nodes: Ints, orders: Orders) -> bool:
+        """Return whether a drain has any blame. This stops at the first pod that fails."""
+        return kernels.estimate(self._model, self._packing, self._scoring, orders, self._drain(nodes, nodes), 0.0) > 0
 
     def walk(
         self, nodes: Ints, optional: Ints, cost: Floats, limits: tuple[float, float], orders: Orders, effort: int
@@ -119,7 +137,7 @@ def _simulated_orders(cluster: Settled, rows: Ints, home: Ints, workload_of: Int
     )
 
 
-def _scoring(cluster: Settled, problem: Problem, rows: Ints) -> Scoring:
+def _scoring(cluster: Settled, problem: Problem, rows: Ints, headroom: Ints) -> Scoring:
     nodes = cluster.nodes
     state = cluster.state
     zones, zone_of = np.unique(cluster.label(ZONE), return_inverse=True)
@@ -131,6 +149,7 @@ def _scoring(cluster: Settled, problem: Problem, rows: Ints) -> Scoring:
         weights=_weights(cluster.scheduler),
         resources=np.array([problem.resources.index(CPU), problem.resources.index(MEMORY)]),
         capacity=np.ascontiguousarray(np.maximum(capacity, 1), dtype=np.float64),
+        headroom=np.ascontiguousarray(headroom.T),
         zone_of=zone_of,
         workload_of=workload_of[: len(rows)],
         workload_start=np.append(0, np.cumsum(np.bincount(workload_of))),

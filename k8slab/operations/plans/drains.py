@@ -7,6 +7,7 @@ gets the pods, which follows the order of the nodes.
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -15,22 +16,24 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice
 from k8slab.experiments.progress import progress_bar
 from k8slab.kernels.plans.drains import Orders
-from k8slab.operations.plans.drain_estimate import DrainEstimate
+from k8slab.operations.plans.answers.consolidation import drain_steps
+from k8slab.operations.plans.drain_estimate import DrainEstimate, shuffle_counts
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.model import Problem
+from k8slab.operations.plans.rehearsal import Rehearsal, rehearse
+from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.simulated_cluster import Harm, harms_of
 from k8slab.operations.what_if.answers import ChangeAnswer
+from k8slab.operations.what_if.caveats import ONE_ORDER
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Evaluation
+from k8slab.operations.what_if.findings.table import outcomes_of
 
 # The walks of the first search and of each one after a failed simulation, and how many of them take `Effort.limit`.
 _WALKS: Final = 12
 _LATER_WALKS: Final = 2
 _WALKS_PER_LIMIT: Final = 4
-# The numbers of shuffled orders that a drain should also pass, as far as that costs no node. The last one that a
-# cluster can afford decides which nodes depend on the order.
-_SHUFFLES: Final = (1, 4, 16, 64)
-_PODS_IN_ALL_SHUFFLES: Final = 100_000
 # The failed simulations after which another drain of the same cost is tried, in a cluster of up to so many pods. Each
 # later one gives up twice as many nodes as the last, which ends the search soon.
 _CAREFUL_SIMULATIONS: Final = 6
@@ -45,31 +48,47 @@ _CHANCE: Final = "depends-on-order"
 
 
 class ConfirmedDrain(NamedTuple):
-    """The nodes whose drain is ok, in order, and that drain.
+    """The nodes whose drain does no harm, in order. Without any, there are no simulations.
 
-    order_dependent : those of `nodes` of which a pod fails in some shuffled order
-    unevaluated     : why the drain of more nodes could not be confirmed
+    rehearsal   : the simulations of the commands
+    answer      : the simultaneous drain
+    unevaluated : why the drain of more nodes could not be confirmed
     """
 
     nodes: Ints
-    order_dependent: Ints
+    rehearsal: Rehearsal | None
     answer: ChangeAnswer | None
     unevaluated: tuple[Notice, ...]
 
     @property
     def notices(self) -> tuple[Notice, ...]:
-        """The notices of the drain."""
-        return () if self.answer is None else self.answer.notices
+        """The notices of the drain. The rehearsal has tried more than one order."""
+        return () if self.answer is None else tuple(item for item in self.answer.notices if item != ONE_ORDER)
+
+
+class _Simulated(NamedTuple):
+    """The harm that a drain does. If its commands do none, their simulations and that of the simultaneous drain."""
+
+    harms: list[Harm]
+    rehearsal: Rehearsal | None = None
+    answer: ChangeAnswer | None = None
 
 
 class DrainSearch:
-    """Chooses drains with a fast estimate of the scheduler, and confirms one with the simulation of `drain`.
+    """Chooses drains with a fast estimate of the scheduler, and confirms one with simulations.
 
     rows : int64[P]  the state row of each pod of the model
     """
 
     def __init__(
-        self, cluster: Settled, problem: Problem, rows: Ints, cost: Floats, is_optional: Mask, effort: Effort
+        self,
+        cluster: Settled,
+        problem: Problem,
+        rows: Ints,
+        cost: Floats,
+        is_optional: Mask,
+        effort: Effort,
+        reserves: Reserves,
     ) -> None:
         self._cluster = cluster
         self._home = problem.model.home
@@ -77,10 +96,11 @@ class DrainSearch:
         self._cost = cost
         self._is_optional = is_optional.copy()
         self._effort = effort
-        self._estimate = DrainEstimate(cluster, problem, rows, effort.seed)
+        self._reserves = reserves
+        self._estimate = DrainEstimate(cluster, problem, rows, reserves.amounts, effort.seed)
         self._orders = self._estimate.simulated
         self._effort_per_walk = effort.limit(len(rows)) // _WALKS_PER_LIMIT + 1
-        self._shuffles = [count for count in _SHUFFLES if count == 1 or count * len(rows) <= _PODS_IN_ALL_SHUFFLES]
+        self._shuffles = shuffle_counts(len(rows))
         self._careful_simulations = _CAREFUL_SIMULATIONS if len(cluster.pods) <= _SMALL_CLUSTER else 0
 
     def run(self, closed: Mask) -> ConfirmedDrain:
@@ -95,12 +115,12 @@ class DrainSearch:
         while True:
             nodes = self._promising(nodes[self._is_optional[nodes]], ceiling, walks)
             if not len(nodes):
-                return ConfirmedDrain(nodes, nodes, None, unevaluated)
-            answer = self._simulate(nodes)
-            blame = self._blame(answer, nodes)
-            if answer.ok and not blame.any():
-                return ConfirmedDrain(nodes, self._order_dependent(nodes), answer, unevaluated)
-            doubts = tuple(notice for notice in answer.unevaluated if notice.code != _CHANCE)
+                return ConfirmedDrain(nodes, None, None, unevaluated)
+            harms, rehearsal, answer = self._effort.verify(partial(self._simulate, nodes))
+            if answer is not None and answer.ok and not harms:
+                return ConfirmedDrain(nodes, rehearsal, answer, unevaluated)
+            blame = self._blame(harms, nodes)
+            doubts = () if answer is None else tuple(item for item in answer.unevaluated if item.code != _CHANCE)
             if doubts and not unevaluated:
                 unevaluated = doubts
                 self._exclude_unevaluated()
@@ -134,10 +154,10 @@ class DrainSearch:
                 blame = self._estimate.blame(nodes, self._orders)
                 if not blame.any():
                     break
-                nodes = self._reduced(nodes, blame, max(1, int(np.count_nonzero(blame)) // _RELIEF))
+                nodes = self._relieved(nodes, blame)
         if walks and not self._effort.interrupted:
             nodes = self._enlarged(nodes, ceiling, walks)
-            nodes = self._less_fragile(nodes, ceiling)
+        nodes = self._robust(nodes, ceiling, may_walk=walks > 0)
         is_tight = self._cost[nodes].sum() < ceiling - TOLERANCE
         return nodes[: len(nodes) - int(_MARGIN * len(nodes))] if is_tight else nodes
 
@@ -160,17 +180,16 @@ class DrainSearch:
                 bar.set_completed(min(walks, walks - (end - self._estimate.effort) // self._effort_per_walk))
         return nodes
 
-    def _less_fragile(self, nodes: Ints, ceiling: float) -> Ints:
-        """Return a drain that costs as much, and that passes as many shuffled orders as possible."""
+    def _robust(self, nodes: Ints, ceiling: float, *, may_walk: bool) -> Ints:
+        """Return a drain that passes ever more shuffled orders. If no walk finds one of equal cost, it loses nodes."""
         with self._effort.interruptible():
             for count in self._shuffles:
                 orders = self._estimate.with_shuffled(self._orders, count, by_node=True)
-                if self._effort.interrupted or not len(nodes):
-                    break
-                other = self._walk(nodes, self._cost[nodes].sum() - TOLERANCE, ceiling, orders)
-                if other is None:
-                    break
-                nodes = other
+                while (blame := self._estimate.blame(nodes, orders)).any():
+                    floor = self._cost[nodes].sum() - TOLERANCE
+                    is_searched = may_walk and not self._effort.interrupted
+                    other = self._walk(nodes, floor, ceiling, orders) if is_searched else None
+                    nodes = self._relieved(nodes, blame) if other is None else other
         return nodes
 
     def _walk(self, nodes: Ints, floor: float, ceiling: float, orders: Orders) -> Ints | None:
@@ -178,29 +197,30 @@ class DrainSearch:
         optional = np.flatnonzero(self._is_optional)
         return self._estimate.walk(nodes, optional, self._cost, limits, orders, self._effort_per_walk)
 
-    def _order_dependent(self, nodes: Ints) -> Ints:
-        none = self._orders._replace(counts=np.zeros_like(self._orders.counts))
-        blame = self._estimate.blame(nodes, self._estimate.with_shuffled(none, self._shuffles[-1], by_node=True))
-        return nodes[blame > 0]
+    def _relieved(self, nodes: Ints, blame: Floats) -> Ints:
+        return self._reduced(nodes, blame, max(1, int(np.count_nonzero(blame)) // _RELIEF))
 
     def _reduced(self, nodes: Ints, blame: Floats, count: int) -> Ints:
         """Return a drain without the `count` nodes that have the most blame for their cost."""
         order = np.argsort(-(blame + TOLERANCE) / (self._cost[nodes] + TOLERANCE), kind="stable")
         return np.delete(nodes, order[:count])
 
-    def _simulate(self, nodes: Ints) -> ChangeAnswer:
-        """Simulate a drain. The first Ctrl-C starts that again, because no plan is shown without it."""
-        change = Change(drain=[self._cluster.nodes.names[node] for node in nodes.tolist()])
-        while True:
-            with self._effort.interruptible():
-                return Evaluation(self._cluster.baseline, change).change_answer()
-
-    def _blame(self, answer: ChangeAnswer, nodes: Ints) -> Floats:
-        """Count the pods of each drained node that fail, or that return because they tolerate the cordon."""
+    def _simulate(self, nodes: Ints) -> _Simulated:
+        """Simulate the commands of a drain, and if they do no harm, the eviction of all its pods at once."""
+        baseline = self._cluster.baseline
         names = [self._cluster.nodes.names[node] for node in nodes.tolist()]
-        returning = answer.moved[answer.moved["to_node"].isin(names)]
-        counts = Counter([*answer.failed["from_node"], *returning["from_node"]])
-        return np.array([counts[name] for name in names], dtype=np.float64)
+        evicted = int(np.isin(self._home, nodes).sum())
+        at_least = baseline.order_count(evicted) if evicted > 1 else 0
+        rehearsal = rehearse(baseline, drain_steps(names), self._cluster.fail_on, self._reserves.check, at_least)
+        if rehearsal.harms:
+            return _Simulated(rehearsal.harms)
+        answer = Evaluation(baseline, Change(drain=names), self._cluster.fail_on).change_answer()
+        return _Simulated(list(harms_of(outcomes_of(answer))), rehearsal, answer)
+
+    def _blame(self, harms: list[Harm], nodes: Ints) -> Floats:
+        """Count the harm that the pods of each drained node cause."""
+        counts = Counter(harm.node for harm in harms)
+        return np.array([counts[self._cluster.nodes.names[node]] for node in nodes.tolist()], dtype=np.float64)
 
     def _exclude_unevaluated(self) -> None:
         """Keep the nodes of the workloads whose new pods cannot be evaluated. Halving finds those workloads."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, TypeVar
 
 import numpy as np
 
@@ -13,6 +13,8 @@ from k8slab.experiments.progress import progress_bar
 from k8slab.kernels.plans.packing import EFFORT, Model, Packing
 from k8slab.kernels.plans.search import Fleet, Search, anneal, close_in_turn
 from k8slab.validation import check_positive
+
+T = TypeVar("T")
 
 TOLERANCE: Final = 1e-6
 # The default effort of a search, in nodes and pods that are looked at.
@@ -57,6 +59,12 @@ class Effort:
             if self.interrupted:
                 raise
             self.interrupted = True
+
+    def verify(self, simulate: Callable[[], T]) -> T:
+        """Return the result of a simulation. The first Ctrl-C starts it again, because no plan is shown without it."""
+        while True:
+            with self.interruptible():
+                return simulate()
 
     def improve(self, model: Model, packing: Packing, fleet: Fleet, search: Search, first: Ints, bound: float) -> None:
         """Try to close the nodes `first` in turn, and then anneal until the best cost reaches a lower bound."""

@@ -16,30 +16,39 @@ from k8slab.domain.job_columns import GANG
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.answers import PLAN_TAINT, RoomPlan
+from k8slab.operations.plans.answers.room import move_steps
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.limits import Cause, limits_frame
 from k8slab.operations.plans.model import Problem, read_problem
+from k8slab.operations.plans.rehearsal import Rehearsal, rehearse
 from k8slab.operations.plans.room import Move, RoomSearch
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.evaluation import Baseline, Evaluation
-from k8slab.operations.what_if.outcomes import ALREADY_PENDING, NOT_CREATED
+from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
+from k8slab.operations.what_if.outcomes import ALREADY_PENDING, NOT_CREATED, PENDING, pods_of
+from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.units import counted, joined
 
 _KINDS: Final = frozenset({"pod", "podgroup", "job", "deploy", "deployment", "sts", "statefulset", "rs", "replicaset"})
+_GATED: Final = "gated"
 _OTHER_CHOICE: Final = Notice(
     "scheduler-choice", "The pods fit on the nodes of the plan, but the scheduler chooses others and runs out of room."
 )
 
 
 class _Request(NamedTuple):
-    """The cluster with the pods to make room for, which are `rows`, and what is known against them beforehand."""
+    """The cluster with the pods to make room for, which are `rows`, and what is known against them beforehand.
+
+    is_manifest : whether the pods exist only after the moves
+    """
 
     name: str
     cluster: Settled
     rows: Ints
     unevaluated: list[Notice]
+    is_manifest: bool = False
 
 
 def make_room(
@@ -53,7 +62,44 @@ def make_room(
         request = _named(Settled(patient, move_local_data=move_local_data), workload, namespace)
     else:
         request = _applied(patient, workload, namespace, move_local_data=move_local_data)
-    return _Planner(request, effort).plan(baseline)
+    plan = _Planner(request, effort).plan(baseline)
+    if not plan.commands:
+        return plan
+    rehearsal = effort.verify(lambda: _rehearsed(plan, request, baseline))
+    harm = rehearsal.harms[0].text if rehearsal.harms else ""
+    return replace(plan, orders=rehearsal.orders, harm=harm, interrupted=effort.interrupted)
+
+
+def _rehearsed(plan: RoomPlan, request: _Request, baseline: Baseline) -> Rehearsal:
+    """Simulate the moves, after which the new pods must get nodes without preemption."""
+    cluster = request.cluster
+    steps = move_steps(plan.moves)
+    # Gated pods wait in any case, and the plan says so.
+    is_gated = any(notice.code == _GATED for notice in plan.unevaluated)
+    names = [] if is_gated else [cluster.pods[row].name for row in request.rows.tolist()]
+
+    def still_pending(end: SteadyState) -> list[Harm]:
+        pods = pods_of(end)
+        return [Harm(f"{name} stays Pending") for name in names if name in pods and pods[name].status == PENDING]
+
+    if not request.is_manifest:
+        # A pod that preempts at once would not wait for the moves.
+        preempts = not still_pending(baseline.steady_state())
+        return rehearse(cluster.baseline if preempts else baseline, steps, cluster.fail_on, still_pending)
+    moves = rehearse(baseline, steps, cluster.fail_on)
+    if moves.harms:
+        return moves
+    return rehearse(_after_moves(cluster.baseline, plan), [], cluster.fail_on, still_pending)
+
+
+def _after_moves(baseline: Baseline, plan: RoomPlan) -> Baseline:
+    """Return a cluster in which the pods that move are on their new nodes."""
+    dump = baseline.dump.copy()
+    for name, node in zip(plan.moves["pod"], plan.moves["to_node"], strict=True):
+        pod = dump.get("Pod", name)
+        assert pod is not None
+        dump.put(replace(pod, content={**pod.content, "spec": {**pod.spec.content, "nodeName": node}}))
+    return replace(baseline, dump=dump, adoption=adopt_without_autoscalers(dump.copy()), steady_states={})
 
 
 def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
@@ -106,7 +152,7 @@ def _applied(baseline: Baseline, manifests: Source, namespace: str | None, *, mo
     if not len(rows):
         reasons = " ".join(notice.message for notice in unevaluated) or answer.text
         raise InputError(f"applying {name} adds no pod to make room for. {reasons}")
-    return _Request(name, cluster, rows, unevaluated)
+    return _Request(name, cluster, rows, unevaluated, is_manifest=True)
 
 
 def _not_running(cluster: Settled) -> Ints:
@@ -174,6 +220,7 @@ class _Planner:
             placements=cluster.moves(placed, [names[node] for node in nodes.tolist()])[["pod", "to_node"]],
             bound=None if math.isinf(bound) else int(bound),
             reason=cluster.baseline.steady_state().pending_reasons(pending[:1])[0].text if pending else "",
+            is_manifest=self._request.is_manifest,
         )
 
     def _verified(self, found: list[Move]) -> tuple[list[Move], Ints, bool]:
@@ -238,7 +285,7 @@ class _Planner:
     def _gates(self) -> list[Notice]:
         pods = self._cluster.state.pod_columns(self._request.rows)
         gates = sorted({gate for index in range(len(pods)) for gate in pods.spec(index).gates})
-        return [Notice("gated", f"The pods also wait for the scheduling gates {joined(gates)}.")] if gates else []
+        return [Notice(_GATED, f"The pods also wait for the scheduling gates {joined(gates)}.")] if gates else []
 
     def _tolerating_all_taints(self, moved: Ints) -> list[Notice]:
         tolerations = self._cluster.state.pod_columns(moved).tolerations

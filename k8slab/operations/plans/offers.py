@@ -75,6 +75,10 @@ class Offers:
         self.rows = np.concatenate([running, self.cluster.pending])
         self._emptied = self.cluster.without(running)
 
+    def model_name(self, kind: int) -> str:
+        """Return the name of the node of a kind in `cluster`."""
+        return self.cluster.nodes.names[int(self._kind_nodes[kind])]
+
     def nodes(self, kinds: Ints, names: Sequence[str] = (), *, with_headroom: bool = True) -> NodeColumns:
         """Return a new node for each entry of `kinds`, with these names, followed by the nodes that stay."""
         source = self._emptied

@@ -24,6 +24,13 @@ Catalogue = InstanceCatalogue | str | PathLike[str]
 P = TypeVar("P", bound=Plan)
 
 
+def _check_reserves(headroom: float, survive: str | None) -> None:
+    if check_number(headroom, "headroom", 0) >= 1:
+        raise InputError(f"headroom={headroom!r}; expected a share below 1, such as 0.2 for 20%")
+    if survive not in (None, "node", "zone"):
+        raise UnknownName("value of survive", str(survive), ["node", "zone"])
+
+
 class PlanQuestions(ABC):
     """The base class of `ClusterWhatIf` that searches for changes."""
 
@@ -34,6 +41,8 @@ class PlanQuestions(ABC):
         requests: Requests | None = None,
         move_local_data: bool = False,
         effort: float = 1.0,
+        headroom: float = 0.0,
+        survive: Literal["node", "zone"] | None = None,
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
@@ -51,24 +60,33 @@ class PlanQuestions(ABC):
             Whether pods with emptyDir or hostPath volumes may move, and lose that data.
         effort : float, default 1.0
             Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+        headroom : float, default 0.0
+            The share of allocatable CPU and memory that stays free on each node that gets pods, and on all worker
+            nodes together, from 0 to below 1.
+        survive : {"node", "zone"}, optional
+            Require that the pods of any one remaining node, or of any one zone, fit on the other nodes.
 
         Returns
         -------
         ConsolidationPlan
-            The nodes that a plain drain empties, the best plan with chosen destinations, and a bound.
+            The nodes that the commands drain, the best plan with chosen destinations, and a bound.
 
         Raises
         ------
         InputError
-            If `catalogue` lacks the type of a node that may go, or `requests` applies to no workload.
+            If an argument is invalid, `catalogue` lacks the type of a node that may go, or `requests` applies to no
+            workload.
         """
         from k8slab.operations.plans.consolidation import Consolidation
+        from k8slab.operations.plans.reserves import Reserves
 
+        _check_reserves(headroom, survive)
         prices = None if catalogue is None else as_catalogue(catalogue, "consolidate")
         limits = self._effort(effort)
 
         def plan(baseline: Baseline) -> ConsolidationPlan:
-            return Consolidation(Settled(baseline, move_local_data=move_local_data), prices, limits).plan()
+            cluster = Settled(baseline, move_local_data=move_local_data)
+            return Consolidation(cluster, prices, limits, Reserves(cluster, headroom, survive)).plan()
 
         return self._with_requests(plan, requests)
 
@@ -114,15 +132,13 @@ class PlanQuestions(ABC):
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
         types = as_catalogue(catalogue, "cheapest_nodes")
-        if check_number(headroom, "headroom", 0) >= 1:
-            raise InputError(f"headroom={headroom!r}; expected a share below 1, such as 0.2 for 20%")
-        if survive is not None and survive not in tuple(Survive):
-            raise UnknownName("value of survive", str(survive), list(Survive))
+        _check_reserves(headroom, survive)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline) -> CheapestNodesPlan:
-            return CheapestNodes(Settled(baseline), types, headroom, lost, limits).plan()
+            search = CheapestNodes(Settled(baseline), types, headroom, lost, limits)
+            return search.with_migration(search.plan())
 
         return self._with_requests(plan, requests)
 

@@ -21,6 +21,7 @@ def scoring_of(problem, **fields):
         weights=np.zeros(5),
         resources=ints(0, len(problem.resources) - 1),
         capacity=np.full((nodes, 2), 16.0),
+        headroom=np.zeros((nodes, 2), dtype=np.int64),
         zone_of=np.zeros(nodes, dtype=np.int64),
         workload_of=np.zeros(pods, dtype=np.int64),
         workload_start=ints(0, pods),
@@ -162,6 +163,17 @@ def test_blame_is_the_size_of_the_failing_pods_in_all_orders(fields, limit, blam
     assert (scoring.on_node.tolist(), scoring.in_zone.tolist()) == ([0, 0], [0, 0])
 
 
+@pytest.mark.parametrize(
+    ("wanted", "headroom", "fails"),
+    [((2, 2), (6, 6), False), ((2, 2), (7, 6), True), ((2, 2), (6, 7), True), ((2, 0), (6, 9), False)],
+)
+def test_pod_fails_if_it_takes_the_headroom_of_a_resource_that_it_requests(wanted, headroom, fails):
+    problem = problem_of([(8, 8), (8, 8)], [wanted], [1])
+    scoring = scoring_of(problem, headroom=ints(headroom, (0, 0)))
+    orders, drain = orders_of([[0]], [0, 0, 1]), drain_of([1, 0], 1, pods=1)
+    assert (kernels.estimate(problem.model, packing_of(problem), scoring, orders, drain, np.inf) > 0) == fails
+
+
 def test_estimate_spreads_replicas_and_draws_ties_by_seed_and_row(monkeypatch):
     problem = problem_of([9] * 4, [1, 1, 1], [0, 1, 1])
     packing, scoring = packing_of(problem), scoring_of(problem, weights=np.array([0, 0, 0, 0, 1.0]))
@@ -170,7 +182,8 @@ def test_estimate_spreads_replicas_and_draws_ties_by_seed_and_row(monkeypatch):
     orders = orders_of([[0, 1, 2]], [0, 1, 3, 3, 3])
     assert kernels.estimate(problem.model, packing, scoring, orders, drain_of([1, 0, 2, 3], 1, pods=3), np.inf) == 0
     assert ties == [(0, 10), (0, 11)]
-    assert [call[2:] for call in moves[2:4]] == [(1, 3), (2, 2)]
+    # Each pod leaves its node only in its turn.
+    assert [call[2:] for call in moves[:6]] == [(1, 1), (2, 1), (1, -1), (1, 3), (2, -1), (2, 2)]
     # Each pod visits four nodes and scores three.
     assert packing.totals[EFFORT] == 2 * (4 + 2 * 3) + 4 + 2
 

@@ -121,10 +121,11 @@ def test_only_a_running_pod_without_a_node_prevents_the_commands():
     assert (plan.ok, plan.commands) == (False, [])
     assert plan.headline.startswith("No new node was found for 1 running pod.")
     notices = Notice("drain-blocker", "Waits."), Notice("other", "Unrelated.")
-    plan = cheapest(unplaced=unplaced(""), not_recreated=["p"], notices=notices)
+    plan = cheapest(unplaced=unplaced(""), by_hand=["p"], notices=notices)
     assert plan.ok
-    assert [line.split()[1] for line in plan.commands] == ["Create", "Recreate", "Waits.", "The", "drain"]
-    assert len(cheapest().commands) == 3
+    assert [line.split()[1] for line in plan.commands] == ["Create", "Waits.", "cordon", "Move", "-p", "drain"]
+    assert plan.headline.endswith("You must first move 1 pod by hand.")
+    assert len(cheapest().commands) == 2
 
 
 @pytest.mark.parametrize(
@@ -132,14 +133,15 @@ def test_only_a_running_pod_without_a_node_prevents_the_commands():
     [
         ({}, "A plain drain can remove none of the 3 nodes. No plan removes more."),
         (
-            {"drainable": ["a", "b"], "order_dependent": ["b"], "bound": 2},
-            "2 of 3 nodes can be drained together. 1 of them may have to stay if pods come in another order. "
-            "The upper bound for any plan is 2.",
+            {"drainable": ["a", "b"], "removed": ["a", "c"], "bound": 3, "orders": 7},
+            "2 of 3 nodes can be drained together. The commands were simulated in 7 orders of placement, and none "
+            "preempts a pod, fails a Job or leaves a pod Pending. The upper bound for any plan is 3.",
         ),
         (
             {"drainable": ["a"], "removed": ["a"], "saving_per_hour": 2, "drain_saving_per_hour": 1, "bound": 3},
             f"1 of 3 nodes can be drained together, which saves {money(1)}. With chosen destinations for 0 pods, "
-            f"1 node can go and save {money(2)}. No plan saves more than 3.000 per hour.",
+            f"1 node could go and save {money(2)}, but there are no commands for that. "
+            "No plan saves more than 3.000 per hour.",
         ),
     ],
 )

@@ -24,6 +24,7 @@ def ask(tmp_path, monkeypatch):
     ("line", "start"),
     [
         ("--consolidate --catalogue types.csv", "1 of 3 nodes can be drained together, which saves 0.190 per hour"),
+        ("--consolidate --headroom 10% --survive zone", "A plain drain can remove none of the 3 nodes."),
         ("--cheapest-nodes types.csv --headroom 10% --survive node --effort 0.2", "The pods fit on "),
         ("--make-room big -n default", "There is room for default/big after 1 move."),
     ],
@@ -40,7 +41,7 @@ def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, lin
     [
         ("--consolidate --drain a", "--consolidate cannot be combined with --drain"),
         ("--consolidate --make-room big", "cannot be combined with --make-room"),
-        ("--drain a --headroom 10%", "--headroom requires --cheapest-nodes"),
+        ("--drain a --headroom 10%", "--headroom requires --consolidate or --cheapest-nodes"),
         ("--cheapest-nodes types.csv --headroom 20", "expected a share below 100%"),
     ],
 )

@@ -5,7 +5,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
-import pandas as pd
 import pytest
 
 from k8slab.domain.notices import Notice
@@ -15,7 +14,9 @@ from k8slab.operations.plans.bounds import Cover, Solution
 from k8slab.operations.plans.consolidation import Consolidation
 from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.what_if.caveats import NO_BUDGETS
 from tests.support.kubernetes.cluster_objects import budget, running
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
@@ -27,7 +28,7 @@ ALL = np.arange(7)
 
 
 def consolidation_of(cluster, prices=None):
-    return Consolidation(cluster, prices, Effort(1, 0, progress=False))
+    return Consolidation(cluster, prices, Effort(1, 0, progress=False), Reserves(cluster))
 
 
 def settled(case, *more):
@@ -35,7 +36,8 @@ def settled(case, *more):
 
 
 def search_of(found):
-    return DrainSearch(found._cluster, found._problem, found._rows, found._cost, found._is_optional, found._effort)
+    arguments = found._problem, found._rows, found._cost, found._is_optional, found._effort, found._reserves
+    return DrainSearch(found._cluster, *arguments)
 
 
 @pytest.fixture(scope="module")
@@ -59,25 +61,21 @@ def search(full):
     return search_of(full)
 
 
-def simulation(failed="", doubts=(), moved=()):
-    return SimpleNamespace(
-        ok=not (failed or doubts),
-        failed=pd.DataFrame({"from_node": list(failed)}),
-        moved=pd.DataFrame(map(tuple, moved), columns=["from_node", "to_node"]),
-        unevaluated=tuple(Notice(code, "Unknown.") for code in doubts),
-    )
+def simulation(failed="", doubts=()):
+    answer = SimpleNamespace(ok=not doubts, unevaluated=tuple(Notice(code, "Unknown.") for code in doubts))
+    return drains._Simulated([Harm("fails", node) for node in failed], None, None if failed else answer)
 
 
 def test_a_third_of_the_blamed_nodes_is_given_up_at_a_time(search, monkeypatch):
     calls = record_calls(monkeypatch, search._estimate, "blame")
     assert len(search._promising(ALL, 7.0, 0)) == 0
-    assert [nodes.tolist() for nodes, _ in calls] == [list(range(count)) for count in (7, 5, 4, 3, 2, 1, 0)]
+    assert [nodes.tolist() for nodes, _ in calls] == [list(range(count)) for count in (7, 5, 4, 3, 2, 1, *[0] * 6)]
 
 
 @pytest.mark.parametrize(("count", "ceiling", "kept"), [(200, 201, 198), (199, 201, 198), (200, 200, 200)])
 def test_tight_drain_gives_up_one_node_in_a_hundred(count, ceiling, kept, search, monkeypatch):
     search._cost = np.ones(count)
-    record_calls(monkeypatch, search._estimate, "blame", [np.zeros(count)])
+    record_calls(monkeypatch, search._estimate, "blame", [np.zeros(count)] * 6)
     assert search._promising(np.arange(count), ceiling, 0).tolist() == list(range(kept))
 
 
@@ -110,31 +108,26 @@ def test_step_of_the_walks_grows_with_success_and_shrinks_to_a_quarter(sizes, fl
     assert completed == list(range(1, len(sizes) + 1))
 
 
-@pytest.mark.parametrize(("walks", "shuffles"), [([ints(1)] * 4, [1, 4, 16, 64]), ([ints(1), None], [1, 4])])
-def test_drain_of_equal_cost_faces_ever_more_shuffled_orders(walks, shuffles, search, monkeypatch):
-    calls = record_calls(monkeypatch, search, "_walk", walks)
-    assert search._less_fragile(ints(0), 7.0).tolist() == [1]
-    assert [(floor, np.count_nonzero(~orders.is_simultaneous)) for _, floor, _, orders in calls] == [
-        (1 - 1e-6, count) for count in shuffles
-    ]
+@pytest.mark.parametrize(("walked", "robust"), [(ints(2, 3), [2, 3]), (None, [0])])
+def test_drain_that_fails_a_shuffled_order_is_replaced_or_loses_a_node(walked, robust, search, monkeypatch):
+    passes, fails = np.zeros(2), np.array([0, 1.0])
+    estimates = record_calls(monkeypatch, search._estimate, "blame", [passes, fails, *[passes] * 4])
+    walks = record_calls(monkeypatch, search, "_walk", [walked])
+    assert search._robust(ints(0, 1), 7.0, may_walk=True).tolist() == robust
+    assert [np.count_nonzero(~orders.is_simultaneous) for _, orders in estimates] == [1, 4, 4, 16, 64, 256]
+    assert [floor for _, floor, _, _ in walks] == [2 - 1e-6]
 
 
 @pytest.mark.parametrize(("pods", "shuffles", "small", "careful"), [(112, [1, 4, 16], 14, 6), (1, [1], 13, 0)])
 def test_large_cluster_gets_fewer_shuffles_and_simulations(pods, shuffles, small, careful, full, monkeypatch):
-    monkeypatch.setattr(drains, "_PODS_IN_ALL_SHUFFLES", pods)
+    monkeypatch.setattr(drain_estimate, "_PODS_IN_ALL_SHUFFLES", pods)
     monkeypatch.setattr(drains, "_SMALL_CLUSTER", small)
     search = search_of(full)
     assert (search._shuffles, search._careful_simulations) == (shuffles, careful)
 
 
-def test_order_dependent_nodes_are_blamed_in_the_64_shuffled_orders_alone(search, monkeypatch):
-    calls = record_calls(monkeypatch, search._estimate, "blame", [np.array([0, 0.1])])
-    assert search._order_dependent(ints(4, 2)).tolist() == [2]
-    assert set(calls[0][1].counts.tolist()) == {64}
-
-
-def test_failed_and_returning_pods_blame_their_nodes(search):
-    assert search._blame(simulation("aac", moved=["bc", "ag"]), ints(2, 1, 0)).tolist() == [1, 1, 2]
+def test_each_harm_blames_its_node(search):
+    assert search._blame(simulation("aabcg").harms, ints(2, 1, 0)).tolist() == [1, 1, 2]
 
 
 @pytest.mark.parametrize(
@@ -159,7 +152,6 @@ def test_failed_simulations_give_up_ever_more_nodes(careful, failed, rounds, sea
     search._careful_simulations = careful
     monkeypatch.setattr(search, "_promising", promising)
     record_calls(monkeypatch, search, "_simulate", [*map(simulation, failed), simulation()])
-    record_calls(monkeypatch, search, "_order_dependent", [ints()])
     before = len(search._orders.seeds)
     assert len(search.run(mask("1111111")).nodes) == rounds[-1][0]
     assert found == rounds
@@ -230,9 +222,10 @@ def test_verification_reopens_half_of_the_nodes_with_rejected_pods():
     )
 
 
-def test_drain_with_a_returning_pod_is_not_confirmed(search, monkeypatch):
+def test_harm_in_an_ok_simultaneous_drain_is_a_failure(search, monkeypatch):
     monkeypatch.setattr(search, "_promising", lambda nodes, *_: nodes)
-    record_calls(monkeypatch, search, "_simulate", [simulation(moved=["ab"]), simulation()])
+    harmful = simulation()._replace(harms=[Harm("is preempted", "a")])
+    record_calls(monkeypatch, search, "_simulate", [harmful, simulation()])
     assert search.run(mask("1100000")).nodes.tolist() == [1]
 
 
@@ -243,8 +236,8 @@ def test_no_walk_starts_without_effort_or_after_ctrl_c(walks, interrupted, calls
     walked = record_calls(monkeypatch, search, "_walk", [None])
     search._promising(ints(), 7.0, walks)
     assert (len(enlarged), walked) == (calls, [])
-    search._less_fragile(ints(0), 7.0)
-    assert len(walked) == (not interrupted)
+    search._robust(ints(0), 7.0, may_walk=walks > 0)
+    assert len(walked) == calls
 
 
 def test_drain_that_costs_nearly_the_ceiling_is_not_enlarged(search, monkeypatch):
@@ -275,7 +268,7 @@ def test_search_runs_again_without_the_nodes_that_the_filters_keep(second, remov
     verified = [(Solution(ints(1, 0), mask("111")), ints()), (solutions[1][0], ints(1)[: len(removed)])]
     record_calls(monkeypatch, found, "_search", solutions)
     record_calls(monkeypatch, found, "_verified", verified)
-    record_calls(monkeypatch, DrainSearch, "run", [drains.ConfirmedDrain(ints(), ints(), None, ())])
+    record_calls(monkeypatch, DrainSearch, "run", [drains.ConfirmedDrain(ints(), None, None, ())])
     plan = found.plan()
     assert (plan.removed, plan.bound, found._fleet.is_optional.tolist()) == (removed, 2, [True, False, True])
     assert "no room for 1 pod that cannot be scheduled now" in plan.text

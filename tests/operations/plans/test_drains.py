@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.operations.plans.answers.plan import DRAIN
 from k8slab.operations.plans.drain_estimate import DrainEstimate
 from k8slab.operations.plans.model import read_problem
+from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.change import Change
 from k8slab.policies import plugins
@@ -48,13 +48,6 @@ def test_plan_drains_the_nodes_in_an_order_that_works():
     assert "kubectl drain --ignore-daemonsets --delete-emptydir-data b a" in plan.commands
 
 
-def test_nodes_that_depend_on_chance_are_drained_singly_in_their_turn():
-    plan = replace(what_if(TIGHT).consolidate(), order_dependent=["b"])
-    assert "1 of them may have to stay" in plan.headline
-    steps = [line.replace(DRAIN, "drain") for line in plan.commands if not line.startswith("#")]
-    assert steps == ["kubectl cordon b a", "drain b", "drain a"]
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(("scores", "more"), [("default", []), ("default", [BUDGET]), ("packing", [])])
 def test_estimate_leaves_the_same_pods_pending_as_the_simulation(scores, more):
@@ -69,7 +62,7 @@ def test_estimate_leaves_the_same_pods_pending_as_the_simulation(scores, more):
     problem = read_problem(cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home)
     rows = rows[problem.order]
     sizes = dict(zip(cluster.state.pod_owner[rows], problem.model.size[problem.model.class_of], strict=True))
-    estimate = DrainEstimate(cluster, problem, rows, 0)
+    estimate = DrainEstimate(cluster, problem, rows, Reserves(cluster).amounts, 0)
     first = estimate.simulated._replace(counts=np.ones_like(estimate.simulated.counts))
     rng = np.random.default_rng(0)
     for _ in range(4):
@@ -82,11 +75,12 @@ def test_estimate_leaves_the_same_pods_pending_as_the_simulation(scores, more):
         assert estimate.blame(nodes, first).sum() == pytest.approx(expected)
 
 
-def test_ctrl_c_during_a_walk_returns_a_confirmed_drain(monkeypatch):
-    def interrupt(*arguments):
+def test_ctrl_c_during_the_search_for_a_drain_returns_a_confirmed_drain(monkeypatch):
+    def interrupt(*arguments, **settings):
+        monkeypatch.undo()
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(DrainEstimate, "walk", interrupt)
+    monkeypatch.setattr(DrainEstimate, "with_shuffled", interrupt)
     plan = what_if(TIGHT).consolidate()
     assert plan.interrupted
     assert plan.drainable == ["b", "a"]

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-import shlex
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.operations.plans.answers.plan import DRAIN, Plan, money, some
+from k8slab.operations.plans.answers.plan import Plan, money, some
+from k8slab.operations.plans.steps import Comment, Cordon, Drain, MoveByHand, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
 _TOLERANCE: Final = 1e-6
+
+
+def migration_steps(nodes: Sequence[str], by_hand: Sequence[str]) -> list[Step]:
+    """Return the steps that empty the old nodes, once the new ones are there."""
+    return [Cordon(nodes), MoveByHand(by_hand), Drain(nodes)] if by_hand else [Drain(nodes)]
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -46,6 +52,13 @@ class CheapestNodesPlan(Plan):
         The share of each node's CPU and memory that stays free.
     survive : {"node", "zone"} or None
         What the plan can lose any one of.
+    spare : pandas.DataFrame, optional
+        The further nodes that the commands need, because the scheduler does not pack pods as `moves` does. It has
+        the columns of `nodes`.
+    drain_order : sequence of str, default ()
+        The nodes `replaced`, in the order in which the commands drain them.
+    by_hand : sequence of str, default ()
+        The pods that you must move first, because a drain would refuse them, wait forever, or make their Job fail.
     """
 
     nodes: pd.DataFrame
@@ -59,6 +72,9 @@ class CheapestNodesPlan(Plan):
     stranded: list[str]
     headroom: float
     survive: str | None
+    spare: pd.DataFrame | None = field(default=None, kw_only=True)
+    drain_order: Sequence[str] = field(default=(), kw_only=True)
+    by_hand: Sequence[str] = field(default=(), kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -74,31 +90,41 @@ class CheapestNodesPlan(Plan):
             "current_cost_per_hour": self.current_cost_per_hour,
             "moves": len(self.moves),
             "unplaced": len(self.unplaced),
+            "spare_nodes": self._spare_count,
+            "drain_cost_per_hour": self.drain_cost_per_hour,
         }
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
-        return {"nodes": self.nodes, "unplaced": self.unplaced, **super().tables}
+        spare = {} if self.spare is None else {"spare": self.spare}
+        return {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables}
 
     @property
-    def commands(self) -> list[str]:
+    def drain_cost_per_hour(self) -> float:
+        """The price of the nodes that the commands need: `nodes` and `spare`."""
+        return self.cost_per_hour + (0.0 if self.spare is None else float(self.spare["price_per_hour"].sum()))
+
+    def _steps(self) -> list[Step]:
         if self._left_behind:
             return []
-        lines = [*self._resize_first(), "# Create the new nodes with your provider, and wait until they are Ready."]
-        if self.not_recreated:
-            lines.append(
-                "# Recreate the pods without a controller there. The drain refuses until the old ones are gone."
-            )
-        lines += [f"# {notice.message}" for notice in self.notices if notice.code == "drain-blocker"]
-        lines.append("# The scheduler chooses its own destinations, so it may need more room than the plan.")
-        return [*lines, f"{DRAIN} {shlex.join(self.replaced)}"]
+        tables = "tables `nodes` and `spare`" if self._spare_count else "table `nodes`"
+        return [
+            *self._resize_first(),
+            Comment(f"Create the nodes of the {tables} with your provider, and wait until they are Ready."),
+            *(Comment(notice.message) for notice in self.notices if notice.code == "drain-blocker"),
+            *migration_steps(self.drain_order or self.replaced, self.by_hand),
+        ]
+
+    @property
+    def _spare_count(self) -> int:
+        return 0 if self.spare is None else len(self.spare)
 
     @property
     def _left_behind(self) -> list[str]:
         return list(self.unplaced.loc[self.unplaced["from_node"] != "", "pod"])
 
     def _result(self) -> str:
-        nodes = f"{counted(len(self.nodes), 'new node')} for {money(self.cost_per_hour)}"
+        nodes = f"{counted(len(self.nodes) + self._spare_count, 'new node')} for {money(self.drain_cost_per_hour)}"
         if self.kept:
             nodes += f", plus {counted(len(self.kept), 'kept node')} that this price leaves out"
         if self._left_behind:
@@ -109,14 +135,23 @@ class CheapestNodesPlan(Plan):
                 f"The pods fit on {nodes}, but {counted(len(self.stranded), 'pod')} "
                 f"cannot move after the loss of a {self.survive}."
             )
+        by_hand = f" You must first move {counted(len(self.by_hand), 'pod')} by hand." if self.by_hand else ""
+        if self.harm:
+            return f"With chosen destinations, the pods fit on {nodes}."
         if self.current_cost_per_hour is None:
-            return f"The pods fit on {nodes}."
-        saving = self.current_cost_per_hour - self.cost_per_hour
+            return f"The pods fit on {nodes}.{by_hand}"
+        saving = self.current_cost_per_hour - self.drain_cost_per_hour
         change = f"saves {money(saving)}" if saving > -_TOLERANCE else f"costs {money(-saving)} more"
-        return f"The pods fit on {nodes}. Compared with the current {len(self.replaced):,}, that {change}."
+        return f"The pods fit on {nodes}. Compared with the current {len(self.replaced):,}, that {change}.{by_hand}"
 
     def _details(self) -> list[str]:
         sentences = [f"No plan costs less than {self.bound:,.3f} per hour."]
+        if self._spare_count:
+            sentences.insert(
+                0,
+                f"With chosen destinations, {counted(len(self.nodes), 'node')} for {money(self.cost_per_hour)} "
+                "would hold them, but there are no commands for that.",
+            )
         if self.current_cost_per_hour is None:
             sentences.append("The catalog lacks types of the current nodes, so the saving is unknown.")
         if self.kept:
@@ -143,8 +178,9 @@ class CheapestNodesPlan(Plan):
             )
         if isinstance(current := self.with_current_requests, CheapestNodesPlan):
             sentences.append(
-                f"With the current requests, the pods need {counted(len(current.nodes), 'node')} "
-                f"for {money(current.cost_per_hour)}."
+                f"With the current requests, the pods need "
+                f"{counted(len(current.nodes) + current._spare_count, 'node')} "
+                f"for {money(current.drain_cost_per_hour)}."
             )
         return sentences
 
@@ -154,4 +190,5 @@ class CheapestNodesPlan(Plan):
             "kept": self.kept,
             "not_recreated": self.not_recreated,
             "stranded": self.stranded,
+            "by_hand": list(self.by_hand),
         }

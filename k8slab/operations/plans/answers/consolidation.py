@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-import shlex
-from dataclasses import dataclass
-from itertools import groupby
-from typing import Any
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.operations.plans.answers.plan import DRAIN, Plan, money, some
-from k8slab.operations.what_if.answers import ChangeAnswer
+from k8slab.domain.notices import Notice
+from k8slab.operations.plans.answers.plan import Plan, money, some
+from k8slab.operations.plans.steps import Comment, Drain, Step
+from k8slab.operations.what_if.answers import UNSAFE, ChangeAnswer
 from k8slab.units import counted
+
+_TOLERANCE: Final = 1e-6
+
+
+def drain_steps(nodes: Sequence[str]) -> list[Step]:
+    """Return the steps that empty some nodes for good."""
+    order = [Comment("Keep the order of the nodes, because it decides where their pods go.")] if len(nodes) > 1 else []
+    removal = Comment("When the evicted pods are ready again, remove the drained nodes from their node groups.")
+    return [*order, Drain(nodes), removal]
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -21,18 +31,26 @@ class ConsolidationPlan(Plan):
     Parameters
     ----------
     removed : list of str
-        The nodes that can go if their pods move as `moves` says.
+        The nodes that could go if their pods moved as `moves` says. No commands reach that.
     drainable : list of str
-        The nodes that a plain drain empties, with the scheduler choosing the destinations. Drain them in this order.
+        The nodes that the commands drain, in this order, with the scheduler choosing the destinations.
     bound : int or float
         The most nodes that any plan removes, or with prices the most that it saves per hour.
     saving_per_hour, drain_saving_per_hour : float or None
         The price of the nodes `removed` and `drainable`. None without prices.
     drain : ChangeAnswer or None
-        The simulated drain of `drainable`, unless that is empty.
+        The simultaneous drain of `drainable`, unless that is empty.
     order_dependent : list of str
-        The nodes of `drainable` that may have to stay if ties or the order of a node's pods differ from the
-        simulation. This is an estimate from random orders.
+        The nodes of `drainable` that may have to stay in another order. It is empty, because the plan keeps them.
+    headroom : float, default 0.0
+        The share of CPU and memory that stays free.
+    survive : {"node", "zone"}, optional
+        What the plan can lose any one of.
+    stranded : sequence of str, default ()
+        With `survive`, the pods that cannot run elsewhere if their node or zone is lost. The drain adds none. If there
+        are any, the plan is not `ok`.
+    given_up : tuple of Notice, default ()
+        What the drain gives up although all pods run: zones, on-demand nodes, and room for the next rollout.
     """
 
     removed: list[str]
@@ -42,6 +60,14 @@ class ConsolidationPlan(Plan):
     drain_saving_per_hour: float | None
     drain: ChangeAnswer | None
     order_dependent: list[str]
+    headroom: float = field(default=0.0, kw_only=True)
+    survive: str | None = field(default=None, kw_only=True)
+    stranded: Sequence[str] = field(default=(), kw_only=True)
+    given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
+
+    @property
+    def verdict(self) -> str:
+        return UNSAFE if self.stranded else super().verdict
 
     @property
     def summary(self) -> dict[str, Any]:
@@ -55,36 +81,49 @@ class ConsolidationPlan(Plan):
             summary |= {"drain_saving_per_hour": self.drain_saving_per_hour, "saving_per_hour": self.saving_per_hour}
         return summary
 
-    @property
-    def commands(self) -> list[str]:
-        if not self.drainable:
-            return []
-        lines = self._resize_first()
-        if len(self.drainable) > 1:
-            lines.append("# Keep the order of the nodes, because it decides where their pods go.")
-        if self.order_dependent:
-            # Otherwise the pods of one command would land on the nodes of the next.
-            lines.append(f"kubectl cordon {shlex.join(self.drainable)}")
-        for may_stay, nodes in groupby(self.drainable, key=self.order_dependent.__contains__):
-            if may_stay:
-                lines.append("# Run these one at a time. If a pod stays Pending, uncordon the node and keep it.")
-                lines += [f"{DRAIN} {shlex.quote(node)}" for node in nodes]
-            else:
-                lines.append(f"{DRAIN} {shlex.join(nodes)}")
-        return [*lines, "# When the evicted pods are ready again, remove the drained nodes from their node groups."]
+    def _steps(self) -> list[Step]:
+        return [*self._resize_first(), *drain_steps(self.drainable)] if self.drainable else []
 
     @property
     def _node_count(self) -> int:
         return int((self.usage["when"] == "before").sum())
 
+    @property
+    def _removes_more(self) -> bool:
+        if self.saving_per_hour is None or self.drain_saving_per_hour is None:
+            return len(self.removed) > len(self.drainable)
+        return self.saving_per_hour > self.drain_saving_per_hour + _TOLERANCE
+
     def _result(self) -> str:
-        if not self.drainable:
-            return f"A plain drain can remove none of the {counted(self._node_count, 'node')}."
+        nodes = counted(self._node_count, "node")
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
-        result = f"{len(self.drainable):,} of {counted(self._node_count, 'node')} can be drained together{saving}."
-        if self.order_dependent:
-            return f"{result} {len(self.order_dependent):,} of them may have to stay if pods come in another order."
-        return result
+        if self.drainable:
+            sentences = [f"{len(self.drainable):,} of {nodes} can be drained together{saving}."]
+        else:
+            sentences = [f"A plain drain can remove none of the {nodes}."]
+        if self.stranded:
+            pods = counted(len(self.stranded), "pod")
+            sentences.append(f"With or without a drain, {pods} cannot move after the loss of a {self.survive}.")
+        return " ".join([*sentences, *(notice.message for notice in self.given_up)])
+
+    def _reserves(self) -> list[str]:
+        """Return the room that the drain leaves, or how to ask for some."""
+        sentences = []
+        if self.stranded:
+            sentences.append(f"The scheduler finds no other {self.survive} for {some(self.stranded)}.")
+        if not self.drainable:
+            return sentences
+        if self.headroom:
+            sentences.append(
+                f"Each node that gets pods keeps {100 * self.headroom:g}% of its CPU and memory free, "
+                "and so do all worker nodes together."
+            )
+        if self.survive:
+            pods = "other pods" if self.stranded else "pods"
+            sentences.append(f"If any one {self.survive} is lost afterward, its {pods} fit on the remaining nodes.")
+        if self.given_up and not (self.headroom and self.survive):
+            sentences.append("To keep more in reserve, use --headroom or --survive.")
+        return sentences
 
     def _details(self) -> list[str]:
         sentences = []
@@ -94,11 +133,12 @@ class ConsolidationPlan(Plan):
             )
             if outages := self.drain.workloads.loc[self.drain.workloads["outage"], "workload"].tolist():
                 sentences.append(f"For a moment, {some(outages)} had no ready pod; a disruption budget prevents that.")
+        sentences += self._reserves()
         saving = "" if self.saving_per_hour is None else f" and save {money(self.saving_per_hour)}"
-        if self.removed:
+        if self._removes_more:
             sentences.append(
                 f"With chosen destinations for {counted(len(self.moves), 'pod')}, "
-                f"{counted(len(self.removed), 'node')} can go{saving}."
+                f"{counted(len(self.removed), 'node')} could go{saving}, but there are no commands for that."
             )
         if self.saving_per_hour is None:
             is_best = self.bound == len(self.removed)
@@ -123,4 +163,10 @@ class ConsolidationPlan(Plan):
         return pd.concat([self.usage[is_before], drained, self.usage[~is_before].assign(when="chosen destinations")])
 
     def _lists(self) -> dict[str, list[str]]:
-        return {"drainable": self.drainable, "removed": self.removed, "order_dependent": self.order_dependent}
+        return {
+            "drainable": self.drainable,
+            "removed": self.removed,
+            "order_dependent": self.order_dependent,
+            "stranded": list(self.stranded),
+            "given_up": [notice.message for notice in self.given_up],
+        }

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 import pandas as pd
 
 from k8slab.files.output import write_text
-from k8slab.operations.what_if.answers import Answer
+from k8slab.operations.plans.steps import DRAIN as DRAIN
+from k8slab.operations.plans.steps import Comment, Step, script
+from k8slab.operations.what_if.answers import UNSAFE, Answer
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -18,7 +20,6 @@ if TYPE_CHECKING:
 
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3
-DRAIN: Final = "kubectl drain --ignore-daemonsets --delete-emptydir-data"
 
 
 def money(per_hour: float) -> str:
@@ -53,6 +54,10 @@ class Plan(Answer):
         CPU and memory.
     with_current_requests : Plan, optional
         With other requests, the plan without them.
+    orders : int, default 0
+        In how many orders of placement the commands were simulated.
+    harm : str, default ""
+        What the commands would do in one of these orders. The plan then has no commands, and is not `ok`.
     """
 
     moves: pd.DataFrame
@@ -61,16 +66,33 @@ class Plan(Answer):
     interrupted: bool
     resized: pd.DataFrame | None = field(default=None, kw_only=True)
     with_current_requests: Plan | None = field(default=None, kw_only=True)
+    orders: int = field(default=0, kw_only=True)
+    harm: str = field(default="", kw_only=True)
+
+    @property
+    def verdict(self) -> str:
+        return UNSAFE if self.harm else super().verdict
+
+    @property
+    def commands(self) -> list[str]:
+        return [] if self.harm else script(self._steps())
 
     @property
     def headline(self) -> str:
+        harm = f" There are no commands, because in their simulation {self.harm}." if self.harm else ""
         doubt = " The plan is not confirmed, because a part of it was not evaluated." if self.unevaluated else ""
         condition = "" if self.resized is None else "With the new requests: "
-        return f"{condition}{self._result()}{doubt}"
+        return f"{condition}{self._result()}{harm}{doubt}"
 
     @property
     def notes(self) -> list[str]:
         sentences = self._details()
+        if self.orders and not self.harm:
+            sentences.insert(
+                0,
+                f"The commands were simulated in {counted(self.orders, 'order')} of placement, "
+                "and none preempts a pod, fails a Job or leaves a pod Pending.",
+            )
         if len(self.limits):
             first = self.limits.iloc[0]
             subject = f"{first['workload']}: " if first["workload"] else ""
@@ -97,9 +119,11 @@ class Plan(Answer):
         Returns
         -------
         dict
-            The keys of `Answer.to_dict`, and commands, interrupted and the plan's lists of nodes and pods.
+            The keys of `Answer.to_dict`, and commands, interrupted, orders, harm and the plan's lists of nodes and
+            pods.
         """
         document = {**super().to_dict(), **self._lists(), "commands": self.commands, "interrupted": self.interrupted}
+        document |= {"orders": self.orders, "harm": self.harm}
         if self.with_current_requests is not None:
             document["with_current_requests"] = self.with_current_requests.summary
         return document
@@ -148,6 +172,10 @@ class Plan(Answer):
     def _details(self) -> list[str]:
         """Return the sentences that follow it."""
 
+    def _steps(self) -> list[Step]:
+        """Return the steps that carry out the plan. They are printed as `commands`, and simulated."""
+        return []
+
     def _plotted_usage(self) -> pd.DataFrame:
         """Return `usage`, with the label of each row of the picture in the column when."""
         return self.usage
@@ -155,9 +183,7 @@ class Plan(Answer):
     def _lists(self) -> dict[str, list[str]]:
         return {}
 
-    def _resize_first(self) -> list[str]:
-        return (
-            []
-            if self.resized is None
-            else ["# First set the requests in the table `resized`, and let the pods roll out."]
-        )
+    def _resize_first(self) -> list[Step]:
+        if self.resized is None:
+            return []
+        return [Comment("First set the requests in the table `resized`, and let the pods roll out.")]

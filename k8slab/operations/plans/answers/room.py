@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import json
-import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any, Final
 
 import pandas as pd
 
 from k8slab.operations.plans.answers.plan import Plan
+from k8slab.operations.plans.steps import PLAN_TAINT as PLAN_TAINT
+from k8slab.operations.plans.steps import Comment, Evict, SetTaint, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
-PLAN_TAINT: Final = "k8slab.io/plan"
 # The notices with which the commands would fail, do harm or not help.
 _WITHOUT_COMMANDS: Final = ("tolerates-all-taints", "job-retries", "gang-topology")
 
@@ -35,6 +34,8 @@ class RoomPlan(Plan):
         The fewest moves that any plan needs, or None if no moves help.
     reason : str
         Why the scheduler cannot place the pods now, or "" if it can.
+    is_manifest : bool, default False
+        Whether the pods come from manifests, which are applied after the moves.
     """
 
     workload: str
@@ -42,6 +43,7 @@ class RoomPlan(Plan):
     placements: pd.DataFrame
     bound: int | None
     reason: str
+    is_manifest: bool = field(default=False, kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -62,26 +64,13 @@ class RoomPlan(Plan):
     def tables(self) -> dict[str, pd.DataFrame]:
         return {"placements": self.placements, **super().tables}
 
-    @property
-    def commands(self) -> list[str]:
-        if not len(self.moves) or any(notice.code in _WITHOUT_COMMANDS for notice in self.unevaluated):
+    def _steps(self) -> list[Step]:
+        if any(notice.code in _WITHOUT_COMMANDS for notice in self.unevaluated):
             return []
-        lines = [
-            "# kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move.",
-            "# An eviction that a budget refuses fails. Repeat it when the workload's pods are ready.",
-            f"kubectl taint nodes --all {PLAN_TAINT}:NoSchedule",
-        ]
-        for node, moves in groupby(
-            zip(self.moves["to_node"], self.moves["pod"], strict=True), key=lambda item: item[0]
-        ):
-            lines.append(f"kubectl taint node {shlex.quote(node)} {PLAN_TAINT}-")
-            for _, pod in moves:
-                lines += [
-                    _eviction(pod),
-                    f"read -p {shlex.quote(f'Press Enter when its replacement runs on {node}: ')}",
-                ]
-            lines.append(f"kubectl taint node {shlex.quote(node)} {PLAN_TAINT}:NoSchedule")
-        return [*lines, f"kubectl taint nodes --all {PLAN_TAINT}-"]
+        steps = move_steps(self.moves)
+        if steps and self.is_manifest:
+            steps.append(Comment(f"Only now apply {self.workload}."))
+        return steps
 
     def _result(self) -> str:
         subject = f"{self.workload} ({counted(self.pods, 'pod')})" if self.pods > 1 else self.workload
@@ -99,9 +88,15 @@ class RoomPlan(Plan):
         return sentences
 
 
-def _eviction(pod: str) -> str:
-    """Return a command that evicts a pod. Unlike `kubectl delete`, it respects disruption budgets."""
-    namespace, _, name = pod.partition("/")
-    body = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
-    path = f"/api/v1/namespaces/{namespace}/pods/{name}/eviction"
-    return f"echo {shlex.quote(body)} | kubectl create --raw {shlex.quote(path)} -f -"
+def move_steps(moves: pd.DataFrame) -> list[Step]:
+    """Return the steps that move each pod to its entry of the column to_node."""
+    if not len(moves):
+        return []
+    steps: list[Step] = [
+        Comment("kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move."),
+        Comment("An eviction that a budget refuses fails. Repeat it when the workload's pods are ready."),
+        SetTaint(None, is_present=True),
+    ]
+    for node, evictions in groupby(map(Evict, moves["pod"], moves["to_node"]), key=lambda step: step.to_node):
+        steps += [SetTaint(node, is_present=False), *evictions, SetTaint(node, is_present=True)]
+    return [*steps, SetTaint(None, is_present=False)]

@@ -1,0 +1,120 @@
+"""Find what a drain gives up although all pods run: zones, on-demand nodes, and room for the next rollout."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.notices import Notice
+from k8slab.domain.pod_spec import ZONE
+from k8slab.operations.plans.answers.plan import some
+from k8slab.operations.plans.model import Problem
+from k8slab.operations.plans.settled import Settled
+from k8slab.operations.what_if.steady_state import SteadyState
+from k8slab.policies.filtering import passing_nodes
+from k8slab.policies.plugins import Decision
+
+# The labels with which Karpenter, EKS, eksctl, GKE and AKS mark nodes that the provider may reclaim, in lower case.
+_SPOT_LABELS: Final = {
+    "karpenter.sh/capacity-type": "spot",
+    "eks.amazonaws.com/capacityType": "spot",
+    "node.kubernetes.io/lifecycle": "spot",
+    "node-lifecycle": "spot",
+    "cloud.google.com/gke-spot": "true",
+    "cloud.google.com/gke-preemptible": "true",
+    "kubernetes.azure.com/scalesetpriority": "spot",
+}
+
+
+def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -> list[Notice]:
+    """Return what the drain that leads to `end` gives up. `rows` has the state row of each pod of the model."""
+    after = Settled(replace(cluster.baseline, steady_states={0: end}))
+    stays = cluster.nodes.alive.copy()
+    stays[end.drained] = False
+    return [
+        *(_lost_zones(cluster, stays) or _workloads_in_one_zone(cluster, after)),
+        *_only_spot_nodes(cluster, problem, rows, stays),
+        *_blocked_rollouts(cluster, after),
+    ]
+
+
+def _workers(cluster: Settled) -> Mask:
+    return cluster.nodes.alive & ~cluster.control_plane
+
+
+def _lost_zones(cluster: Settled, stays: Mask) -> list[Notice]:
+    zones = np.array(cluster.label(ZONE))
+    workers = _workers(cluster)
+    lost = sorted(set(zones[workers].tolist()) - set(zones[workers & stays].tolist()) - {""})
+    if not lost:
+        return []
+    message = f"It leaves no worker node in {'zone' if len(lost) == 1 else 'zones'} {some(lost)}."
+    return [Notice("fewer-zones", message, len(lost))]
+
+
+def _workloads_in_one_zone(before: Settled, after: Settled) -> list[Notice]:
+    earlier = _zones_by_workload(before)
+    names = [name for name, zones in _zones_by_workload(after).items() if len(zones) == 1 and len(earlier[name]) > 1]
+    if not names:
+        return []
+    return [Notice("fewer-zones", f"It can put all pods of {some(sorted(names))} in one zone.", len(names))]
+
+
+def _zones_by_workload(cluster: Settled) -> defaultdict[str, set[str]]:
+    zones = cluster.label(ZONE)
+    found: defaultdict[str, set[str]] = defaultdict(set)
+    for row in cluster.relocating.tolist():
+        pod = cluster.pods[row]
+        if pod.workload and not pod.is_batch:
+            found[pod.workload].add(zones[cluster.state.pod_node[row]])
+    return found
+
+
+def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask) -> list[Notice]:
+    is_spot = np.zeros(len(stays), dtype=np.bool_)
+    for key, value in _SPOT_LABELS.items():
+        is_spot |= np.char.lower(cluster.label(key)) == value
+
+    def loses_on_demand(usable: Mask) -> bool:
+        return bool((usable & ~is_spot).any() and (usable & stays).any() and is_spot[usable & stays].all())
+
+    if loses_on_demand(_workers(cluster)):
+        return [Notice("only-spot-nodes", "It leaves only spot nodes.")]
+    model = problem.model
+    is_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)
+    affected = rows[is_affected[model.mask_of[model.class_of]]].tolist()
+    if not affected:
+        return []
+    return [Notice("only-spot-nodes", f"It leaves only spot nodes for {cluster.listed(affected)}.", len(affected))]
+
+
+def _blocked_rollouts(before: Settled, after: Settled) -> list[Notice]:
+    blocked = set(_without_room_to_surge(after))
+    if blocked:
+        blocked -= set(_without_room_to_surge(before))
+    if not blocked:
+        return []
+    message = f"It can leave no room for the next rollout of {some(sorted(blocked))}."
+    return [Notice("no-room-for-rollouts", message, len(blocked))]
+
+
+def _without_room_to_surge(cluster: Settled) -> Iterator[str]:
+    """Yield the Deployments whose rollout must start with one more pod, if no node admits that pod."""
+    workloads = cluster.baseline.steady_state().world.workloads
+    owners, first = np.unique(cluster.state.pod_owner[cluster.relocating], return_index=True)
+    examples = []
+    for owner, row in zip(owners.tolist(), cluster.relocating[first].tolist(), strict=True):
+        if owner >= 0 and workloads.spec(owner).kind == "Deployment":
+            surge, unavailable = workloads.spec(owner).strategy.limits("Deployment", workloads.replicas(owner))
+            if surge and not unavailable:
+                examples.append(row)
+    pods = cluster.state.pod_columns(np.array(examples, dtype=np.int64))
+    snapshot = cluster.policy.snapshot(cluster.nodes, pods)
+    for index, row in enumerate(examples):
+        if not passing_nodes(cluster.policy.for_pod(pods, index).filters, Decision.on(snapshot, index)).any():
+            yield cluster.pods[row].workload

@@ -1,0 +1,126 @@
+"""The room that a consolidation must leave: a free share of the nodes, and room for the loss of a node or a zone."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from functools import cached_property
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import CPU, MEMORY, PODS
+from k8slab.errors import InputError
+from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.simulated_cluster import Harm
+from k8slab.operations.what_if.steady_state import SteadyState
+
+
+class Stranded(NamedTuple):
+    """A pod for which the scheduler finds no node if its failure domain is lost."""
+
+    pod: str
+    workload: str
+    domain: int
+
+
+class Reserves:
+    """The requirements `headroom` and `survive` for one cluster. Raises InputError if it has no second zone to keep.
+
+    amounts   : int64[2, N]  the CPU and memory that must stay free on a node that gets pods
+    domain_of : int64[N]     nodes with one number may be lost together; -1 if the node is never lost
+    """
+
+    def __init__(self, cluster: Settled, headroom: float = 0.0, survive: str | None = None) -> None:
+        self._cluster = cluster
+        self.headroom = headroom
+        self.survive = survive
+        nodes = cluster.nodes
+        self._resources = [nodes.schema.index(CPU), nodes.schema.index(MEMORY)]
+        self.amounts: Ints = np.ceil(nodes.allocatable[self._resources] * headroom).astype(np.int64)
+        self.domain_of = np.arange(len(nodes)) if survive == "node" else np.full(len(nodes), -1)
+        if survive == "zone":
+            zones = np.array(cluster.label(ZONE))
+            if len(set(zones.tolist()) - {""}) < 2:
+                raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
+            self.domain_of = np.where(zones == "", -1, np.unique(zones, return_inverse=True)[1])
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing is required."""
+        return not (self.headroom or self.survive)
+
+    def subtracted_from(self, nodes: NodeColumns) -> NodeColumns:
+        """Return the nodes without their headroom."""
+        allocatable = nodes.allocatable.copy()
+        allocatable[self._resources] -= self.amounts
+        return replace(nodes, allocatable=allocatable)
+
+    def is_kept_in_total(self, is_open: Mask) -> bool:
+        """Return whether the open worker nodes together have the headroom, once they hold the pods of the others."""
+        if not self.headroom:
+            return True
+        cluster = self._cluster
+        nodes = cluster.nodes
+        free = nodes.allocatable[self._resources] - nodes.requested[self._resources] - self.amounts
+        moving = cluster.relocating[~is_open[cluster.state.pod_node[cluster.relocating]]]
+        arriving = cluster.state.pod_request[moving][:, self._resources].sum(axis=0)
+        is_worker = ~cluster.control_plane | cluster.control_plane.all()
+        return bool((free[:, is_open & is_worker].sum(axis=1) >= arriving).all())
+
+    def check(self, end: SteadyState) -> list[Harm]:
+        """Return the requirements that the cluster misses after a drain, but did not miss before."""
+        return self._crowded_nodes(end) or self._newly_stranded(end)
+
+    def stranded(self, end: SteadyState | None) -> list[Stranded]:
+        """Lose each failure domain after a drain, or without one for None, and return the pods that find no node."""
+        if self.survive is None:
+            return []
+        if end is None:
+            return self._stranded_now
+        return self._stranded_in(Settled(replace(self._cluster.baseline, steady_states={0: end})), end.drained)
+
+    @cached_property
+    def _stranded_now(self) -> list[Stranded]:
+        return self._stranded_in(self._cluster, np.zeros(0, dtype=np.int64))
+
+    def _stranded_in(self, cluster: Settled, drained: Ints) -> list[Stranded]:
+        state = cluster.state
+        rows = np.array([row for row in cluster.relocating.tolist() if cluster.pods[row].workload], dtype=np.int64)
+        domains = self.domain_of[state.pod_node[rows]]
+        found = []
+        for domain in np.unique(domains[domains >= 0]).tolist():
+            lost = rows[domains == domain]
+            nodes = cluster.without(lost)
+            # Lost nodes take no pods, but still count as domains of topology spread.
+            allocatable = nodes.allocatable.copy()
+            allocatable[nodes.schema.index(PODS), np.union1d(np.flatnonzero(self.domain_of == domain), drained)] = 0
+            remaining = replace(nodes, allocatable=allocatable)
+            placed = cluster.scheduler.place(remaining, state.pod_columns(lost), seed=cluster.baseline.seed)
+            pods = [cluster.pods[row] for row in lost[placed.node_rows < 0].tolist()]
+            found += [Stranded(pod.name, pod.workload, domain) for pod in pods]
+        return found
+
+    def _crowded_nodes(self, end: SteadyState) -> list[Harm]:
+        nodes = self._cluster.nodes
+        requested = end.world.state.requested[self._resources]
+        has_grown = requested > nodes.requested[self._resources]
+        is_crowded = has_grown & (nodes.allocatable[self._resources] - requested < self.amounts)
+        crowded = np.flatnonzero(is_crowded.any(axis=0)).tolist()
+        return [Harm(f"{nodes.names[node]} has less than the headroom free") for node in crowded]
+
+    def _newly_stranded(self, end: SteadyState) -> list[Harm]:
+        """Blame the last drained node that could have taken a stranded pod."""
+        stranded = self.stranded(end)
+        more = Counter(item.workload for item in stranded) - Counter(item.workload for item in self.stranded(None))
+        for item in stranded:
+            if item.workload in more:
+                others = end.drained[self.domain_of[end.drained] != item.domain].tolist()
+                names = [self._cluster.nodes.names[node] for node in others]
+                homes = {pod.node for pod in self._cluster.pods.values() if pod.workload == item.workload}
+                suitable = [name for name in names if name in homes] or names or [""]
+                return [Harm(f"{item.pod} finds no node after the loss of a {self.survive}", suitable[-1])]
+        return []
