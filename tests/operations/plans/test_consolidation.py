@@ -256,7 +256,7 @@ def test_requests_that_outgrow_their_nodes_are_not_ok():
     ("requests", "message"),
     [
         ("vpa", "no VerticalPodAutoscaler"),
-        (pd.DataFrame({"workload": ["web"], "cores": [1]}), "expected the columns"),
+        (pd.DataFrame({"workload": ["web"], "weight": [1]}), "expected the columns"),
         (pd.DataFrame({"workload": ["web"], "memory": [512]}), "less than 1Mi"),
         (pd.DataFrame({"workload": ["api"], "cpu": [1]}), "no row"),
     ],
