@@ -14,6 +14,9 @@ from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.node_autoscaling.karpenter.loops import LOOP_EVENT, MIN_REPEATS
+from k8slab.domain.notices import Notice
+from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -52,6 +55,23 @@ class NodeGroupReporter(Reporter):
                 "count",
             ),
         }
+
+    def notices(self, run: RunRecord) -> list[Notice]:
+        if run.world.parts.cloud is None or not run.world.sink.count("disruptions"):
+            return []
+        events = run.world.sink.columns("events")
+        (loops,) = (events["event"] == LOOP_EVENT).nonzero()
+        if not len(loops):
+            return []
+        first, last = (format_duration(int(time_ns)) for time_ns in events["time_ns"][loops[[0, -1]]])
+        pod = run.world.state.pod_name(int(events["pod_row"][loops[0]]))
+        message = (
+            f"Karpenter is in a consolidation loop at {first}: {MIN_REPEATS} times in a row, it removed a node and "
+            f"then had to launch one for the same workload, such as for {pod}. "
+            f"frames.events has {counted(len(loops), f'{LOOP_EVENT} event')}, the last at {last}. Karpenter's rules "
+            "allow this if the scheduler places the evicted pods otherwise than planned."
+        )
+        return [Notice("consolidation-loop", message, len(loops))]
 
     def sections(self, run: RunRecord) -> list[Section]:
         from k8slab.analysis.node_autoscaling.node_plots import cost, node_groups

@@ -143,7 +143,8 @@ class NodePool:
     taints : str or sequence of str, optional
         Node taints such as "key=value:NoSchedule", in addition to those of the instance type.
     zones : sequence of str, optional
-        The zones in which nodes can be launched. By default, nodes have no zone.
+        The zones in which nodes can be launched. A node whose pods leave the zone open gets a random one. By default,
+        nodes have no zone.
     consolidation_policy : {"WhenEmptyOrUnderutilized", "WhenEmpty", "Balanced"}
         Which nodes may be consolidated. The default is "WhenEmptyOrUnderutilized".
     consolidate_after : str or float, default 0
@@ -319,6 +320,8 @@ class NodePool:
                 **chosen,
                 POOL_LABEL: self.name,
             }
+            if TYPE_LABEL in instance_type.labels:  # The spot and the on-demand type of a machine differ in name only.
+                labels[TYPE_LABEL] = instance_type.labels[TYPE_LABEL]
             for number, zone in enumerate(self.zones or ("",)):
                 name = f"{self.name}.{instance_type.name}{'.' + zone if zone else ''}{suffix}"
                 # Initial nodes are spread evenly over the zones. The first zones get the remainder.
@@ -580,6 +583,7 @@ class Karpenter:
             budgets=pdbs,
             config=self.config(),
             name=self.name,
+            random=world.streams.generator(f"{self.name}/zones"),
         )
 
 

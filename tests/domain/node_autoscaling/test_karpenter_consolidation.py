@@ -186,6 +186,13 @@ def test_single_spot_node_needs_fifteen_cheaper_types():
     assert spot_case(3, nodes=2)[0].tolist() == [True] * 3 + [False]
 
 
+@pytest.mark.parametrize(("types", "kept"), [(14, 0), (15, 30), (16, 30)])
+def test_spot_type_counts_once_for_all_of_its_zones(types, kept):
+    kind, every = np.repeat(np.arange(types), 2), np.ones(2 * types, dtype=np.bool_)
+    options, _ = spot_options(every, 1.0 + kind, every, every[:1], spot_to_spot=True, kind=kind)
+    assert np.flatnonzero(options).tolist() == list(range(kept))
+
+
 def test_preferences_are_relaxed_in_upstream_order():
     def near(key):
         return PodTerm(key, ())

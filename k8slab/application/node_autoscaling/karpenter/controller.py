@@ -115,6 +115,7 @@ class Karpenter:
     pools         : in order of precedence
     pool_of       : index into `pools` for each of the provider's groups
     capacity      : int64[G, R]  what a node of each group counts against its pool's limits; by default its allocatable
+    random        : draws the zones that pods leave open
 
     The controller runs on timers, when a pod becomes unschedulable, and when a replacement node joins. Upstream's
     computation timeouts are not modeled, because computation takes no simulated time. Pools do not change during a
@@ -142,6 +143,7 @@ class Karpenter:
         capacity: Ints | None = None,
         config: KarpenterConfig | None = None,
         name: str = "karpenter",
+        random: np.random.Generator | None = None,
     ) -> None:
         self.name = name
         self._config = config = config if config is not None else KarpenterConfig()
@@ -180,7 +182,8 @@ class Karpenter:
             spot_to_spot=config.spot_to_spot,
         )
         static = np.array([pool.replicas is not None for pool in pools], dtype=np.bool_)[offerings.pool]
-        self._launcher = Launcher(node_index, provider, offerings, static, config.registration_ns)
+        random = np.random.default_rng(0) if random is None else random
+        self._launcher = Launcher(node_index, provider, offerings, static, random, config.registration_ns)
         self._recorder = DecisionRecorder(name, state, sink, provider, offerings, reasons)
         self._provisioner = Provisioner(
             state, provider, simulator, self._launcher, self._finder, self._recorder, offerings, config.max_ns
@@ -311,6 +314,9 @@ class Karpenter:
             self._recorder.removed(node, reason, now_ns)
 
     def _start_draining(self, command: DisruptionCommand, now_ns: int) -> None:
+        if command.method in (Method.MULTI_NODE, Method.SINGLE_NODE):
+            pods, _ = self._pods.reschedulable_pods(command.nodes.rows)
+            self._recorder.consolidating(pods, command.savings, now_ns)
         for node, pool in zip(command.nodes.rows.tolist(), command.nodes.pool.tolist(), strict=True):
             self._termination.begin(node, command.reason, now_ns, self._pools[pool].grace_ns)
         self._trigger(now_ns)

@@ -10,8 +10,9 @@ from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.node_provider import LaunchedPort, NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_spec import ZONE
 
 # How long a rejected option stays unavailable, and how long a launched node may take to join.
 UNAVAILABLE_NS: Final = 180 * SECOND_NS
@@ -22,6 +23,7 @@ class Launcher:
     """Launches nodes one at a time, and tracks the options that the provider rejected.
 
     static : bool[G]  the options of static pools, which are never launched for pods
+    random : draws the zone of a node, among those in which its type has the same price
     """
 
     def __init__(
@@ -30,12 +32,15 @@ class Launcher:
         provider: NodeProviderPort,
         offerings: Offerings,
         static: Mask,
+        random: np.random.Generator,
         registration_ns: int = REGISTRATION_NS,
     ) -> None:
         self._node_index = node_index
         self._provider = provider
         self._offerings = offerings
         self.static = static
+        self._random = random
+        self._zones = Codes.of(group.template.labels.get(ZONE, "") for group in provider.groups)
         self._registration_ns = registration_ns
         self._unavailable_until_ns = np.where(offerings.drifted, NEVER, 0).astype(np.int64)
         limits = [NEVER] * len(offerings.kinds)
@@ -66,13 +71,19 @@ class Launcher:
     def launch(self, options: Mask, now_ns: int) -> tuple[int, LaunchedPort | None, list[int]]:
         """Return the launched option, its node and the rejected options. The first two are -1 and None on failure."""
         rejected: list[int] = []
-        for option in self._offerings.ranked(options & self._available(now_ns)).tolist():
+        for option in self._launch_order(options & self._available(now_ns)).tolist():
             launched = self._provider.launch(option, 1, now_ns)
             if launched:
                 return option, launched[0], rejected
             self._unavailable_until_ns[option] = now_ns + UNAVAILABLE_NS
             rejected.append(option)
         return -1, None, rejected
+
+    def _launch_order(self, options: Mask) -> Ints:
+        """Return these options by price, then by type, and then with the zones in a random order."""
+        rows = np.flatnonzero(options)
+        zone_rank = self._random.permutation(len(self._zones.values))[self._zones.codes[rows]]
+        return rows[np.lexsort((zone_rank, self._offerings.kind[rows], self._offerings.price[rows]))]
 
     def abandon_timed_out(self, now_ns: int) -> Ints:
         """Abandon the nodes that did not join in time, and return the option of each."""

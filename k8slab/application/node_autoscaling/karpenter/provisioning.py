@@ -93,6 +93,7 @@ class Provisioner:
             else:
                 reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
                 self._recorder.launched(option, len(claim.pods), reason, now_ns)
+                self._recorder.check_for_loop(option, claim.pods, now_ns)
         self._report_unschedulable(result.pods[(result.node == UNPLACED) & (result.role == PENDING)], usable, now_ns)
 
     def _report_unschedulable(self, pods: Ints, usable: Mask, now_ns: int) -> None:

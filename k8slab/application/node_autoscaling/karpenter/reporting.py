@@ -13,6 +13,7 @@ from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.application.node_autoscaling.karpenter.simulation import NodeClaim
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints
+from k8slab.domain.node_autoscaling.karpenter.loops import LOOP_EVENT, LoopDetector
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 
 
@@ -35,6 +36,7 @@ class DecisionRecorder:
         self._offerings = offerings
         self._reasons = reasons
         self._reported: dict[int, str] = {}
+        self._loops = LoopDetector()
 
     # -- scaling ----------------------------------------------------------------------------------
 
@@ -150,6 +152,31 @@ class DecisionRecorder:
             replacement=types,
             detail=detail,
         )
+
+    # -- loops --------------------------------------------------------------------------------------
+
+    def consolidating(self, pods: Ints, savings: float, now_ns: int) -> None:
+        """Note that a consolidation starts to evict these pods."""
+        self._loops.consolidated(self._workloads(pods), savings, now_ns)
+
+    def check_for_loop(self, option: int, pods: Ints, now_ns: int) -> None:
+        """Record it if a launch for these pods has once more undone a consolidation."""
+        group = self._provider.groups[option]
+        if self._loops.launched(self._workloads(pods), group.price_per_hour, now_ns):
+            self._sink.emit(
+                "events",
+                time_ns=now_ns,
+                controller=self._name,
+                event=LOOP_EVENT,
+                pod_row=int(pods[0]),
+                node_row=-1,
+                detail=f"a new node of {group.name} undoes a consolidation again",
+            )
+
+    def _workloads(self, pods: Ints) -> set[int]:
+        """Return the owners of these pods. A pod without one is itself pending again, and gets a negative number."""
+        owners = self._state.pod_owner[pods]
+        return {*np.where(owners >= 0, owners, -1 - pods).tolist()}
 
     # -- pods ---------------------------------------------------------------------------------------
 
