@@ -8,6 +8,9 @@ from collections import Counter
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+import pandas as pd
+
+from k8slab.analysis.count_plot import counts_figure
 from k8slab.analysis.page import template
 from k8slab.units import counted, joined
 
@@ -26,6 +29,7 @@ def render(result: Conformance) -> str:
     return template("conformance.html").render(
         title=_title(result),
         answer=_answer(result),
+        lead=_lead(result),
         facts=list(dict.fromkeys([(f"{result.suite.noun}s", f"{len(result.results):,}"), *_facts(result)])),
         suite=result.suite,
         categories=_categories(result),
@@ -36,6 +40,13 @@ def render(result: Conformance) -> str:
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
+
+
+def _lead(result: Conformance) -> dict[str, str]:
+    rows = {category: (count - passed, passed) for category, (passed, count) in result.categories().items()}
+    counts = pd.DataFrame.from_dict(rows, orient="index", columns=["failed", "passed"])
+    unit = f"{result.suite.noun.capitalize()}s"
+    return counts_figure(counts, f"{unit} by category", unit, ["failed"])
 
 
 def _title(result: Conformance) -> str:

@@ -16,6 +16,7 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from k8slab.analysis import style
+from k8slab.analysis.table_layout import column_groups, has_long_word, is_long
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -52,6 +53,8 @@ def template(name: str) -> jinja2.Template:
     loader = jinja2.FunctionLoader(_source)
     environment = jinja2.Environment(autoescape=True, undefined=jinja2.StrictUndefined, loader=loader)
     environment.template_class = _Report
+    environment.globals["column_groups"] = column_groups
+    environment.tests.update(long=is_long, long_word=has_long_word)
     return environment.get_template(name)
 
 

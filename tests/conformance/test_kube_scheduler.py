@@ -554,8 +554,9 @@ def text_of(html: str) -> str:
         text = ""
 
         def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-            assert tag not in ("script", "link", "iframe", "img"), tag
-            assert all(value.startswith("#") for name, value in attrs if name in ("src", "href"))
+            assert tag not in ("script", "link", "iframe"), tag
+            local = "data:image/svg+xml;base64," if tag == "img" else "#"
+            assert all(value.startswith(local) for name, value in attrs if name in ("src", "href"))
 
         def handle_data(self, data: str) -> None:
             self.text += f" {data}"

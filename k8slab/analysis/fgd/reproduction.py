@@ -252,6 +252,9 @@ def render(result: Reproduction) -> str:
     """Return the report as self-contained HTML with embedded plots."""
     results = result.results
     drawn = figures(results, result.curves, result.failures)
+    images = {figure.name: embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn}
+    # Figure 9(a) has the unallocated GPUs of the default trace. Without that trace, every figure has those of others.
+    lead = images.pop("fig9a" if "fig9a" in images else next(iter(images), ""), None)
     manifest = result.manifest()
     policies = list(_positions(results))
     return template("reproduction.html").render(
@@ -260,7 +263,8 @@ def render(result: Reproduction) -> str:
         facts=_facts(result),
         policies=[_NAMES.get(policy, policy) for policy in policies],
         rows=[_row(results, trace, policies) for trace in results["trace"].unique()],
-        figures=[embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn],
+        lead=lead,
+        figures=list(images.values()),
         differences=_differences(result.differences),
         verdict=result.verdict(),
         methods=_methods(manifest),

@@ -67,16 +67,17 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         text += " Each seed drew one sample of the trace."
     table = metric_table(comparison, comparison.trials.metrics)
     sections = [section("Metrics", text, table=table), *differences_sections(comparison, comparison.main_metrics)]
-    if seeds > 1:
-        sections.append(section("Variation over the seeds", figures=means_figures(comparison, ["jct_mean"])))
     if comparison.kueue_frames:
         sections += render_sections(kueue_sections(comparison.kueue_frames))
+    distributions = _distributions(comparison) if len(jobs) else []
+    # The means of a single seed have no intervals, so the distribution of JCT says more.
+    lead = distributions.pop(0) if distributions and seeds == 1 else means_figures(comparison, ["jct_mean"])[0]
     if len(jobs):
-        sections += [*_waits(comparison), *_sections(comparison)]
+        sections += [*_waits(comparison), *_sections(comparison, distributions)]
     sections += about.get("sections", ())
     sections.append(_inputs(comparison, source, completed_rows(about.get("inputs", ()), manifest)))
     title = f"{', '.join(comparison.runs)} on {source.partition(',')[0]}"
-    return page(comparison, title, facts, [*remedies, *sections], comparison.notices)
+    return page(comparison, title, lead, facts, [*remedies, *sections], comparison.notices)
 
 
 def _inputs(comparison: QueueComparison, source: str, settings: Iterable[InputRow]) -> dict[str, Any]:
@@ -110,15 +111,18 @@ def _waits(comparison: QueueComparison) -> list[dict[str, Any]]:
     return sections
 
 
-def _sections(comparison: QueueComparison) -> list[dict[str, Any]]:
-    runs = comparison.runs
-    waits = next(iter(runs.values())).frames.jobs["wait_s"].fillna(0).to_numpy()
-    first = int(np.convolve(waits, np.ones(min(_GANTT_JOBS, len(waits))), "valid").argmax())
-    frames = {name: run.frames.jobs for name, run in runs.items()}
-    distributions = [
+def _distributions(comparison: QueueComparison) -> list[dict[str, str]]:
+    frames = {name: run.frames.jobs for name, run in comparison.runs.items()}
+    return [
         embed_plot(partial(job_plots.cdf, frames, name, comparison.warmup_ns), 3.4, f"Distribution of {label}")
         for name, label in _DISTRIBUTIONS.items()
     ]
+
+
+def _sections(comparison: QueueComparison, distributions: list[dict[str, str]]) -> list[dict[str, Any]]:
+    runs = comparison.runs
+    waits = next(iter(runs.values())).frames.jobs["wait_s"].fillna(0).to_numpy()
+    first = int(np.convolve(waits, np.ones(min(_GANTT_JOBS, len(waits))), "valid").argmax())
     shown_jobs = slice(first, first + _GANTT_JOBS)
     ends_s = [run.frames.jobs["end_s"].iloc[shown_jobs].fillna(run.until_ns / SECOND_NS).max() for run in runs.values()]
     until_s = float(max(ends_s)) + 1  # jobs may end when they are submitted

@@ -8,7 +8,7 @@ import numpy as np
 
 from k8slab.analysis import style
 from k8slab.analysis.node_autoscaling.backtest_metrics import LABELS
-from k8slab.analysis.page import embed_plot, section
+from k8slab.analysis.page import embed_plot
 from k8slab.analysis.plot_namespace import bind
 from k8slab.analysis.trials.plots import TrialPlots
 from k8slab.analysis.trials.report import differences_sections, means_section, page
@@ -29,10 +29,9 @@ def render(result: Backtest) -> str:
         ("simulated time", format_duration(result.until_ns)),
         ("wait time SLO", format_duration(result.slo_ns)),
     ]
-    figure = embed_plot(lambda ax: pareto(result, ax=ax), 4.2, "Node cost against wait time")
-    sections = [means_section(result, metrics), section("Cost and wait time", figures=[figure])]
-    sections += differences_sections(result, metrics)
-    return page(result, f"Backtest of {joined(result.names)}", facts, sections, manifest.get("notices", ()))
+    lead = embed_plot(lambda ax: pareto(result, ax=ax), 4.2, "Node cost against wait time")
+    sections = [means_section(result, metrics), *differences_sections(result, metrics)]
+    return page(result, f"Backtest of {joined(result.names)}", lead, facts, sections, manifest.get("notices", ()))
 
 
 def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes | None = None) -> Axes:

@@ -16,7 +16,7 @@ def render(plan: Plan) -> str:
     """Return the report as a self-contained page."""
     from k8slab.analysis.plans.plots import HEIGHT
 
-    figures = [
+    lead, memory = [
         embed_plot(partial(plan.plot, resource=resource), HEIGHT, f"Requested {resource} by node")
         for resource in ("cpu", "memory")
     ]
@@ -26,7 +26,8 @@ def render(plan: Plan) -> str:
         title=plan.question,
         answer=plan.headline,
         facts=facts,
-        figures=figures,
+        lead=lead,
+        figures=[memory],
         inputs=plan.inputs,
         **page_content(plan),
     )

@@ -5,37 +5,47 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
 
 from k8slab.analysis.explain.sections import causes_section, longest_section
 from k8slab.analysis.methods import run_methods
-from k8slab.analysis.page import section, template
+from k8slab.analysis.page import embed_plot, section, template
 from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.runtime.record import RunRecord, built_in_reporters
+from k8slab.analysis.runtime.run_plots import timeline
 from k8slab.analysis.runtime.sections import render_sections
+from k8slab.analysis.trials.report import means_figures
 from k8slab.units import format_duration
 
 if TYPE_CHECKING:
     from k8slab.experiments.runtime.counterfactual import Counterfactual
 
 _MAX_PODS_LISTED: Final = 10
+_LEAD_HEIGHT: Final = 3.7  # inches
 
 
 def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
     manifest, seeds = run.manifest(), 1 if against is None else len(against.pairs)
     metrics = section("Metrics", _note(run, against), table=_metric_table(run, against))
+    lead = embed_plot(partial(timeline, run), _LEAD_HEIGHT, "Running and pending pods over time")
+    sections = [*_waits(run), *_sections(run)]
+    if against is not None and against.changed_metrics:
+        sections.insert(0, section("Pods", figures=[lead]))
+        (lead,) = means_figures(against, against.changed_metrics[:1])
     return template("sections.html").render(
         kind="simulation",
         title=f"{run.simulation.policy.name} on {run.nodes_text()} for {format_duration(run.until_ns)}",
         answer=run.answer() + _first_seed_note(run, seeds),
         methods=run_methods(run, against),
+        lead=lead,
         facts=_facts(run),
         notices=run.notices,
-        sections=[*remedies, *_sections(run), *_waits(run), metrics, _inputs(run, manifest)],
+        sections=[*remedies, *sections, metrics, _inputs(run, manifest)],
         manifest=manifest,
         manifest_json=json.dumps(manifest, indent=2),
     )
@@ -45,7 +55,7 @@ def _first_seed_note(run: RunRecord, seeds: int) -> str:
     if seeds == 1:
         return ""
     return (
-        f" This summary, the plots and the pod table show only {run.simulation.policy.name} with seed "
+        f" This summary, the plots over time and the pod table show only {run.simulation.policy.name} with seed "
         f"{run.simulation.seed}. The section Metrics has the means over all {seeds} seeds."
     )
 
@@ -92,7 +102,7 @@ def _note(run: RunRecord, against: Counterfactual | None) -> str:
     note = "Means of pod counts, node counts and utilization are time-weighted."
     if against is not None:
         first, second = against.names
-        note += f" The metrics that changed come first. The plots show {first}."
+        note += f" The metrics that changed come first. The plots over time show {first}."
         note += f" Differences are {second} minus {first} (pp: percentage points)."
     return note + (pairs_note if pairs > 1 else "")
 

@@ -77,10 +77,9 @@ class ClusterReporter(Reporter):
         return metrics
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.runtime.run_plots import pending, timeline, utilization
+        from k8slab.analysis.runtime.run_plots import pending, utilization
 
-        text = "Running pods are bound to a node. Pending pods are waiting to be scheduled."
-        sections = [Section("Pods", text, {"Running and pending pods over time": partial(timeline, run)})]
+        sections = []
         if all(np.isnan(value) for name, (value, _) in run.metrics.items() if name.endswith("_requested_mean")):
             sections.append(Section("Utilization", "No node was ready during the run, so utilization is undefined."))
         else:

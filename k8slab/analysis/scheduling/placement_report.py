@@ -37,6 +37,7 @@ def render(placement: Placement) -> str:
         kind="placement",
         title=f"{name} on {counted(len(placement.cluster), 'node')}",
         answer=f"{name} placed {placement.placed:,} of {counted(len(placement), 'pod')}.",
+        lead=_packing(placement),
         facts=list(table(placement).itertuples(index=False, name=None)),
         notices=(
             *dict.fromkeys([*placement.cluster.notices, *placement.workload.notices]),
@@ -56,14 +57,19 @@ def _unschedulable(placement: Placement) -> list[dict[str, Any]]:
     return [section("Unschedulable pods", text, table=listed, plain=True)] if len(groups) else []
 
 
-def _nodes(placement: Placement) -> list[dict[str, Any]]:
+def _packing(placement: Placement) -> dict[str, str] | None:
     allocated = placement.allocated_percent()
     if not allocated:
-        return []
+        return None
     fullest = max(allocated, key=allocated.__getitem__)
+    return embed_plot(partial(plots.packing, placement, 60, fullest), 3.9, "Allocation per node")
+
+
+def _nodes(placement: Placement) -> list[dict[str, Any]]:
+    if not placement.allocated_percent():
+        return []
     figures = [
-        embed_plot(partial(plots.packing, placement, 60, fullest), 3.9, "Allocation per node"),
         embed_plot(lambda ax: placement.plot.utilization(ax=ax), 3.6, "Distribution of node utilization"),
         embed_plot(lambda ax: placement.plot.stranding(ax=ax), 3.6, "Distribution of stranded capacity"),
     ]
-    return [section("Allocation per node", "Each bar is a node, and each block is a pod.", figures=figures)]
+    return [section("Allocation per node", figures=figures)]

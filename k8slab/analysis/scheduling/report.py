@@ -19,7 +19,7 @@ from k8slab.analysis.scheduling.comparison_notes import (
 )
 from k8slab.analysis.scheduling.metric_text import interval_text, label_of, number, shown_metrics, verdict_text
 from k8slab.analysis.scheduling.report_code import example_code
-from k8slab.analysis.scheduling.report_figures import figure_sections
+from k8slab.analysis.scheduling.report_figures import figure_sections, lead_figure
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -39,6 +39,7 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
     return template("report.html").render(
         title=_title(comparison),
         answer=comparison.answer(),
+        lead=lead_figure(comparison),
         facts=_facts(comparison),
         notices=comparison.notices,
         notes=[note(comparison) for note in (bound_note, node_count_note, gpu_model_note, node_order_note)],
@@ -46,10 +47,8 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
         methods=comparison.methods(),
         order_rule=style.sentence(manifest["order_rule"]),
         baseline=comparison.baseline,
-        labels=[label_of(metric) for metric in metrics],
+        headings=_headings(comparison, metrics),
         rows=_rows(comparison, metrics),
-        gaps=gap_texts(comparison),
-        bound=f"{comparison.bound.sense} bound {number(comparison.headline, comparison.bound.value)}",
         best=examples[ranked[0]],
         unschedulable=examples[ranked[0]].unschedulable(limit=_UNSCHEDULABLE_GROUPS).to_dict("records"),
         sections=figure_sections(comparison, examples),
@@ -91,18 +90,34 @@ def _method(comparison: Comparison) -> str:
     return f"Means over {comparison.paired_seeds:,} seeds, with 95 % confidence intervals where the seeds differ."
 
 
+def _headings(comparison: Comparison, metrics: Sequence[str]) -> list[str]:
+    headline, *others = map(label_of, metrics)
+    gap = f"gap to {comparison.bound.sense} bound {number(comparison.headline, comparison.bound.value)}"
+    return ["policy", headline, gap, *others]
+
+
 def _rows(comparison: Comparison, metrics: Sequence[str]) -> list[dict[str, Any]]:
-    cells = {
-        (row.policy, row.metric): {"mean": number(row.metric, row.mean), "range": interval_text(row)}
-        for row in comparison.summary().itertuples()
-    }
-    rows = [
-        {"policy": name, "current": False, "cells": [cells[name, metric] for metric in metrics]}
-        for name in comparison.ranked()
-    ]
+    """The rows of the main table, each with a text and a confidence interval for each of `_headings`."""
+    summary = list(comparison.summary().itertuples())
+    means: dict[Any, Any] = {(row.policy, row.metric): row.mean for row in summary}
+    ranges: dict[Any, str] = {(row.policy, row.metric): interval_text(row) for row in summary}
+    names = comparison.ranked()
     if comparison.current is not None:
-        values = [{"mean": number(metric, comparison.current[metric]), "range": ""} for metric in metrics]
-        rows.append({"policy": comparison.CURRENT, "current": True, "cells": values})
+        names = [*names, comparison.CURRENT]
+        means |= {(comparison.CURRENT, metric): comparison.current[metric] for metric in metrics}
+    gaps = gap_texts(comparison)
+    rows = []
+    for name in names:
+        headline, *others = (number(metric, means[name, metric]) for metric in metrics)
+        headline_range, *other_ranges = (ranges.get((name, metric), "") for metric in metrics)
+        rows.append(
+            {
+                "policy": name,
+                "current": name == comparison.CURRENT,
+                "texts": [name, headline, gaps[name], *others],
+                "ranges": ["", headline_range, "", *other_ranges],
+            }
+        )
     return rows
 
 

@@ -1,4 +1,4 @@
-"""The sections of the comparison report that hold plots."""
+"""The first figure of the comparison report, and its sections that hold plots."""
 
 from __future__ import annotations
 
@@ -17,27 +17,30 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
 
 
+def lead_figure(comparison: Comparison) -> dict[str, str]:
+    """Return the first figure: the headline metric of each policy."""
+    return embed_plot(
+        lambda ax: plots.policy_comparison(comparison, ax=ax),
+        1.4 + 0.27 * len(comparison.policies),
+        f"{label_of(comparison.headline)} by policy, with confidence intervals",
+    )
+
+
 def figure_sections(comparison: Comparison, examples: Mapping[str, Placement]) -> list[dict[str, Any]]:
     """Return the sections. `examples` are the placements to show node by node, the best policy's first."""
     # If the workload fits, all allocation curves are the same straight line.
     arrivals = [_arrivals(comparison)] if comparison.headline.endswith("_allocated_percent") else []
-    return [_final_state(comparison), *arrivals, _nodes(examples, comparison.dominant)]
+    return [*arrivals, _stranding(comparison), _nodes(examples, comparison.dominant)]
 
 
-def _final_state(comparison: Comparison) -> dict[str, Any]:
-    rows = len(comparison.policies)
+def _stranding(comparison: Comparison) -> dict[str, Any]:
     return {
-        "title": "Final state",
+        "title": "Stranded capacity",
         "text": "Stranded capacity is free but unusable, because its node lacks another resource that pods need.",
         "figures": [
             embed_plot(
-                lambda ax: plots.policy_comparison(comparison, ax=ax),
-                1.5 + 0.33 * rows,
-                f"{label_of(comparison.headline)} by policy, with confidence intervals",
-            ),
-            embed_plot(
                 lambda ax: plots.stranding_comparison(comparison, ax=ax),
-                1.5 + 0.36 * rows,
+                1.5 + 0.36 * len(comparison.policies),
                 "Stranded capacity by policy and resource, with confidence intervals",
             ),
         ],

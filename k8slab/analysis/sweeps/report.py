@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.analysis import style
 from k8slab.analysis.page import embed_plot, section
 from k8slab.analysis.sweeps.labels import label_text
-from k8slab.analysis.trials.report import differences_sections, means_section, page
+from k8slab.analysis.trials.report import differences_sections, means_figures, means_section, page
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -21,21 +21,28 @@ def render(sweep: Sweep, metrics: Iterable[str] | None = None) -> str:
     """Return the report as HTML with embedded plots."""
     shown = sweep.main_metrics if metrics is None else sweep.trials.select(metrics)
     sections = [_failures(sweep)] if len(sweep.failures) else []
+    lead = None
     if shown:
-        sections += [*(_plots(sweep, metric) for metric in shown if sweep.grid), means_section(sweep, shown)]
-        sections += differences_sections(sweep, shown[:1])
+        figures = {metric: _plots(sweep, metric) for metric in shown if sweep.grid}
+        lead = figures[shown[0]].pop(0) if figures else means_figures(sweep, shown[:1])[0]
+        sections += [section(_title(sweep, metric), figures=plots) for metric, plots in figures.items() if plots]
+        sections += [means_section(sweep, shown), *differences_sections(sweep, shown[:1])]
     counts = {"combinations": sweep.trials.keys, "seeds": sweep.seeds, "runs": sweep.frame, "failed": sweep.failures}
     facts = [(name, f"{len(items):,}") for name, items in counts.items()]
     title = f"{sweep.name} over {joined(sweep.grid)}" if sweep.grid else sweep.name
-    return page(sweep, title, facts, sections, answer=sweep.answer(next(iter(shown), None)))
+    return page(sweep, title, lead, facts, sections, answer=sweep.answer(next(iter(shown), None)))
 
 
-def _plots(sweep: Sweep, metric: str) -> dict[str, Any]:
-    title = style.sentence(sweep.heading(metric))
+def _title(sweep: Sweep, metric: str) -> str:
+    return style.sentence(sweep.heading(metric))
+
+
+def _plots(sweep: Sweep, metric: str) -> list[dict[str, str]]:
+    title = _title(sweep, metric)
     figures = [embed_plot(lambda ax: sweep.plot.line(metric, ax=ax), 4.0, f"{title}, with confidence intervals")]
     if sum(len(labels) > 1 for labels in sweep.grid.values()) > 1:
         figures.append(embed_plot(lambda ax: sweep.plot.heatmap(metric, ax=ax), 3.8, f"{title}, as a heatmap"))
-    return section(title, figures=figures)
+    return figures
 
 
 def _failures(sweep: Sweep) -> dict[str, Any]:

@@ -126,11 +126,12 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
         "confidence interval if the seeds differ."
     )
     sections = [section("Metrics that changed", text, table=table(result, changed))] if changed else []
-    sections += [section("Main changes", figures=means_figures(result, changed[:3]))] if changed else []
+    lead, *others = means_figures(result, changed[:3] or result.main_metrics[:1])
+    sections += [section("Other main changes", figures=others)] if others else []
     if difference is not None:
         sections.append(section("First difference", " ".join([difference.answer, *difference.details])))
     same = [name for name in result.main_metrics if name not in changed]
     values = table(result, same).iloc[:, :2].set_axis(["metric", "value"], axis="columns")
     sections += [section("Metrics with equal means", table=values)] if same else []
     facts = [("seeds", f"{len(result.pairs):,}"), ("simulated time", format_duration(result.manifest()["until_ns"]))]
-    return page(result, f"{second} against {first}", facts, sections, result.notices)
+    return page(result, f"{second} against {first}", lead, facts, sections, result.notices)

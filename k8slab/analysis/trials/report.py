@@ -24,17 +24,19 @@ Section = dict[str, Any]
 def page(
     result: TrialResult,
     title: str,
+    lead: dict[str, str] | None,
     facts: Iterable[Sequence[str]],
     sections: list[Section],
     notices: Sequence[object] = (),
     answer: str = "",
 ) -> str:
-    """Return a self-contained HTML report."""
+    """Return a self-contained HTML report. `lead` is the figure that answers its question."""
     manifest = result.manifest()
     return template("sections.html").render(
         kind=manifest["kind"],
         title=title,
         answer=answer or result.answer(),
+        lead=lead,
         facts=facts,
         notices=notices,
         sections=sections,

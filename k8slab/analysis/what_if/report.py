@@ -21,6 +21,7 @@ _MAIN_COUNTS: Final = ("moved", "pending", "more_replicas", "removable")
 
 def render(answer: Answer) -> str:
     """Return the report as a self-contained page."""
+    from k8slab.analysis.what_if.lead import lead_figure
     from k8slab.analysis.what_if.plots import plot_height, plot_zones
 
     tables = answer.tables
@@ -29,12 +30,16 @@ def render(answer: Answer) -> str:
         for resource in ("cpu", "memory"):
             draw = partial(plot_zones, tables["nodes"], resource)
             figures.append(embed_plot(draw, plot_height(tables["nodes"]), f"Requested {resource} by zone"))
+    lead = lead_figure(tables)
+    if lead is None and figures:
+        lead = figures.pop(0)
     counts = {name: value for name, value in answer.summary.items() if isinstance(value, int)}
     facts = [(name.replace("_", " "), f"{count:,}") for name, count in counts.items() if count or name in _MAIN_COUNTS]
     return template("what_if.html").render(
         title=answer.question,
         answer=answer.headline,
         text=answer.text,
+        lead=lead,
         facts=facts,
         figures=figures,
         inputs=answer.inputs,

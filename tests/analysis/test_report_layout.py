@@ -1,0 +1,77 @@
+"""The first figures of reports, and the splitting of wide tables. tests/servers/test_reports.py opens the pages."""
+
+import re
+
+import pandas as pd
+import pytest
+from matplotlib.colors import to_hex
+from matplotlib.figure import Figure
+
+from k8slab.analysis import style
+from k8slab.analysis.count_plot import plot_counts
+from k8slab.analysis.table_layout import column_groups, has_long_word, is_long
+from k8slab.analysis.what_if import lead
+from tests.support.explorer import small_run
+
+
+def test_wide_table_is_split_and_repeats_its_first_column():
+    # A cell of 20 characters takes 202 of the 1,040 pixels, and a long one 218.
+    assert column_groups("abcde", [["x" * 20] * 5]) == [[0, 1, 2, 3, 4]]
+    assert column_groups("abcdefg", [[""] * 7, ["x" * 20] * 7]) == [[0, 1, 2, 3, 4], [0, 5, 6]]
+    assert column_groups("abcde", [["x" * 500] * 5]) == [[0, 1, 2, 3], [0, 4]]
+    assert [is_long("x" * length) for length in (32, 33)] == [False, True]
+    assert [has_long_word(text) for text in ("x " * 40, "a " + "x" * 33)] == [False, True]
+
+
+def test_heading_is_as_wide_as_its_longest_word():
+    assert column_groups(["x" * 20] * 6, []) == [[0, 1, 2, 3, 4], [0, 5]]
+    assert column_groups(["x " * 20] * 6, []) == [[0, 1, 2, 3, 4, 5]]
+
+
+def test_counts_show_the_bad_rows_first_and_say_what_is_left_out():
+    counts = pd.DataFrame({"passed": range(12), "failed": [0, 2] + [0] * 10, "unused": 0}, index=list("abcdefghijkl"))
+    ax = plot_counts(counts, "Title", "Cases", ["failed"], Figure().subplots())
+    assert "".join(label.get_text() for label in ax.get_yticklabels()) == "blkjihgfed"
+    failed, passed = (bars[0] for bars in ax.containers)
+    assert [(bar.get_x(), bar.get_width()) for bar in (failed, passed)] == [(0, 2), (2, 1)]
+    assert to_hex(failed.get_facecolor()) == style.SECOND.lower()
+    assert [text.get_text() for text in ax.get_legend().get_texts()] == ["failed", "passed"]
+    assert {"3", "The first 10 of 12."} <= {text.get_text() for text in ax.texts}
+
+
+@pytest.fixture
+def counted(monkeypatch):
+    """Return the counts of a what-if answer's first figure that are not 0, and its bad columns."""
+    monkeypatch.setattr(lead, "counts_figure", lambda counts, title, unit, bad=(): (counts, bad))
+
+    def of(**tables):
+        counts, bad = lead.lead_figure({name: pd.DataFrame(columns) for name, columns in tables.items()})
+        cells = {(column, row): count for column in counts for row, count in counts[column].items() if count}
+        return cells, list(bad)
+
+    return of
+
+
+def test_change_counts_the_outcomes_of_each_workload(counted):
+    pods = {"pod": ["a", "b", "bare"], "workload": ["web", "web", ""], "outcome": ["moved", "moved", "deleted"]}
+    assert counted(pods=pods) == ({("moved", "web"): 2, ("deleted", "bare"): 1}, ["deleted"])
+
+
+def test_safe_losses_are_drawn_only_if_all_are_safe(counted):
+    losses = {"lost": ["a", "b"], "verdict": ["unsafe", "safe"], "failed_pods": [1, 0], "moved_pods": [0, 9]}
+    assert counted(losses=losses) == ({("failed", "a (unsafe)"): 1}, ["failed"])
+    assert counted(losses=losses | {"verdict": "safe", "failed_pods": 0})[0] == {("moved", "b (safe)"): 9}
+
+
+def test_removal_counts_the_nodes_by_obstacle(counted):
+    nodes = {"removable": [True, False, False], "held_by": ["", "budget", "budget"]}
+    counts = {("removable", "removable"): 1, ("not removable", "held by budget"): 2}
+    assert counted(nodes=nodes, moves={}) == (counts, ["not removable"])
+
+
+@pytest.mark.long
+def test_run_against_another_leads_with_the_first_metric_that_changed(tmp_path):
+    run = small_run()
+    against = run.counterfactual(faults=[], progress=False)
+    page = run.to_html(tmp_path / "report.html", against=against).read_text(encoding="utf-8")
+    assert re.findall('<img alt="([^"]*)"', page)[:2] == ["pods evicted", "Running and pending pods over time"]
