@@ -13,7 +13,13 @@ from k8slab.policies.plugins.base import RejectionKind
 
 def test_kinds_are_added_and_removed_in_order():
     assert failing_kinds("outage, pending, -outage") == ("pending",)
-    assert failing_kinds(["all", "-default"]) == ("outage", "deleted", "undrainable")
+    assert failing_kinds(["all", "-default"]) == (
+        "outage",
+        "deleted",
+        "undrainable",
+        "other architecture",
+        "virtual node",
+    )
 
 
 def test_failures_and_deleted_bare_pods_are_findings_with_their_commonest_reason():
@@ -71,7 +77,7 @@ def test_failing_findings_come_first_and_a_stopped_series_has_a_blocker(is_block
         *[Outcome("3", "web", "blocked", "a")] * is_blocked,
     ]
     tables = dict.fromkeys(("stuck", "admissions", "workloads"), pd.DataFrame())
-    tables["other_findings"] = ()
+    tables |= {"other_findings": (), "platform_findings": ()}
     answer = SimpleNamespace(pod_outcomes=rows, stopped_at="a", fail_on=["deleted"], later_cycles=None, **tables)
     expected = [("bare", "deleted"), ("web" if is_blocked else "", "blocked"), ("db", "terminating")]
     assert [item.key for item in findings_of(answer)] == expected
