@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 # By question: the options that it takes.
 _SETTINGS: Final = {
-    "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive"),
-    "cheapest_nodes": ("headroom", "survive", "requests", "effort"),
-    "make_room": ("namespace", "move_local_data", "effort"),
+    "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive", "allow"),
+    "cheapest_nodes": ("headroom", "survive", "requests", "effort", "allow"),
+    "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
 
@@ -41,20 +41,26 @@ MakeRoomOption = Annotated[
 HeadroomOption = Annotated[
     str | None, _option("--headroom", "Keep this share of the nodes' CPU and memory free, as in 20%.", "SHARE")
 ]
-SurviveOption = Annotated[
-    str | None, _option("--survive", "Leave room for the loss of any one of these.", "node|zone")
-]
+SurviveOption = Annotated[str | None, _option("--survive", "Leave room for the loss of any one of these.", "node|zone")]
 RequestsOption = Annotated[
     str | None,
     _option("--requests", "Plan with the VPAs' recommendations, or a table of usage, as the requests.", "vpa|FILE"),
 ]
 MoveLocalDataOption = Annotated[bool, _option("--move-local-data", "Let pods with emptyDir or hostPath volumes move.")]
+AllowOption = Annotated[
+    list[str] | None,
+    _option(
+        "--allow",
+        "Let a plan use these: other-architecture, other-os, virtual-node, and for new nodes burstable and special.",
+        "KINDS",
+    ),
+]
 EffortOption = Annotated[float | None, _option("--effort", "Multiply the length of the search. Default: 1.", "FACTOR")]
 
 
 @dataclass(frozen=True)
 class PlanOptions:
-    """The values of the options. The last two also apply to other questions."""
+    """The values of the options. `catalogue` and `namespace` also apply to other questions."""
 
     consolidate: bool
     cheapest_nodes: Path | None
@@ -66,6 +72,7 @@ class PlanOptions:
     effort: float | None
     catalogue: Path | None
     namespace: str | None
+    allow: list[str] | None = None
 
     @property
     def question(self) -> str | None:

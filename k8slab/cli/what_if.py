@@ -118,6 +118,7 @@ def what_if_command(
     requests: plans.RequestsOption = None,
     move_local_data: plans.MoveLocalDataOption = False,
     effort: plans.EffortOption = None,
+    allow: plans.AllowOption = None,
     namespace: Annotated[
         str | None,
         typer.Option(
@@ -223,6 +224,7 @@ def what_if_command(
         effort,
         catalogue,
         namespace,
+        allow,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])

@@ -174,6 +174,7 @@ _MESSAGES: Final = {
         "catalog", "No catalog is given, so NodePools launch these types, at estimated prices: {1}. Each is also "
         "taken to be available as spot capacity, at about a third of the price."
     ),
+    "assumed-node": ("catalog", "For the instance types of which the dump has no node, it is assumed that {1}."),
     "no-instance-type": (
         "NodePool", "Skipped {0} whose requirements no known instance type meets: {1}. Give a catalog with such types."
     ),

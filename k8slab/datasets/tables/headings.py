@@ -26,7 +26,7 @@ _RESOURCE_HEADINGS: Final = {
     for resource, words in {
         CPU: "v?cpus?|v?cores?|(?=millic|mcpu)",
         MEMORY: "(?:instance)?memory|mem|ram",
-        GPU: "gpus?",
+        GPU: "gpus?|accelerators?(?=count)",
         EPHEMERAL_STORAGE: "ephemeralstorage",
     }.items()
 }
@@ -148,6 +148,8 @@ class Layout:
             return int(heading == EPHEMERAL_STORAGE or (heading.startswith("hugepages-") and not resource_of(heading)))
         if self.holds_usage and "req" in word:  # "CPU request" yields to "CPU usage".
             return 2
+        if word == "cores" and PRICE in self.fields:  # A price list has the physical cores beside the vCPUs.
+            return 2
         return 2 + self.name_headings.index(word) if word in self.name_headings else 1
 
 
@@ -170,6 +172,7 @@ def quantity_resource(column: str) -> str | None:
 _COUNTS: Final = "replicas?|replicacount|quantity|qty|instances|copies"
 _MAX_PODS: Final = "maxpods|podcapacity|podlimit"
 _ON_DEMAND: Final = "(?:linux)?(?:ondemand|payasyougo)(?:linux)?"
+_PRICE_WORDS: Final = "price|pricing|priceperunit|cost|rate"
 _MONEY: Final = f"(?:in)?(?:{CURRENCY})"
 
 NODES: Final = Layout(
@@ -229,12 +232,19 @@ INSTANCE_TYPES: Final = Layout(
     "instance_type",
     ("apiname", "machinetype", "instancename", "instance", "name", "vmsize", "type", "sku"),
     {
-        PRICE: rf"(?:{_ON_DEMAND}|(?:{_ON_DEMAND})?(?:hourly)?(?:price|cost|rate|{_MONEY}))(?:{_MONEY})?"
+        PRICE: rf"(?:{_ON_DEMAND}|(?:{_ON_DEMAND})?(?:hourly)?(?:{_PRICE_WORDS}|{_MONEY}))(?:{_MONEY})?"
         rf"(?:(?:per)?(?:hourly|hour|hr|h))?(?:{_MONEY})?",
         "pods": _MAX_PODS,
         "family": "instancefamily",
         "boot": "boottime",
         **dict.fromkeys(("boot_sigma", "launch_failure", "limit", "labels", "taints"), ""),
+        "region": "regioncode|regionname",
+        "zones": "zone|azs?|availabilityzones?",
+        "burstable": "burstableperformance(?:support|supported)?",
+        "arch": "(?:cpu|processor)?architectures?|cpuarch|supportedarchitectures",
+        "network_interfaces": "(?:max|maximum)?(?:numberof)?(?:enis?|networkinterfaces)",
+        "ips_per_interface": "(?:max)?(?:ips|ipv4s?|ip(?:v4)?addresses)per(?:eni|interface)|ipv4addr",
+        "max_ips": "",
     },
     ("launch_failure", "limit", "labels", "taints"),
     {GPU: "nvidia.com/gpu"},

@@ -12,10 +12,7 @@ import pandas as pd
 from scipy.optimize import LinearConstraint
 
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NodeColumns
 from k8slab.domain.notices import Notice
-from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
 from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
@@ -25,13 +22,12 @@ from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.migration import Migration, NewNode
 from k8slab.operations.plans.model import Problem, read_problem
-from k8slab.operations.plans.offers import ARCH, Offers
+from k8slab.operations.plans.node_caveats import node_caveats
+from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
-from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
-from k8slab.units import joined
 
 # Besides those of the bound's solution, the search gets this many of the most economical kinds, and of the cheapest.
 _ECONOMICAL_KINDS: Final = 36
@@ -337,7 +333,7 @@ class CheapestNodes:
             notices=(
                 *self._original.notices(),
                 *self._drain_blockers(),
-                *self._caveats(after.take(np.arange(len(kinds))), rows),
+                *node_caveats(self._original, offers, kinds, after.take(np.arange(len(kinds))), rows),
             ),
             unevaluated=tuple(cluster.unevaluated(rows)),
             moves=moves,
@@ -412,28 +408,3 @@ class CheapestNodes:
             Notice("drain-blocker", f"The drain would wait for, or harm, {cluster.listed(rows)}: {reason}.", len(rows))
             for reason, rows in pods.items()
         ]
-
-    def _caveats(self, new: NodeColumns, rows: Ints) -> list[Notice]:
-        found: list[Notice] = []
-        if not len(new):
-            return found
-        cluster = self._offers.cluster
-        requests = cluster.state.pod_columns(rows).requests[:, [new.schema.index(CPU), new.schema.index(MEMORY)]]
-        if unsized := rows[~requests.all(axis=1)].tolist():
-            message = f"Pods of {cluster.listed(unsized)} request no CPU or no memory, so the plan leaves them none."
-            found.append(Notice("no-requests", message, len(unsized)))
-        zones = set(np.array(self._original.label(ZONE))[self._offers.replaced].tolist()) - {""}
-        if zones and (unused := sorted(zones - set(new.labels[ZONE].to_array()))):
-            message = f"The plan has no new node in zone {joined(unused)}. To keep several zones, use --survive zone."
-            found.append(Notice("fewer-zones", message, len(unused)))
-        if "windows" in new.labels["kubernetes.io/os"].to_array():
-            found.append(Notice("windows-prices", "Windows nodes get the same prices as Linux nodes."))
-        existing = {name or "amd64" for name in self._original.label(ARCH)}
-        if others := sorted(set(new.labels[ARCH].to_array().tolist()) - existing):
-            message = f"The plan has {joined(others)} nodes, and the dump does not show whether the images run on them."
-            found.append(Notice("new-architecture", message))
-        types = set(self._original.label(TYPE_LABEL))
-        if self._original.nodes.objects.claims.node_drivers and not types.issuperset(new.labels[TYPE_LABEL].to_array()):
-            message = "Instance types that the cluster does not have are given the volume attach limits of its nodes."
-            found.append(Notice("assumed-attach-limits", message))
-        return found

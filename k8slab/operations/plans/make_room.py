@@ -15,6 +15,7 @@ from k8slab.domain.columns import Taint
 from k8slab.domain.job_columns import GANG
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
+from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers import PLAN_TAINT, RoomPlan
 from k8slab.operations.plans.answers.room import move_steps
 from k8slab.operations.plans.effort import Effort
@@ -52,16 +53,22 @@ class _Request(NamedTuple):
 
 
 def make_room(
-    baseline: Baseline, workload: Source, namespace: str | None, effort: Effort, *, move_local_data: bool
+    baseline: Baseline,
+    workload: Source,
+    namespace: str | None,
+    effort: Effort,
+    *,
+    move_local_data: bool,
+    allow: frozenset[Allow] = frozenset(),
 ) -> RoomPlan:
     """Return the plan of `ClusterWhatIf.make_room`."""
     # Preemption is what the plan is there to avoid.
     policy = baseline.policy.map_profiles(lambda profile: replace(profile, post_filter=None))
     patient = replace(baseline, policy=policy, steady_states={})
     if isinstance(workload, str) and not (workload == "-" or Path(workload).is_file()):
-        request = _named(Settled(patient, move_local_data=move_local_data), workload, namespace)
+        request = _named(Settled(patient, move_local_data=move_local_data, allow=allow), workload, namespace)
     else:
-        request = _applied(patient, workload, namespace, move_local_data=move_local_data)
+        request = _applied(patient, workload, namespace, move_local_data=move_local_data, allow=allow)
     plan = _Planner(request, effort).plan(baseline)
     if not plan.commands:
         return plan
@@ -131,12 +138,14 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
     return _Request(matches[0], cluster, np.unique([*chosen, *members]), [])
 
 
-def _applied(baseline: Baseline, manifests: Source, namespace: str | None, *, move_local_data: bool) -> _Request:
+def _applied(
+    baseline: Baseline, manifests: Source, namespace: str | None, *, move_local_data: bool, allow: frozenset[Allow]
+) -> _Request:
     """Apply manifests, and find the pods that they add."""
     change = Change(apply=manifests, namespace=namespace)
     evaluation = Evaluation(baseline, change)
     answer = evaluation.change_answer()
-    cluster = Settled(evaluation.as_baseline(), move_local_data=move_local_data)
+    cluster = Settled(evaluation.as_baseline(), move_local_data=move_local_data, allow=allow)
     changed = answer.pods[answer.pods["outcome"] != ALREADY_PENDING]
     names = {*changed["pod"], *changed["replacement"]}
     rows = np.array([row for row in _not_running(cluster).tolist() if cluster.pods[row].name in names], dtype=np.int64)

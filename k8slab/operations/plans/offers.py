@@ -1,43 +1,21 @@
-"""The new nodes that a plan may choose: each instance type, in each zone and node pool that the cluster has."""
+"""The cluster with one more node of each kind that a plan may choose."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Final, NamedTuple
 
 import numpy as np
 
-from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.tables.frames import DEFAULT_PODS
-from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.claims.subjects import label_keys
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods
-from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.node_kinds import NodeKinds, Offer, node_objects
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
-from k8slab.operations.what_if.new_nodes import attached_copy, attached_objects, lasting_taints, node_copy
+from k8slab.operations.what_if.new_nodes import attached_objects
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
-from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL, InstanceType, NodeGroup
-from k8slab.simulation.node_autoscaling.node_labels import pod_specs
-
-ARCH: Final = "kubernetes.io/arch"
-# The labels that describe a machine and not its pool. A new node inherits them only from a node of its own type.
-_HARDWARE_PREFIXES: Final = (
-    TYPE_LABEL, "beta.kubernetes.io/instance-type", ARCH, "beta.kubernetes.io/arch", "karpenter.k8s.aws/instance-",
-    "eks.amazonaws.com/instance-", "karpenter.azure.com/sku-", "cloud.google.com/machine-family",
-    "cloud.google.com/gke-accelerator", "k8s.amazonaws.com/accelerator", "nvidia.com/", "amd.com/",
-    "feature.node.kubernetes.io/",
-)  # fmt: skip
-
-
-class Offer(NamedTuple):
-    """A kind of new node. `like` is the node whose labels and taints it has."""
-
-    instance_type: InstanceType
-    zone: str
-    like: str
+from k8slab.simulation.node_autoscaling.node_labels import virtual_nodes
 
 
 class Offers:
@@ -45,15 +23,17 @@ class Offers:
 
     kinds    : the K kinds on which all DaemonSet pods fit
     cluster  : that cluster
-    replaced : bool[N]  the nodes of the original cluster that the plan replaces: at first, all but the control plane
+    replaced : bool[N]  the nodes of the original cluster that the plan replaces: at first, the worker machines
     rows     : the pods of `cluster` that need a new node
     """
 
     def __init__(self, original: Settled, catalogue: InstanceCatalogue, headroom: float) -> None:
-        self.replaced = original.nodes.alive & ~original.control_plane
+        machines = original.nodes.alive & ~virtual_nodes(original.nodes)
+        self.replaced = machines & ~original.control_plane
         if not self.replaced.any():
-            self.replaced = original.nodes.alive
-        offers = {f"offer-{number}": offer for number, offer in enumerate(_offers(original, self.replaced, catalogue))}
+            self.replaced = machines
+        kinds = NodeKinds(original, self.replaced, catalogue).offers()
+        offers = {f"offer-{number}": offer for number, offer in enumerate(kinds)}
         self.cluster = _with_nodes(original, offers)
         row_of = self.cluster.nodes.names.row
         too_small = set(_nodes_of_pending_daemons(self.cluster))
@@ -121,38 +101,6 @@ def _renamed(column: Codes[str], old_names: list[str], new_names: list[str]) -> 
     return Codes.of(new if value == old else value for value, old, new in values)
 
 
-def _offers(cluster: Settled, replaced: Mask, catalogue: InstanceCatalogue) -> Iterator[Offer]:
-    """Yield each type for each pool: the nodes that agree in their taints and in the labels that pods depend on."""
-    keys = sorted(key for key in _label_keys(cluster) if not key.startswith(_HARDWARE_PREFIXES))
-    pools: dict[str, dict[str, ApiObject]] = {}
-    for row in np.flatnonzero(replaced).tolist():
-        node = cluster.baseline.dump.get("Node", cluster.nodes.names[row])
-        assert node is not None
-        labels = node_copy(node, "")["metadata"]["labels"]
-        pool = repr(([labels.get(key) for key in keys], lasting_taints(node)))
-        pools.setdefault(pool, {}).setdefault(labels.get(TYPE_LABEL, ""), node)
-    for by_type in pools.values():
-        for instance_type in catalogue.values():
-            like = by_type.get(instance_type.name) or next(iter(by_type.values()))
-            zone = like.labels.get(ZONE, "")
-            if instance_type.limit != 0 and instance_type.labels.get(ZONE, zone) == zone:
-                yield Offer(instance_type, zone, like.name)
-
-
-def _label_keys(cluster: Settled) -> set[str]:
-    """Return the node labels on which the pods, the DaemonSets and the volumes depend."""
-    specs: list[PodSpec] = [*cluster.nodes.bound_specs]
-    specs += [spec for item in cluster.baseline.adoption.workloads for spec in pod_specs(item.part)]
-    keys = {ZONE, "kubernetes.io/os"}
-    for spec in specs:
-        keys |= {key for key, _ in spec.node_selector} | label_keys(spec.node_required)
-        keys |= {term.topology_key for term in (*spec.affinity, *spec.anti_affinity)}
-        keys |= {item.topology_key for item in spec.spread if item.hard}
-    for volume in cluster.nodes.objects.claims.volumes.values():
-        keys |= label_keys(volume.node_affinity)
-    return keys - {HOSTNAME}
-
-
 def _with_nodes(original: Settled, offers: Mapping[str, Offer]) -> Settled:
     """Return the cluster with these nodes, which are cordoned so that only DaemonSets use them."""
     baseline = original.baseline
@@ -162,35 +110,10 @@ def _with_nodes(original: Settled, offers: Mapping[str, Offer]) -> Settled:
     for name, offer in offers.items():
         like = dump.get("Node", offer.like)
         assert like is not None
-        is_same_type = like.labels.get(TYPE_LABEL) == offer.instance_type.name
-        objects.append(_node(name, offer, like, is_same_type=is_same_type))
-        inherited = [item for item in attached[offer.like] if is_same_type or item.kind != "ResourceSlice"]
-        objects += [attached_copy(item, name) for item in inherited]
+        objects += node_objects(name, offer, like, attached[offer.like])
     dump.add_source(objects)
     adoption = adopt_without_autoscalers(dump, baseline.adoption)
     return Settled(replace(baseline, dump=dump, adoption=adoption, steady_states={}), allow=original.allow)
-
-
-def _node(name: str, offer: Offer, like: ApiObject, *, is_same_type: bool) -> dict[str, object]:
-    instance_type = offer.instance_type
-    node = node_copy(like, name)
-    inherited = node["metadata"]["labels"].items()
-    labels = {key: value for key, value in inherited if is_same_type or not key.startswith(_HARDWARE_PREFIXES)}
-    labels |= {HOSTNAME: name, TYPE_LABEL: instance_type.name, **instance_type.labels}
-    for key, default in PLATFORM_LABELS.items():
-        labels[f"beta.{key}"] = labels.setdefault(key, default)
-    own_taints = NodeGroup(name=name, instance_type=instance_type).node_taints()
-    taints = [item for item in node["spec"]["taints"] if item.get("key") not in {taint.key for taint in own_taints}]
-    taints += [{"key": taint.key, "value": taint.value, "effect": taint.effect} for taint in own_taints]
-    # A catalog seldom states the disk, which a node pool sets.
-    disk = like.status.inside("allocatable").get("ephemeral-storage")
-    allocatable = {"pods": DEFAULT_PODS, **({"ephemeral-storage": disk} if disk else {}), **instance_type.resources}
-    return {
-        "kind": "Node",
-        "metadata": {"name": name, "labels": labels},
-        "spec": {"taints": taints, "unschedulable": True},
-        "status": {"allocatable": {key: str(value) for key, value in allocatable.items()}},
-    }
 
 
 def _nodes_of_pending_daemons(cluster: Settled) -> Iterator[str]:

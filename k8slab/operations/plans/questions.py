@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.errors import InputError, UnknownName
+from k8slab.operations.plans.allowances import MOVES, NEW_NODES, as_allowed
 from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
 from k8slab.operations.plans.right_sizing import Requests, overcommitted, resized
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_number
@@ -43,6 +45,7 @@ class PlanQuestions(ABC):
         effort: float = 1.0,
         headroom: float = 0.0,
         survive: Literal["node", "zone"] | None = None,
+        allow: Names = (),
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
@@ -65,6 +68,8 @@ class PlanQuestions(ABC):
             nodes together, from 0 to below 1.
         survive : {"node", "zone"}, optional
             Require that the pods of any one remaining node, or of any one zone, fit on the other nodes.
+        allow : str or sequence of str, optional
+            The moves to allow: to an "other-architecture" or "other-os" than the pod runs on, or to a "virtual-node".
 
         Returns
         -------
@@ -81,11 +86,12 @@ class PlanQuestions(ABC):
         from k8slab.operations.plans.reserves import Reserves
 
         _check_reserves(headroom, survive)
-        prices = None if catalogue is None else as_catalogue(catalogue, "consolidate")
+        prices = None if catalogue is None else as_catalogue(catalogue, "consolidate", self._baseline().dump)
+        allowed = as_allowed(allow, MOVES)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline) -> ConsolidationPlan:
-            cluster = Settled(baseline, move_local_data=move_local_data)
+            cluster = Settled(baseline, move_local_data=move_local_data, allow=allowed)
             return Consolidation(cluster, prices, limits, Reserves(cluster, headroom, survive)).plan()
 
         return self._with_requests(plan, requests)
@@ -98,6 +104,7 @@ class PlanQuestions(ABC):
         survive: Literal["node", "zone"] | None = None,
         requests: Requests | None = None,
         effort: float = 1.0,
+        allow: Names = (),
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
@@ -116,6 +123,10 @@ class PlanQuestions(ABC):
             Other requests for the pods; see `consolidate`.
         effort : float, default 1.0
             Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+        allow : str or sequence of str, optional
+            The types to consider although the cluster has none like them: "burstable", "other-architecture", and
+            "special" for those with accelerators, bare metal, HPC and earlier generations. With "other-architecture"
+            or "other-os", pods may also move to such nodes.
 
         Returns
         -------
@@ -127,23 +138,30 @@ class PlanQuestions(ABC):
         InputError
             If an argument is invalid, or no instance type has room for the DaemonSet pods.
         """
-        from k8slab.operations.plans.cheapest import CheapestNodes, Survive
+        from k8slab.operations.plans.cheapest import Survive
+        from k8slab.operations.plans.left_out import plan_usual_types
 
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
-        types = as_catalogue(catalogue, "cheapest_nodes")
+        types = as_catalogue(catalogue, "cheapest_nodes", self._baseline().dump)
         _check_reserves(headroom, survive)
+        allowed = as_allowed(allow, NEW_NODES)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline) -> CheapestNodesPlan:
-            search = CheapestNodes(Settled(baseline), types, headroom, lost, limits)
-            return search.with_migration(search.plan())
+            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits)
 
         return self._with_requests(plan, requests)
 
     def make_room(
-        self, workload: Source, *, namespace: str | None = None, move_local_data: bool = False, effort: float = 1.0
+        self,
+        workload: Source,
+        *,
+        namespace: str | None = None,
+        move_local_data: bool = False,
+        effort: float = 1.0,
+        allow: Names = (),
     ) -> RoomPlan:
         """Find the fewest moves after which a Pending pod, a gang or a manifest fits without preemption.
 
@@ -159,6 +177,8 @@ class PlanQuestions(ABC):
             Whether pods with emptyDir or hostPath volumes may move, and lose that data.
         effort : float, default 1.0
             Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+        allow : str or sequence of str, optional
+            The moves to allow: to an "other-architecture" or "other-os" than the pod runs on, or to a "virtual-node".
 
         Returns
         -------
@@ -172,7 +192,14 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.make_room import make_room
 
-        return make_room(self._baseline(), workload, namespace, self._effort(effort), move_local_data=move_local_data)
+        return make_room(
+            self._baseline(),
+            workload,
+            namespace,
+            self._effort(effort),
+            move_local_data=move_local_data,
+            allow=as_allowed(allow, MOVES),
+        )
 
     @abstractmethod
     def _baseline(self) -> Baseline:

@@ -21,6 +21,7 @@ _CODES: Final = (
     ONE_ORDER.code,
     "insights-archive",
     "newer-kubernetes",
+    "assumed-node",
     "resized-replacement",
     "security-context",
     "node-autoscaler",

@@ -178,7 +178,9 @@ class Evaluation:
 
     def __init__(self, baseline: Baseline, change: Change, fail_on: tuple[str, ...] = DEFAULT_FAILURES) -> None:
         self._fail_on = fail_on
-        self._catalogue = None if change.catalogue is None else as_catalogue(change.catalogue, "catalogue")
+        self._catalogue = (
+            None if change.catalogue is None else as_catalogue(change.catalogue, "catalogue", baseline.dump)
+        )
         self._baseline = baseline
         self._change = change
         self._schedulers = scheduler_names([baseline.policy])

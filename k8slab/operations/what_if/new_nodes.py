@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import count, cycle, islice
-from typing import Any, Final
+from typing import Any
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
@@ -14,15 +14,9 @@ from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import TRANSIENT_TAINTS
 
 Content = dict[str, Any]
-
-# Taints that describe the condition of one node, and not the nodes of its kind.
-_TRANSIENT_TAINTS: Final = (
-    "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "ToBeDeletedByClusterAutoscaler",
-    "DeletionCandidateOfClusterAutoscaler", "karpenter.sh/disrupt", "karpenter.sh/unregistered",
-    "NodeWithImpairedVolumes", "cloud.google.com/impending-node-termination",
-)  # fmt: skip
 
 
 def add_nodes(dump: Dump, number: int, like: str | None) -> None:
@@ -91,7 +85,7 @@ def _most_common_kind(nodes: list[ApiObject]) -> list[ApiObject]:
 
 
 def lasting_taints(node: ApiObject) -> list[Any]:
-    return [taint.content for taint in node.spec.items("taints") if not taint.text("key").startswith(_TRANSIENT_TAINTS)]
+    return [taint.content for taint in node.spec.items("taints") if not taint.text("key").startswith(TRANSIENT_TAINTS)]
 
 
 def node_copy(model: ApiObject, name: str) -> Content:

@@ -14,7 +14,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.selectors import node_value_matches
 from k8slab.errors import InputError
-from k8slab.simulation.adoption.offered_types import is_provider_label
+from k8slab.simulation.adoption.provider_labels import is_provider_label
 from k8slab.units import duration_ns
 
 _HASH: Final = "karpenter.sh/nodepool-hash"

@@ -18,6 +18,7 @@ from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
 from k8slab.domain.pod_spec import ZONE
 from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import VIRTUAL_LABELS
 
 # The labels and annotations that name a node's pool. The first that a node has counts.
 POOL_KEYS: Final = (
@@ -73,7 +74,7 @@ def find_members(
 
 def _is_worker(node: ApiObject) -> bool:
     labels = node.labels
-    is_virtual = labels.get("eks.amazonaws.com/compute-type") == "fargate" or labels.get("type") == "virtual-kubelet"
+    is_virtual = any(labels.get(key) == value for key, value in VIRTUAL_LABELS.items())
     return not is_virtual and POOL_LABEL not in labels and CONTROL_PLANE_ROLES.isdisjoint(labels)
 
 

@@ -178,7 +178,7 @@ def read_adoption(
         delays=True,
         loaded=loaded,
         descheduler=dump.descheduler_policy is not None or any(isinstance(item, Descheduler) for item in autoscalers),
-        catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue"),
+        catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue", dump),
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
     )
     for item in autoscalers:

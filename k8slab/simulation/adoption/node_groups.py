@@ -16,20 +16,13 @@ from k8slab.domain.columns import Taint
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
-from k8slab.domain.resources import unit_of
 from k8slab.domain.taints import taint_text
 from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
-from k8slab.simulation.adoption.offered_types import node_labels, node_type
+from k8slab.simulation.adoption.node_descriptions import as_quantities, node_type
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType, NodeGroup
+from k8slab.simulation.node_autoscaling.node_labels import TRANSIENT_TAINTS, node_labels
 
-# The taints of a node's condition, its startup or its removal, which a new node does not keep.
-_TRANSIENT_TAINTS: Final = (
-    "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "cloud.google.com/impending-node-termination",
-    "ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler", "NodeWithImpairedVolumes",
-    "ignore-taint.cluster-autoscaler.kubernetes.io/", "startup-taint.cluster-autoscaler.kubernetes.io/",
-    "status-taint.cluster-autoscaler.kubernetes.io/",
-)  # fmt: skip
 _LABELS_OF_ONE_NODE: Final = (HOSTNAME, SCALE_DOWN_DISABLED, DO_NOT_DISRUPT)
 _READY: Final = NODE_STATES.index(NodeState.READY)
 
@@ -81,7 +74,7 @@ class GroupReader:
     def _lasting_taints(self, rows: list[int]) -> list[Taint]:
         first, *others = (self._cluster.taints[row] or () for row in rows)
         shared = [taint for taint in first if all(taint in taints for taints in others)]
-        return [taint for taint in shared if not taint.key.startswith(_TRANSIENT_TAINTS)]
+        return [taint for taint in shared if not taint.key.startswith(TRANSIENT_TAINTS)]
 
     def _without_static_pods(self, observed: InstanceType, row: int) -> InstanceType:
         """Reserve the requests of a node's static pods, which its successors have too, but no controller creates."""
@@ -94,8 +87,7 @@ class GroupReader:
             if spec is not None and spec.owner is not None and spec.owner.kind == "Node":
                 for name, request in zip(cluster.bound.schema.names, cluster.bound.requests[pod].tolist(), strict=True):
                     amounts[name] = max(amounts[name] - request, min(amounts[name], 1))
-        resources = {name: f"{value}m" if unit_of(name) == "milli" else value for name, value in amounts.items()}
-        return replace(observed, resources=resources, capacity=observed.capacity or observed.resources)
+        return replace(observed, resources=as_quantities(amounts), capacity=observed.capacity or observed.resources)
 
     def _priced(self, observed: InstanceType, name: str) -> InstanceType:
         if self._catalogue is None or name not in self._catalogue:

@@ -23,13 +23,9 @@ from k8slab.domain.selectors import node_value_matches
 from k8slab.domain.taints import EFFECTS, taint_text
 from k8slab.errors import InputError
 from k8slab.simulation.adoption.drift import has_drifted
-from k8slab.simulation.adoption.offered_types import (
-    is_provider_label,
-    lacks_label,
-    node_labels,
-    node_type,
-    offered_types,
-)
+from k8slab.simulation.adoption.node_descriptions import node_type
+from k8slab.simulation.adoption.offered_types import offered_types
+from k8slab.simulation.adoption.provider_labels import is_provider_label, lacks_label
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import (
     GROUP_LABEL,
@@ -46,7 +42,7 @@ from k8slab.simulation.node_autoscaling.karpenter import (
     Karpenter,
     NodePool,
 )
-from k8slab.simulation.node_autoscaling.node_labels import pod_specs
+from k8slab.simulation.node_autoscaling.node_labels import node_labels, pod_specs
 from k8slab.simulation.workloads.specs import Part
 from k8slab.units import amount
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import cache
@@ -11,17 +12,22 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.tables.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.files import parse_table, read_table, save_table
 from k8slab.datasets.tables.headings import INSTANCE_TYPES
+from k8slab.datasets.tables.price_lists import BURSTABLE, ZONES, Row, is_price_list
 from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.notices import emit_warnings
-from k8slab.domain.resources import column_of
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import PODS, column_of
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.simulation.distributions import LogNormal
 from k8slab.simulation.node_autoscaling.instance_types import InstanceType, format_resources
+from k8slab.simulation.node_autoscaling.node_labels import REGION
+from k8slab.simulation.node_autoscaling.providers import with_named_hardware
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -31,7 +37,8 @@ _FIELDS: Final = (
     "instance_type", "family", "price_per_hour", "boot", "boot_sigma", "launch_failure", "limit", "labels", "taints",
 )  # fmt: skip
 _TOML_FIELDS: Final = ("name", "family", "resources", "price_per_hour", "boot", "launch_failure", "limit", "labels",
-                       "taints")  # fmt: skip
+                       "taints", ZONES, BURSTABLE)  # fmt: skip
+_TRUTH: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False, "-": False, "": False}
 
 EXAMPLE_CARD: Final = """\
 Sixteen fictional instance types in four families: general, compute, memory and GPU. Resources are the
@@ -92,7 +99,7 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         return cls(_from_rows(_example_rows()), "the example catalogue")
 
     @classmethod
-    def load(cls, path: str | PathLike[str]) -> InstanceCatalogue:
+    def load(cls, path: str | PathLike[str], region: str | None = None) -> InstanceCatalogue:
         """Read a catalog from a CSV or TOML file.
 
         A CSV file has one row per type, with the columns `instance_type` and `price_per_hour` and one column per
@@ -104,6 +111,9 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         - `launch_failure`: the fraction of launches that fail
         - `labels`: key=value pairs, separated by commas
         - `taints`
+        - `zones`, separated by commas, and `burstable`, as in `InstanceType`
+        - `region` and `arch`
+        - `network_interfaces` with `ips_per_interface` or `max_ips`, which give `pods` as on EKS
 
         CSV files follow the same rules as tables of nodes and pods (docs/reference/tables.md). A TOML file has one
         ``[[instance_type]]`` table per type, whose keys are the arguments of `InstanceType`.
@@ -112,6 +122,8 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         ----------
         path : str or path-like
             A .csv or .toml file.
+        region : str, optional
+            The region whose rows are read, if the file has several. A question about a dump takes that of its nodes.
 
         Returns
         -------
@@ -129,13 +141,7 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         InputWarning
             If rows or columns of a CSV file are skipped.
         """
-        file = _as_path(path, "read")
-        if file.suffix.lower() == ".toml":
-            return cls(_from_toml(read_text(file, "the catalogue"), str(file)), str(file))
-        table = read_table(file, INSTANCE_TYPES, "the catalogue")
-        catalogue = cls(_from_rows(read_catalogue_rows(table)), str(file))
-        emit_warnings(table.notices)
-        return catalogue
+        return cls(*_read(path, region, has_nodes=False))
 
     def save(self, path: str | PathLike[str]) -> None:
         """Write the catalog to a CSV file that can be edited and read with `load`.
@@ -160,7 +166,9 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
             raise InputError(f"cannot write the catalogue {str(file)!r}: expected a .csv file")
         resources = list(dict.fromkeys(name for entry in self.values() for name in entry.resources))
         rows = [_to_cells(entry) for entry in self.values()]
-        save_table(pd.DataFrame(rows, columns=[_FIELDS[0], *resources, *_FIELDS[1:]], dtype=object), file, "catalogue")
+        optional = [name for name in (ZONES, BURSTABLE) if any(row[name] for row in rows)]
+        columns = [_FIELDS[0], *resources, *_FIELDS[1:], *optional]
+        save_table(pd.DataFrame(rows, columns=columns, dtype=object), file, "catalogue")
 
     def __getitem__(self, name: str) -> InstanceType:
         if name not in self._types:
@@ -234,15 +242,42 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         return f"<table><tr><th>instance type</th><th>allocatable</th><th>price per hour</th></tr>{rows}</table>"
 
 
-def as_catalogue(value: InstanceCatalogue | str | PathLike[str] | None, where: str) -> InstanceCatalogue:
-    """Return a catalog as is, load it from a path, or return the example for None."""
+def as_catalogue(
+    value: InstanceCatalogue | str | PathLike[str] | None, where: str, dump: Dump | None = None
+) -> InstanceCatalogue:
+    """Return a catalog as is, load it from a path for the region of `dump`, or return the example for None."""
     if value is None:
         return InstanceCatalogue.example()
     if isinstance(value, str | PathLike):
-        return InstanceCatalogue.load(value)
+        return InstanceCatalogue(*_read(value, None if dump is None else _region_of(dump), has_nodes=dump is not None))
     if not isinstance(value, InstanceCatalogue):
         raise InputError(f"{where}: catalogue={value!r}; expected an InstanceCatalogue or a file path")
     return value
+
+
+def _read(path: str | PathLike[str], region: str | None, *, has_nodes: bool) -> tuple[list[InstanceType], str]:
+    """Return the types of a file and its name. `has_nodes` says whether a dump will show what nodes reserve."""
+    file = _as_path(path, "read")
+    if file.suffix.lower() == ".toml":
+        return list(_from_toml(read_text(file, "the catalogue"), str(file))), str(file)
+    table = read_table(file, INSTANCE_TYPES, "the catalogue")
+    types = [with_named_hardware(item) for item in _from_rows(read_catalogue_rows(table, region))]
+    if is_price_list(table) and PODS not in table.headings and not has_nodes:
+        message = (
+            f"{table.origin}: without a cluster dump, the sizes are read as allocatable. A provider's list includes "
+            "what a node reserves for the system, so real nodes hold fewer pods."
+        )
+        table.notices.append(Notice("machine-sizes", message))
+    emit_warnings(table.notices)
+    return types, str(file)
+
+
+def _region_of(dump: Dump) -> str | None:
+    """Return the region of the nodes, if they have one. Without its label, it is the zone without the last letter."""
+    labels = [node.labels for node in dump.of("Node")]
+    regions = {item[REGION] for item in labels if REGION in item}
+    regions = regions or {match[1] for item in labels if (match := re.fullmatch(r"(.+\d)-?[a-z]", item.get(ZONE, "")))}
+    return regions.pop() if len(regions) == 1 else None
 
 
 def _as_path(path: str | PathLike[str], action: str) -> Path:
@@ -252,7 +287,7 @@ def _as_path(path: str | PathLike[str], action: str) -> Path:
 
 
 @cache
-def _example_rows() -> list[tuple[str, dict[str, str]]]:
+def _example_rows() -> list[Row]:
     text = resources.files(__package__).joinpath("instance_types.csv").read_text(encoding="utf-8")
     return read_catalogue_rows(parse_table(text, INSTANCE_TYPES, "the example catalogue"))
 
@@ -270,7 +305,7 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
         raise InputError(f"{where}: instance type {name!r} has no price_per_hour; expected a number, 0 or more")
     arguments: dict[str, Any] = {"name": name, "resources": {}}
     for key, text in cells.items():
-        if key not in _FIELDS and text:
+        if key not in (*_FIELDS, ZONES, BURSTABLE) and text:
             arguments["resources"][key] = text
     for key, read in (("price_per_hour", float), ("launch_failure", float), ("limit", int)):
         if cells.get(key):
@@ -278,6 +313,10 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
     for key in ("family", "taints"):
         if cells.get(key):
             arguments[key] = cells[key]
+    arguments[ZONES] = tuple(dict.fromkeys(re.findall(r"[^\s,;]+", cells.get(ZONES, ""))))
+    if (burstable := cells.get(BURSTABLE, "").lower()) not in _TRUTH:
+        raise InputError(f"{where}: instance type {name!r}, burstable: {burstable!r}; expected true or false")
+    arguments[BURSTABLE] = _TRUTH[burstable]
     if cells.get("labels"):
         pairs = [item.partition("=") for item in cells["labels"].split(",")]
         for key, equals, _ in pairs:
@@ -311,6 +350,8 @@ def _to_cells(entry: InstanceType) -> dict[str, Any]:
         "limit": "" if entry.limit is None else entry.limit,
         "labels": ",".join(f"{key}={value}" for key, value in entry.labels.items()),
         "taints": taints,
+        ZONES: ",".join(entry.zones),
+        BURSTABLE: "true" if entry.burstable else "",
     }
 
 

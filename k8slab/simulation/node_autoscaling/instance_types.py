@@ -58,6 +58,11 @@ class InstanceType:
     capacity : mapping of str to quantity, optional
         The resources before the system's reservations, which the autoscalers' limits and the least-waste expander
         count. For a resource that is not listed, it is the allocatable amount, with CPU rounded up to whole cores.
+    zones : sequence of str, optional
+        The zones, by name or ID, in which plans may choose the type. The default is all zones.
+    burstable : bool, default False
+        Whether the type has only a share of its vCPUs, apart from bursts. Plans leave such types out by default. They
+        also know them by their providers' names.
 
     Raises
     ------
@@ -75,6 +80,8 @@ class InstanceType:
     launch_failure: float = 0.0
     limit: int | None = None
     capacity: Mapping[str, Quantity] | None = None
+    zones: Sequence[str] = ()
+    burstable: bool = False
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}", resources={"cpu": 4, "memory": "16Gi"})
@@ -94,6 +101,7 @@ class InstanceType:
         check_number(self.launch_failure, f"{self}: launch_failure", 0, 1)
         if self.limit is not None:
             check_integer(self.limit, f"{self}: limit", 0)
+        object.__setattr__(self, "zones", tuple(expect_list(self.zones, f"{self}: zones", "names of zones", str)))
         _parsed_taints(self)
         if isinstance(self.boot, Mapping):
             object.__setattr__(self, "boot", _distribution(self.boot, f"{self}, boot"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
@@ -11,7 +11,7 @@ import numpy as np
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NodeColumns
-from k8slab.domain.pod_spec import HOSTNAME, PodSpec
+from k8slab.domain.pod_spec import HOSTNAME, PodSpec, Requirement
 from k8slab.domain.selectors import node_value_matches
 from k8slab.errors import InputWarning
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS
@@ -26,6 +26,13 @@ REGION: Final = "topology.kubernetes.io/region"
 LINUX: Final = PLATFORM_LABELS[OS]
 # Each of these labels marks a node that is no machine: one of Fargate, or of a virtual kubelet as on AKS.
 VIRTUAL_LABELS: Final = {"eks.amazonaws.com/compute-type": "fargate", "type": "virtual-kubelet"}
+# The taints of a node's condition, its startup or its removal, which a new node does not keep.
+TRANSIENT_TAINTS: Final = (
+    "node.kubernetes.io/", "node.cloudprovider.kubernetes.io/", "cloud.google.com/impending-node-termination",
+    "ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler", "NodeWithImpairedVolumes",
+    "ignore-taint.cluster-autoscaler.kubernetes.io/", "startup-taint.cluster-autoscaler.kubernetes.io/",
+    "status-taint.cluster-autoscaler.kubernetes.io/", "karpenter.sh/disrupt", "karpenter.sh/unregistered",
+)  # fmt: skip
 
 
 class Platform(NamedTuple):
@@ -66,6 +73,13 @@ def virtual_nodes(nodes: Cluster | NodeColumns) -> Mask:
     for key in VIRTUAL_LABELS.keys() & nodes.labels.keys():
         found |= nodes.labels[key].equals(VIRTUAL_LABELS[key])
     return found
+
+
+def required_rules(spec: PodSpec) -> Iterator[Requirement]:
+    """Yield each rule of a pod's node selector and of its required node affinity."""
+    yield from (Requirement(key, "In", (value,)) for key, value in spec.node_selector)
+    for term in spec.node_required or ():
+        yield from term.expressions
 
 
 def selects_node(spec: PodSpec, labels: Mapping[str, str]) -> bool:

@@ -10,7 +10,8 @@ from k8slab.operations.plans import cheapest
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.cheapest import CheapestNodes, Survive
 from k8slab.operations.plans.effort import Effort
-from k8slab.operations.plans.offers import ARCH, Offer, Offers, _label_keys, _node
+from k8slab.operations.plans.node_kinds import ARCH, Offer, _label_keys, node_objects
+from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.packed import HOST, TYPE, ZONE, app, case_of, catalogue_of, objects_of, what_if
@@ -98,14 +99,13 @@ def test_new_node_inherits_hardware_labels_only_from_its_own_type(is_same_type):
     objects = objects_of(case_of("x"))
     objects[0]["metadata"]["labels"] |= {"pool": "db", ARCH: "arm64", "nvidia.com/gpu.product": "T4"}
     objects[0]["spec"] = {"taints": [{"key": key, "value": "old", "effect": "NoSchedule"} for key in ("db", "spot")]}
-    objects[0]["status"]["allocatable"]["ephemeral-storage"] = "9Gi"
     like = k8slab.ClusterWhatIf(objects)._baseline().dump.get("Node", "a")
-    node = _node("n", Offer(replace(SMALL, taints="spot=new:NoSchedule"), "x", "a"), like, is_same_type=is_same_type)
+    listed = replace(MEDIUM if is_same_type else SMALL, taints="spot=new:NoSchedule")
+    (node,) = node_objects("n", Offer(listed, "x", "a"), like, [])
     labels = node["metadata"]["labels"]
-    assert (labels["pool"], labels[TYPE], "nvidia.com/gpu.product" in labels) == ("db", "small", is_same_type)
+    assert (labels["pool"], labels[TYPE], "nvidia.com/gpu.product" in labels) == ("db", listed.name, is_same_type)
     assert labels[ARCH] == labels[f"beta.{ARCH}"] == ("arm64" if is_same_type else "amd64")
     assert [(taint["key"], taint["value"]) for taint in node["spec"]["taints"]] == [("db", "old"), ("spot", "new")]
-    assert node["status"]["allocatable"]["ephemeral-storage"] == "9Gi"
 
 
 def test_pools_differ_in_the_labels_of_hard_rules():

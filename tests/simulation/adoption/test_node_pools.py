@@ -10,7 +10,7 @@ from k8slab.simulation import InstanceCatalogue, InstanceType, NodePool
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.filterwarnings("ignore:No catalog is given")
+pytestmark = pytest.mark.filterwarnings("ignore:No catalog is given", "ignore:For the instance types of which")
 DUMPS = ROOT / "tests/simulation/adoption/dumps"
 AWS, AZURE, TYPE = "karpenter.k8s.aws/instance-", "karpenter.azure.com/sku-", "node.kubernetes.io/instance-type"
 

@@ -59,6 +59,9 @@ class CheapestNodesPlan(Plan):
         The nodes `replaced`, in the order in which the commands drain them.
     by_hand : sequence of str, default ()
         The pods that you must move first, because a drain would refuse them, wait forever, or make their Job fail.
+    left_out : pandas.DataFrame, optional
+        If types of the catalog were left out, one row per value of `allow` that admits some: allow, types (their
+        number), and saving_per_hour, which a shorter search with them finds. It is NaN if it is not known.
     """
 
     nodes: pd.DataFrame
@@ -75,6 +78,7 @@ class CheapestNodesPlan(Plan):
     spare: pd.DataFrame | None = field(default=None, kw_only=True)
     drain_order: Sequence[str] = field(default=(), kw_only=True)
     by_hand: Sequence[str] = field(default=(), kw_only=True)
+    left_out: pd.DataFrame | None = field(default=None, kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -97,7 +101,8 @@ class CheapestNodesPlan(Plan):
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
         spare = {} if self.spare is None else {"spare": self.spare}
-        return {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables}
+        left_out = {} if self.left_out is None else {"left_out": self.left_out}
+        return {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables, **left_out}
 
     @property
     def drain_cost_per_hour(self) -> float:
@@ -145,7 +150,8 @@ class CheapestNodesPlan(Plan):
         return f"The pods fit on {nodes}. Compared with the current {len(self.replaced):,}, that {change}.{by_hand}"
 
     def _details(self) -> list[str]:
-        sentences = [f"No plan costs less than {self.bound:,.3f} per hour."]
+        scope = "" if self.left_out is None else "with the allowed types "
+        sentences = [f"No plan {scope}costs less than {self.bound:,.3f} per hour."]
         if self._spare_count:
             sentences.insert(
                 0,
@@ -182,6 +188,17 @@ class CheapestNodesPlan(Plan):
                 f"{counted(len(current.nodes) + current._spare_count, 'node')} "
                 f"for {money(current.drain_cost_per_hour)}."
             )
+        return [*sentences, *self._describe_left_out()]
+
+    def _describe_left_out(self) -> list[str]:
+        sentences = []
+        for row in () if self.left_out is None else self.left_out.to_dict("records"):
+            sentence = f"--allow {row['allow']} adds {counted(row['types'], 'type')} that the plan leaves out"
+            if row["saving_per_hour"] > _TOLERANCE:
+                sentence += f", which would save about {money(row['saving_per_hour'])} more"
+            elif row["saving_per_hour"] >= 0:
+                sentence += ", which would save nothing"
+            sentences.append(f"{sentence}.")
         return sentences
 
     def _lists(self) -> dict[str, list[str]]:

@@ -27,6 +27,7 @@ _ABOUT_AUTOSCALER: Final = frozenset({
     "assumed-sizes", "autoscaler-group", "autoscaler-off", "autoscaler-version", "booting-node", "default-flags",
     "drifted-node", "estimated-price", "group-price", "group-size", "group-without-nodes", "guessed-group",
     "mixed-group", "no-priorities", "node-age", "node-pool-setting", "static-node", "unmanaged-node",
+    "assumed-node",
 })  # fmt: skip
 EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE | _ABOUT_AUTOSCALER
 # Notices that say that the change is known to fail, so that it is unsafe rather than not evaluated.

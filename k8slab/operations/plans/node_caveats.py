@@ -1,0 +1,101 @@
+"""What a plan assumes about its new nodes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.notices import Notice
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.answers.plan import some
+from k8slab.operations.plans.node_kinds import Offer
+from k8slab.operations.plans.offers import Offers
+from k8slab.operations.plans.settled import Settled
+from k8slab.simulation.node_autoscaling import providers
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import ARCH, platforms_of
+from k8slab.units import counted, joined
+
+_SPOT_LABELS: Final = {
+    "karpenter.sh/capacity-type": "spot",
+    "eks.amazonaws.com/capacityType": "SPOT",
+    "cloud.google.com/gke-spot": "true",
+    "kubernetes.azure.com/scalesetpriority": "spot",
+}
+
+
+def node_caveats(original: Settled, offers: Offers, kinds: Ints, new: NodeColumns, rows: Ints) -> list[Notice]:
+    """Return the notices about the nodes `new`, which are of `kinds` and get the pods `rows`."""
+    if not len(new):
+        return []
+    chosen = [offers.kinds[kind] for kind in np.unique(kinds).tolist()]
+    return [
+        *_about_room(original, offers, new, rows),
+        *_about_platforms(original, new),
+        *_about_types(original, chosen),
+        *_about_spot_nodes(original, offers),
+    ]
+
+
+def _about_room(original: Settled, offers: Offers, new: NodeColumns, rows: Ints) -> Iterator[Notice]:
+    cluster = offers.cluster
+    requests = cluster.state.pod_columns(rows).requests[:, [new.schema.index(CPU), new.schema.index(MEMORY)]]
+    if unsized := rows[~requests.all(axis=1)].tolist():
+        message = f"Pods of {cluster.listed(unsized)} request no CPU or no memory, so the plan leaves them none."
+        yield Notice("no-requests", message, len(unsized))
+    zones = set(np.array(original.label(ZONE))[offers.replaced].tolist()) - {""}
+    if zones and (unused := sorted(zones - set(new.labels[ZONE].to_array()))):
+        message = f"The plan has no new node in zone {joined(unused)}. To keep several zones, use --survive zone."
+        yield Notice("fewer-zones", message, len(unused))
+
+
+def _about_platforms(original: Settled, new: NodeColumns) -> Iterator[Notice]:
+    platforms = platforms_of(new)
+    if any(item.os == "windows" for item in platforms):
+        yield Notice("windows-prices", "Windows nodes get the same prices as Linux nodes.")
+    architectures = {item.architecture for item in platforms}
+    if others := sorted(architectures - {item.architecture for item in original.origins.platforms}):
+        message = f"The plan has {joined(others)} nodes, and the dump does not show whether the images run on them."
+        yield Notice("new-architecture", message)
+    elif len(architectures) > 1:
+        message = f"The new nodes have several architectures. The scheduler may use any for a pod without {ARCH}."
+        yield Notice("several-architectures", message)
+
+
+def _about_types(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]:
+    assumed: defaultdict[str, set[str]] = defaultdict(set)
+    for offer in chosen:
+        if offer.assumptions:
+            assumed["; ".join(item.value for item in offer.assumptions)].add(offer.instance_type.name)
+    for text, names in assumed.items():
+        message = f"The dump has no node of {some(sorted(names))}, so it is assumed that {text}."
+        yield Notice("assumed-node", message, len(names))
+    if burstable := sorted({item.instance_type.name for item in chosen if providers.has_bursts(item.instance_type)}):
+        message = f"The plan counts all vCPUs of {some(burstable)}, which burstable types have only with CPU credits."
+        yield Notice("burstable-types", message, len(burstable))
+    in_use = set(zip(original.label(TYPE_LABEL), original.label(ZONE), strict=True))
+    unseen = [item for item in chosen if (providers.type_name(item.instance_type), item.zone) not in in_use]
+    unconfirmed = {item.instance_type.name for item in unseen if item.zone and not item.is_listed_in_zone}
+    if doubtful := sorted(filter(providers.provider_of, unconfirmed)):
+        message = f"The catalog does not say whether the zones of the plan offer {some(doubtful)}."
+        yield Notice("assumed-zones", message, len(doubtful))
+    types = {name for name, _ in in_use}
+    has_new_type = any(providers.type_name(item.instance_type) not in types for item in chosen)
+    if original.nodes.objects.claims.node_drivers and has_new_type:
+        message = (
+            "Instance types that the cluster does not have are given at most the volume attach limits of its nodes."
+        )
+        yield Notice("assumed-attach-limits", message)
+
+
+def _about_spot_nodes(original: Settled, offers: Offers) -> Iterator[Notice]:
+    is_spot = np.any([np.array(original.label(key)) == value for key, value in _SPOT_LABELS.items()], axis=0)
+    if count := int((is_spot & offers.replaced).sum()):
+        message = f"The cost of {counted(count, 'current spot node')} is the catalog's, so the saving may be smaller."
+        yield Notice("spot-prices", message, count)

@@ -1,0 +1,295 @@
+"""Describe a new node of an instance type: its architecture, its pod limit and its allocatable resources.
+
+Plans, Karpenter and cluster-autoscaler all use this description. It comes from the dump's nodes of that type, or else
+from the catalog, or else from the provider's published rule if that reproduces the dump's nodes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
+from enum import Enum
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.datasets.cluster import Cluster
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.tables.frames import DEFAULT_PODS
+from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, unit_of
+from k8slab.simulation.adoption.provider_labels import TYPE_PROPERTY, gpu_count, with_provider_labels
+from k8slab.simulation.node_autoscaling import providers
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL, InstanceType
+from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import ARCH, LINUX, OS, REGION, node_labels, virtual_nodes
+from k8slab.simulation.node_autoscaling.providers import Machine, Reserved
+from k8slab.units import Quantity
+
+# Prices per hour for types without one, of the order of the example catalog's.
+_CORE_PRICE: Final = 0.033
+_GIB_PRICE: Final = 0.0045
+_GPU_PRICE: Final = 0.7
+# The share of the memory on a price list that a node does not report. It is the default of Karpenter.
+_HIDDEN_MEMORY: Final = 0.075
+# A rule reproduces a node if it is within these millicores, and within this share of the memory.
+_CPU_TOLERANCE_MILLI: Final = 10
+_MEMORY_TOLERANCE: Final = 0.03
+_MANAGED_GROUP_LABEL: Final = "eks.amazonaws.com/nodegroup"
+# With prefix delegation, each address of an interface stands for this many. The two pods of the host network need none.
+_PREFIX_SIZE: Final = 16
+_HOST_NETWORK_PODS: Final = 2
+
+
+class Assumption(Enum):
+    """What a description rests on, other than the dump and the catalog."""
+
+    PODS_BY_INTERFACES = "the pod limit follows from the network interfaces, as on EKS by default"
+    PODS_LIKE_NODES = "the pod limit is at most the lowest of the dump's nodes"
+    PODS_AS_LISTED = "the catalog's pod limit holds, although nodes of the dump exceed theirs"
+    RESERVED_BY_RULE = "the system reserves CPU and memory by the provider's rule, which reproduces the dump's nodes"
+    RESERVED_LIKE_NODES = "the system reserves CPU and memory as on the dump's node of the nearest size"
+    NOTHING_RESERVED = "the whole machine is allocatable, as on the dump's nodes, although real nodes reserve a part"
+    AMD64 = "the architecture is amd64"
+
+
+class Description(NamedTuple):
+    """A type whose resources are the allocatable ones of a new node."""
+
+    instance_type: InstanceType
+    assumptions: tuple[Assumption, ...] = ()
+
+
+class _Sample(NamedTuple):
+    """A node of the dump, and its type's entry in the catalog, if any."""
+
+    machine: Machine
+    reserved: Reserved
+    listed: InstanceType | None
+
+
+class _PodLimit(NamedTuple):
+    pods: int
+    assumption: Assumption | None
+
+
+def node_type(cluster: Cluster, row: int, nodes: Mapping[str, ApiObject]) -> InstanceType | None:
+    """Return the type of a node at an estimated price, or None if it has no CPU or memory."""
+    amounts = dict(zip(cluster.schema.names, cluster.allocatable[:, row].tolist(), strict=True))
+    if not (amounts[CPU] and amounts[MEMORY]):
+        return None
+    labels = {key: value for key, value in node_labels(cluster, row).items() if _describes_type(key)}
+    capacity: dict[str, Quantity] = {}
+    if (node := nodes.get(cluster.names[row])) is not None:
+        capacity |= {name: value for name, value in node.status.quantities("capacity").items() if name in amounts}
+    price = amounts[CPU] / 1000 * _CORE_PRICE + amounts[MEMORY] / 2**30 * _GIB_PRICE + gpu_count(amounts) * _GPU_PRICE
+    return InstanceType(
+        name=labels.get(TYPE_LABEL, ""),
+        resources=as_quantities(amounts),
+        price_per_hour=round(price, 4),
+        labels=labels,
+        capacity=capacity or None,
+    )
+
+
+def types_of_nodes(cluster: Cluster, nodes: Mapping[str, ApiObject]) -> dict[str, InstanceType]:
+    """Return the types of these nodes by name. "" stands for the nodes without one. Virtual nodes are left out."""
+    rows = np.flatnonzero(~virtual_nodes(cluster) & np.array([name in nodes for name in cluster.names], dtype=np.bool_))
+    if POOL_LABEL in cluster.labels:  # Only the nodes that Karpenter has launched have the provider's labels.
+        rows = rows[np.argsort(cluster.labels[POOL_LABEL].codes[rows] < 0, kind="stable")]
+    codes = cluster.labels[TYPE_LABEL].codes[rows] if TYPE_LABEL in cluster.labels else np.zeros_like(rows)
+    types = (node_type(cluster, row, nodes) for row in rows[np.unique(codes, return_index=True)[1]].tolist())
+    return {item.name: item for item in types if item is not None}
+
+
+def as_quantities(amounts: Mapping[str, int]) -> dict[str, Quantity]:
+    """Return amounts in base units as the resources of an `InstanceType`."""
+    return {name: f"{value}m" if unit_of(name) == "milli" else value for name, value in amounts.items()}
+
+
+def like_node(listed: InstanceType, observed: InstanceType, keys: Collection[str]) -> InstanceType:
+    """Return a type of the catalog with the resources and the labels of a node of that type, and provider labels."""
+    amounts = observed.amounts()
+    # A node has no devices until their plugin runs.
+    resources = {name: value for name, value in observed.resources.items() if amounts[name]}
+    platform = {key: value for key, value in observed.labels.items() if key == ARCH}
+    described = replace(
+        listed,
+        resources={**listed.resources, **resources},
+        labels={**observed.labels, **listed.labels, **platform},
+        capacity=observed.capacity or listed.capacity,
+    )
+    return with_provider_labels(described, keys)
+
+
+class NodeDescriptions:
+    """Describes the types of a catalog by some nodes of a cluster.
+
+    keys : the provider's labels that are wanted, such as karpenter.k8s.aws/instance-family
+    """
+
+    def __init__(
+        self, cluster: Cluster, nodes: Mapping[str, ApiObject], catalogue: InstanceCatalogue, keys: Collection[str]
+    ) -> None:
+        self._keys = keys
+        self._observed = types_of_nodes(cluster, nodes)
+        linux = [item for item in self._observed.values() if item.labels.get(OS, LINUX) == LINUX]
+        observed = linux or list(self._observed.values())
+        listed = {providers.type_name(item): item for item in catalogue.values()}
+        self._samples = [_sample(item, listed.get(item.name)) for item in observed]
+        self._disk_bytes = min((item.amounts().get(EPHEMERAL_STORAGE, 0) for item in observed), default=0)
+        self._has_other_architectures = any(item.labels.get(ARCH, "amd64") != "amd64" for item in observed)
+        self._are_managed = all(_MANAGED_GROUP_LABEL in node.labels for node in nodes.values())
+
+    def describe(self, listed: InstanceType) -> Description | None:
+        """Return a new node of a type, or None if the type cannot be a node."""
+        listed = providers.with_named_hardware(listed)
+        name = providers.type_name(listed)
+        if name in self._observed:
+            return Description(like_node(listed, self._observed[name], self._keys))
+        if providers.runs_macos(name):
+            return None
+        listed = with_provider_labels(listed, self._keys)
+        amounts = listed.amounts()
+        limit = self._pod_limit(listed)
+        assumptions = [limit.assumption]
+        changed = {PODS: limit.pods}
+        capacity = listed.capacity
+        if self._disk_bytes and EPHEMERAL_STORAGE not in amounts:
+            changed[EPHEMERAL_STORAGE] = self._disk_bytes
+        if self._is_machine_size(listed):
+            machine = Machine(name, amounts[CPU], self._reported_memory(amounts[MEMORY]), limit.pods)
+            reserved, assumption = self._reserved(machine)
+            changed[CPU] = machine.cpu_milli - reserved.cpu_milli
+            changed[MEMORY] = machine.memory_bytes - reserved.memory_bytes
+            if min(changed[CPU], changed[MEMORY]) <= 0:
+                return None
+            capacity = as_quantities({CPU: machine.cpu_milli, MEMORY: machine.memory_bytes})
+            assumptions.append(assumption)
+        if self._has_other_architectures and ARCH not in listed.labels and providers.provider_of(name) is None:
+            assumptions.append(Assumption.AMD64)
+        described = replace(listed, resources={**listed.resources, **as_quantities(changed)}, capacity=capacity)
+        return Description(described, tuple(filter(None, assumptions)))
+
+    # -- the pod limit ---------------------------------------------------------------------------
+
+    def _pod_limit(self, listed: InstanceType) -> _PodLimit:
+        name = providers.type_name(listed)
+        amounts = listed.amounts()
+        limit = self._listed_pod_limit(amounts[PODS]) if PODS in listed.resources else self._unlisted_pod_limit(name)
+        if providers.provider_of(name) is providers.Provider.AWS and self._has_managed_limits:
+            return limit._replace(pods=min(limit.pods, _managed_limit(amounts[CPU])))
+        return limit
+
+    def _listed_pod_limit(self, pods: int) -> _PodLimit:
+        lower = []
+        assumption = None
+        for machine, _, listed in self._samples:
+            if listed is None or PODS not in listed.resources:
+                continue
+            if machine.pods > listed.amounts()[PODS]:
+                assumption = Assumption.PODS_AS_LISTED
+            elif machine.pods < min(listed.amounts()[PODS], pods) and machine.pods != _managed_limit(machine.cpu_milli):
+                lower.append(machine.pods)
+        return _PodLimit(min(lower), Assumption.PODS_LIKE_NODES) if lower else _PodLimit(pods, assumption)
+
+    def _unlisted_pod_limit(self, name: str) -> _PodLimit:
+        lowest = min((sample.machine.pods for sample in self._samples), default=DEFAULT_PODS)
+        if providers.provider_of(name) is None:
+            return _PodLimit(min(lowest, DEFAULT_PODS), Assumption.PODS_LIKE_NODES if lowest < DEFAULT_PODS else None)
+        by_interfaces = providers.interface_pod_limit(name)
+        if by_interfaces is None:
+            return _PodLimit(lowest, Assumption.PODS_LIKE_NODES)
+        known = self._interface_limits
+        unexplained = {
+            machine: limit
+            for machine, limit in known.items()
+            if machine.pods != min(limit, _managed_limit(machine.cpu_milli))
+        }
+        if all(machine.pods == limit for machine, limit in unexplained.items()):
+            return _PodLimit(by_interfaces, Assumption.PODS_BY_INTERFACES)
+        if all(machine.pods > limit or machine.pods >= DEFAULT_PODS for machine, limit in known.items()):
+            by_interfaces = (by_interfaces - _HOST_NETWORK_PODS) * _PREFIX_SIZE + _HOST_NETWORK_PODS
+        return _PodLimit(min(lowest, by_interfaces), Assumption.PODS_LIKE_NODES)
+
+    @cached_property
+    def _interface_limits(self) -> dict[Machine, int]:
+        machines = (sample.machine for sample in self._samples)
+        return {machine: limit for machine in machines if (limit := providers.interface_pod_limit(machine.name))}
+
+    @cached_property
+    def _has_managed_limits(self) -> bool:
+        """Return whether the nodes are in managed node groups, or show their limits, and none exceeds those."""
+        if any(sample.machine.pods > _managed_limit(sample.machine.cpu_milli) for sample in self._samples):
+            return False
+        return self._are_managed or any(machine.pods < limit for machine, limit in self._interface_limits.items())
+
+    # -- CPU and memory --------------------------------------------------------------------------
+
+    def _is_machine_size(self, listed: InstanceType) -> bool:
+        """Return whether a catalog has the size of a machine, as a price list does, and not what is allocatable."""
+        if listed.capacity is not None or listed.amounts()[CPU] % 1000:
+            return False
+        return providers.provider_of(providers.type_name(listed)) is not None or any(
+            other is not None and reserved.cpu_milli > 0 and other.amounts()[CPU] == machine.cpu_milli
+            for machine, reserved, other in self._samples
+        )
+
+    def _reported_memory(self, nominal_bytes: int) -> int:
+        """Return the memory capacity of a machine. It is the nominal one only if the dump's nodes have theirs."""
+        for machine, reserved, listed in self._samples:
+            if machine.memory_bytes < listed.amounts()[MEMORY] if listed else reserved.memory_bytes:
+                return _without_hidden_memory(nominal_bytes)
+        return nominal_bytes
+
+    def _reserved(self, machine: Machine) -> tuple[Reserved, Assumption]:
+        if not any(any(sample.reserved) for sample in self._samples):
+            return Reserved(0, 0), Assumption.NOTHING_RESERVED
+        provider = providers.provider_of(machine.name)
+        rules = () if provider is None else providers.RESERVATION_RULES[provider]
+        if fitting := [rule for rule in rules if self._reproduces(rule)]:
+            rule = min(fitting, key=lambda item: sum(map(abs, self._memory_errors(item))))
+            cpu_milli, memory_bytes = rule(machine)
+            return Reserved(cpu_milli, memory_bytes + max(0, *self._memory_errors(rule))), Assumption.RESERVED_BY_RULE
+        nearest = min(self._samples, key=lambda item: abs(math.log(item.machine.memory_bytes / machine.memory_bytes)))
+        # A reservation grows at most in proportion to the machine, and may not shrink with it.
+        cpu_milli = nearest.reserved.cpu_milli * max(machine.cpu_milli / nearest.machine.cpu_milli, 1)
+        memory_bytes = nearest.reserved.memory_bytes * max(machine.memory_bytes / nearest.machine.memory_bytes, 1)
+        return Reserved(math.ceil(cpu_milli), math.ceil(memory_bytes)), Assumption.RESERVED_LIKE_NODES
+
+    def _reproduces(self, rule: Callable[[Machine], Reserved]) -> bool:
+        return all(
+            abs(reserved.cpu_milli - rule(machine).cpu_milli) <= _CPU_TOLERANCE_MILLI
+            and abs(reserved.memory_bytes - rule(machine).memory_bytes) <= _MEMORY_TOLERANCE * machine.memory_bytes
+            for machine, reserved, _ in self._samples
+        )
+
+    def _memory_errors(self, rule: Callable[[Machine], Reserved]) -> list[int]:
+        """Return how many bytes more than by a rule each node reserves."""
+        return [reserved.memory_bytes - rule(machine).memory_bytes for machine, reserved, _ in self._samples]
+
+
+def _sample(observed: InstanceType, listed: InstanceType | None) -> _Sample:
+    allocatable = observed.amounts()
+    capacity = observed.capacity_amounts()
+    cpu_milli = math.ceil(capacity[CPU] / 1000) * 1000
+    memory_bytes = capacity[MEMORY]
+    if listed is not None and memory_bytes == allocatable[MEMORY]:  # The dump lacks the node's own capacity.
+        memory_bytes = max(memory_bytes, _without_hidden_memory(listed.amounts()[MEMORY]))
+    reserved = Reserved(max(cpu_milli - allocatable[CPU], 0), max(memory_bytes - allocatable[MEMORY], 0))
+    return _Sample(Machine(observed.name, cpu_milli, memory_bytes, allocatable[PODS]), reserved, listed)
+
+
+def _without_hidden_memory(nominal_bytes: int) -> int:
+    return int(nominal_bytes * (1 - _HIDDEN_MEMORY))
+
+
+def _managed_limit(cpu_milli: int) -> int:
+    """Return the most pods that a managed node group of EKS gives a node."""
+    return 110 if cpu_milli < 30_000 else 250
+
+
+def _describes_type(label: str) -> bool:
+    return bool(TYPE_PROPERTY.fullmatch(label)) or label in (TYPE_LABEL, REGION, *PLATFORM_LABELS)
