@@ -7,19 +7,27 @@ from typing import Final, NamedTuple
 
 
 class Cause(StrEnum):
-    """Why a pod or job waits at one time. Of several that hold, the first in this list counts."""
+    """Why a pod or job waits at one time. docs/reference/explanations.md gives the check for each."""
 
     DEPENDENCY = "dependency"
     QUOTA = "quota"
+    NOT_ADMITTED = "not admitted"
     GANG = "incomplete gang"
     GATE = "scheduling gate"
     PREEMPTION = "preemption"
     BOOTING = "node booting"
+    SCALE_UP_DELAY = "scale-up delay"
+    SCALE_UP_LIMIT = "scale-up limit"
+    LAUNCH_FAILED = "launch failed"
+    PRIORITY_CUTOFF = "priority cutoff"
     UNAVAILABLE = "nodes unavailable"
     NO_MATCHING_NODE = "no matching node"
     TOO_LARGE = "too large"
+    EXCLUDED = "excluded nodes"
     FULL = "full"
     FRAGMENTED = "fragmented"
+    OVERTAKEN = "overtaken"
+    TOPOLOGY = "topology"
     CONSTRAINTS = "constraints"
     RESERVATION = "reservation"
     QUEUE_ORDER = "queue order"
@@ -30,17 +38,25 @@ class Cause(StrEnum):
 # Each completes the sentence "It waited because ...".
 MEANINGS: Final = {
     Cause.DEPENDENCY: "a job that it depends on had not completed",
-    Cause.QUOTA: "Kueue had not given it quota",
+    Cause.QUOTA: "its ClusterQueue had too little quota available",
+    Cause.NOT_ADMITTED: "Kueue held it back for a reason other than quota, such as an unusable queue or a backoff",
     Cause.GANG: "its gang had fewer pods than the minimum count",
     Cause.GATE: "it had a scheduling gate",
-    Cause.PREEMPTION: "the pods on its nominated node were still terminating",
-    Cause.BOOTING: "the node that it then got was still booting",
+    Cause.PREEMPTION: "the pods that it had preempted were still terminating",
+    Cause.BOOTING: "the nodes that were launched for it were still booting",
+    Cause.SCALE_UP_DELAY: "the node autoscaler had not yet launched a node for it",
+    Cause.SCALE_UP_LIMIT: "the node autoscaler had reached a limit, and could not add a node for it",
+    Cause.LAUNCH_FAILED: "the launch of a node for it had failed",
+    Cause.PRIORITY_CUTOFF: "its priority was below the cutoff, so the node autoscaler launched no node for it",
     Cause.UNAVAILABLE: "nodes that it needed were down, cordoned or being removed",
     Cause.NO_MATCHING_NODE: "the cluster had no node that matched its node selector, node affinity and tolerations",
     Cause.TOO_LARGE: "the matching nodes were too small for it, even with only their DaemonSet pods",
-    Cause.FULL: "the cluster was full: the matching nodes together had less free than it requests",
-    Cause.FRAGMENTED: "the cluster was fragmented: enough was free in total, but in pieces that were too small",
-    Cause.CONSTRAINTS: "the nodes with room failed another filter, such as pod affinity, spread, volumes or devices",
+    Cause.EXCLUDED: "a taint, node selector or node affinity kept it off nodes that had room",
+    Cause.FULL: "the cluster was full: the matching nodes could not hold the waiting pods, however they were packed",
+    Cause.FRAGMENTED: "the cluster was fragmented: packed more tightly, the matching nodes could hold the waiting pods",
+    Cause.OVERTAKEN: "later arrivals overtook it, by their priority or by the queue's order",
+    Cause.TOPOLOGY: "the nodes had room for its pods, but not within the topology that it requires",
+    Cause.CONSTRAINTS: "the nodes failed another filter, such as pod affinity, anti-affinity, spread or volumes",
     Cause.RESERVATION: "the free capacity was reserved for an earlier job, or for a pod that had preempted others",
     Cause.QUEUE_ORDER: "the queue held it back, although it fit",
     Cause.STORE: "the scheduler's write to the store was not yet committed",
@@ -49,7 +65,20 @@ MEANINGS: Final = {
 
 
 class Finding(NamedTuple):
-    """A cause, and the facts that show it, in full sentences."""
+    """A cause, and the facts that show it.
+
+    detail  : in full sentences
+    subject : the name of the resource, filter, topology key, node group, node pool or queue concerned, or ""
+    setting : the argument or taint key to change, or ""
+    also    : a second obstacle that holds at the same time
+    """
 
     cause: Cause
     detail: str
+    subject: str = ""
+    setting: str = ""
+    also: Finding | None = None
+
+    def along_with(self, other: Finding | None) -> Finding:
+        """Return this finding with a second obstacle. Without one, it keeps its own."""
+        return self if other is None else self._replace(also=other._replace(also=None))

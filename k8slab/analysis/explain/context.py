@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 import pandas as pd
 
-from k8slab.analysis.explain.causes import Cause, Finding
+from k8slab.analysis.explain.causes import MEANINGS, Cause, Finding
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import Fit, amount_text, listed
 from k8slab.domain.arrays import Ints
@@ -20,27 +20,42 @@ from k8slab.units import counted, format_duration, joined
 
 # Smaller holders of a resource are not named.
 _LEAST_SHARE: Final = 0.02
-_NEED_CAPACITY: Final = (Cause.UNAVAILABLE, Cause.FULL, Cause.FRAGMENTED, Cause.CONSTRAINTS)
+_LACK_ROOM: Final = (Cause.FULL, Cause.FRAGMENTED, Cause.OVERTAKEN)
+_NEED_CAPACITY: Final = (*_LACK_ROOM, Cause.UNAVAILABLE, Cause.CONSTRAINTS, Cause.EXCLUDED, Cause.TOPOLOGY)
+_OF_AUTOSCALER: Final = (Cause.SCALE_UP_DELAY, Cause.SCALE_UP_LIMIT, Cause.LAUNCH_FAILED, Cause.PRIORITY_CUTOFF)
 # The causes that a new node can remove.
-_NEED_NODES: Final = (*_NEED_CAPACITY, Cause.NO_MATCHING_NODE, Cause.TOO_LARGE)
+_NEED_NODES: Final = (*_NEED_CAPACITY, *_OF_AUTOSCALER, Cause.NO_MATCHING_NODE, Cause.TOO_LARGE)
 
 
 def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding:
     """Like `Diagnosis.find`, with a fuller detail."""
-    cause, detail = diagnosis.find(pod, at_ns, end_ns)
-    sentences = [detail]
-    if cause is Cause.QUOTA:
-        sentences.append(diagnosis.run.kueue_outcomes.describe(diagnosis.job_of(pod), at_ns))
+    finding = diagnosis.find(pod, at_ns, end_ns)
+    cause, job = finding.cause, diagnosis.job_of(pod)
+    sentences = [finding.detail, second_obstacle(finding)]
+    if diagnosis.queue is not None and cause is not Cause.DEPENDENCY and diagnosis.queue.lacks_quota(job):
+        sentences.insert(1, diagnosis.run.kueue_outcomes.describe(job, at_ns))
+        return finding._replace(detail=" ".join(filter(None, sentences)))
     if cause in _NEED_NODES:
         fit = diagnosis.fit(pod)
         sentences += _outages(diagnosis, fit) if cause in _NEED_CAPACITY and len(fit.unavailable) else []
-        sentences += _holders(diagnosis, fit) if cause in (Cause.FULL, Cause.FRAGMENTED) else []
+        sentences += _holders(diagnosis, fit) if cause in _LACK_ROOM else []
         sentences += _filter_message(fit)
         sentences += autoscaler_message(diagnosis, pod, cause)
         sentences += _booting_nodes(diagnosis)
-    if cause in (Cause.FULL, Cause.FRAGMENTED, Cause.QUEUE_ORDER, Cause.RESERVATION):
+    if cause in (*_LACK_ROOM, Cause.QUEUE_ORDER, Cause.RESERVATION):
         sentences += _position(diagnosis, pod)
-    return Finding(cause, " ".join(filter(None, sentences)))
+    return finding._replace(detail=" ".join(filter(None, sentences)))
+
+
+def second_obstacle(finding: Finding, *, with_detail: bool = True) -> str:
+    """Describe the obstacle that held along with the main one; "" if there was none."""
+    also = finding.also
+    if also is None:
+        return ""
+    # The cluster as a whole need not be full.
+    is_of_nodes = also.cause in (Cause.FULL, Cause.FRAGMENTED)
+    clause = f"the nodes that it could use were {also.cause}" if is_of_nodes else MEANINGS[also.cause]
+    return f"At the same time, {clause}. {also.detail if with_detail else ''}".rstrip()
 
 
 def _filter_message(fit: Fit) -> list[str]:
@@ -77,8 +92,7 @@ def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
 def _holders(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     """Name the largest holders of the scarcest resource, and give the total that pending pods requested of it."""
     state = diagnosis.state
-    scarcity = state.pod_request[fit.demand.pods[0]] / np.maximum(fit.free[:, fit.matching].max(axis=1), 1e-9)
-    resource = int(fit.lacking[0] if len(fit.lacking) else scarcity.argmax())
+    resource = fit.scarcest
     name = state.schema.names[resource]
     pods = np.flatnonzero(state.pod_node >= 0)
     pods = pods[fit.matching[state.pod_node[pods]]]
@@ -113,7 +127,7 @@ def _holder_names(diagnosis: Diagnosis, pods: Ints) -> npt.NDArray[np.object_]:
 def autoscaler_message(diagnosis: Diagnosis, pod: int, cause: Cause) -> list[str]:
     """Quote the node autoscaler's latest message about a pod that needs a node, at the time of the state."""
     run, now_ns = diagnosis.run, diagnosis.state.now_ns
-    if cause not in _NEED_NODES or not run.world.has_node_autoscaler:
+    if cause not in _NEED_NODES or cause is Cause.SCALE_UP_DELAY or not run.world.has_node_autoscaler:
         return []
     events = run.frames.events
     names = diagnosis.state.pod_names.take(diagnosis.fit(pod).demand.pods).to_array()

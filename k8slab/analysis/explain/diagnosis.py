@@ -3,34 +3,43 @@
 from __future__ import annotations
 
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from k8slab.analysis.explain.admission import PastAdmission
+from k8slab.analysis.explain.backlog import PastBacklogs
 from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.filters import PastFilters
 from k8slab.analysis.explain.fit import Demand, Fit, listed
 from k8slab.analysis.explain.job_queue import PastQueue
+from k8slab.analysis.explain.obstacles import Obstacles
+from k8slab.analysis.explain.scale_ups import PastScaleUps
 from k8slab.analysis.explain.stays import Spans, pod_spans
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS
 from k8slab.errors import PluginError
 from k8slab.state.past import NotRecorded, PastState
-from k8slab.units import counted, format_duration
+from k8slab.units import format_duration
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from k8slab.analysis.runtime.record import RunRecord
-    from k8slab.simulation.node_autoscaling.cloud import Lease
+
+# The obstacles that are worth naming beside the node autoscaler, because their removal would make a new node needless.
+_AVOIDABLE: Final = (Cause.UNAVAILABLE, Cause.EXCLUDED, Cause.TOPOLOGY, Cause.CONSTRAINTS)
 
 
 class Diagnosis:
     """The past of one run. Questions are cheapest in order of time.
 
-    state : moves to the time of each question
-    queue : None if the run has no job scheduler
+    state  : moves to the time of each question
+    queue  : None if the run has no job scheduler
+    checks : the results of `default_checks`, by kind
     """
 
     def __init__(self, run: RunRecord) -> None:
@@ -39,11 +48,33 @@ class Diagnosis:
         self.filters = PastFilters(self.state, run.world.policy)
         scheduler = run.world.scheduler
         self.queue = PastQueue(run, scheduler, self.filters) if isinstance(scheduler, JobScheduler) else None
+        self.checks: dict[str, pd.DataFrame] = {}
 
     @cached_property
     def spans(self) -> Spans:
         """All waits and stays."""
         return pod_spans(self.run)
+
+    @cached_property
+    def backlogs(self) -> PastBacklogs:
+        """The pods that wait at the time of `state`."""
+        return PastBacklogs(self.run, self.filters, self.spans, self._are_held)
+
+    def _are_held(self, pods: Ints) -> Mask:
+        if self.queue is None or self.run.world.parts.kueue is None:
+            return np.zeros(len(pods), dtype=np.bool_)
+        jobs, job_of_pod = np.unique(self.queue.job_of[pods], return_inverse=True)
+        return np.array([self.queue.lacks_quota(job) for job in jobs.tolist()], dtype=np.bool_)[job_of_pod]
+
+    @cached_property
+    def _scale_ups(self) -> PastScaleUps | None:
+        cloud = self.run.world.parts.cloud
+        return None if cloud is None else PastScaleUps(self, cloud)
+
+    @cached_property
+    def _admission(self) -> PastAdmission:
+        assert self.run.world.parts.kueue is not None
+        return PastAdmission(self, self.run.world.parts.kueue)
 
     @cached_property
     def change_ns(self) -> Ints:
@@ -53,8 +84,8 @@ class Diagnosis:
         others = [0]
         if parts.kueue is not None:
             others += [event.time_ns for event in parts.kueue.kueue.log]
-        if parts.cloud is not None:
-            others += [lease.launched_ns for lease in parts.cloud.leases]
+        if self._scale_ups is not None:
+            others += self._scale_ups.change_ns
         if parts.store is not None:
             others += parts.store.asked_ns
         return np.union1d(journal["time_ns"][matters[journal["verb"]]], others)
@@ -67,6 +98,14 @@ class Diagnosis:
         """Return a number for each pod that is equal for the pods of one job."""
         jobs = np.full(len(pods), -1) if self.queue is None else self.queue.job_of[pods]
         return np.where(jobs < 0, -1 - pods, jobs)
+
+    def unit_names(self, pods: Ints) -> list[str]:
+        """Return the distinct names of the jobs of some pods, and of those pods that are in no job."""
+        names = self.state.pod_names.take(pods).to_array()
+        if self.queue is not None:
+            jobs = self.queue.job_of[pods]
+            names[jobs >= 0] = self.run.frames.job_outcomes.names(jobs[jobs >= 0])
+        return list(dict.fromkeys(names))
 
     def fit(self, pod: int) -> Fit:
         """Return the fit of a pending pod, or of its gang, at the time of `state`."""
@@ -97,7 +136,7 @@ class Diagnosis:
                 return Finding(Cause.DEPENDENCY, f"It depends on {parents}.")
             return Finding(Cause.UNKNOWN, "It had no pod that the scheduler could try.")
         if self.queue is not None and self.queue.lacks_quota(self.job_of(pod)):
-            return Finding(Cause.QUOTA, "")
+            return self._admission.find(self.job_of(pod), demand._replace(needed=min(demand.needed, len(demand.pods))))
         if len(demand.pods) < demand.needed:
             return Finding(Cause.GANG, f"It needs {demand.needed:,} pods, and had {len(demand.pods):,} pending.")
         return None
@@ -106,13 +145,31 @@ class Diagnosis:
         if fit.gate:
             return Finding(Cause.GATE, f"The scheduler reports: {fit.gate}.")
         if not fit.fits:
-            expected = self._victims(pod) or self._booting(pod, end_ns)
-            return expected or fit.why_not(self._capacity(), self._recovered_nodes(pod, end_ns))
+            return self._victims(pod) or self._why_not(pod, fit, end_ns)
         held = None
         if self.queue is not None and (job := self.job_of(pod)) >= 0:
+            if topology := self.queue.lacking_room(job, fit):
+                return Obstacles(self, fit).unless_full(topology)
             held = self.queue.why_held(job)
         unknown = Finding(Cause.UNKNOWN, "It passed all filters, and no check shows why it did not start.")
         return held or self._commit() or unknown
+
+    def _why_not(self, pod: int, fit: Fit, end_ns: int) -> Finding:
+        """Say why pods fit no node. If a node group could run them, the lack of room is due to its autoscaler."""
+        obstacle = Obstacles(self, fit).find(self._recovered_nodes(pod, end_ns))
+        scale_ups = self._scale_ups
+        if scale_ups is None:
+            return obstacle
+        awaited = scale_ups.booting_nodes(self._fresh_final_nodes(pod, end_ns))
+        if awaited is None and obstacle.cause is Cause.RESERVATION:
+            return obstacle
+        scale_up = awaited or scale_ups.find(fit, end_ns)
+        if scale_up is None:
+            return obstacle
+        # Nodes that are down still count against the limits.
+        if obstacle.cause is Cause.UNAVAILABLE and scale_up.cause is Cause.SCALE_UP_LIMIT:
+            return obstacle.along_with(scale_up)
+        return scale_up.along_with(obstacle) if obstacle.cause in _AVOIDABLE else scale_up
 
     def _victims(self, pod: int) -> Finding | None:
         state = self.state
@@ -140,28 +197,10 @@ class Diagnosis:
         changed = events.node[step][events.pod[step] < 0]
         return np.intersect1d(changed, self._final_nodes(pod, end_ns)) if len(changed) else changed
 
-    def _booting(self, pod: int, end_ns: int) -> Finding | None:
-        if not self._leases:
-            return None
+    def _fresh_final_nodes(self, pod: int, end_ns: int) -> Ints:
+        """Return the final nodes that no pod had left before. Otherwise the binding may be due to that instead."""
         nodes = self._final_nodes(pod, end_ns)
-        # After the first pod has left a node, a binding may be due to that instead.
-        nodes = nodes[end_ns < self._first_release_ns[nodes]]
-        leases = (self._leases[node] for node in nodes.tolist() if node in self._leases)
-        booting = [lease for lease in leases if lease.launched_ns <= self.state.now_ns < lease.joined_ns]
-        if not booting:
-            return None
-        last = max(booting, key=lambda lease: lease.joined_ns)
-        others = f" It also needed {counted(len(booting) - 1, 'other booting node')}." if booting[1:] else ""
-        return Finding(
-            Cause.BOOTING,
-            f"Node {self.state.node_name(last.node_row)} was launched at {format_duration(last.launched_ns)}, and took "
-            f"{format_duration(last.joined_ns - last.launched_ns)} to join.{others}",
-        )
-
-    @cached_property
-    def _leases(self) -> dict[int, Lease]:
-        cloud = self.run.world.parts.cloud
-        return {} if cloud is None else {lease.node_row: lease for lease in cloud.leases}
+        return nodes[end_ns < self._first_release_ns[nodes]]
 
     @cached_property
     def _first_release_ns(self) -> Ints:
@@ -190,16 +229,50 @@ class Diagnosis:
         own = np.array(store.controller, dtype=object) == self.run.world.scheduler.name
         return np.array([store.asked_ns, store.committed_ns], dtype=np.int64)[:, own]
 
-    def _capacity(self) -> Ints:
+    def capacity(self) -> Ints:
         """Return int64[R, N]: what would be free on each node with only its DaemonSet pods."""
         state = self.state
         pods = self._daemon_pods[state.pod_node[self._daemon_pods] >= 0]
         capacity = state.allocatable - state.foreign
-        np.subtract.at(capacity.T, state.pod_node[pods], state.pod_request[pods])
+        if len(pods):
+            np.subtract.at(capacity.T, state.pod_node[pods], state.pod_request[pods])
         return np.asarray(np.maximum(capacity, 0))
+
+    def is_pinned(self, pod: int) -> bool:
+        """Return whether a pod is meant for one node, as that of a DaemonSet is."""
+        return bool(self._is_daemon[pod] or self.state.pod_columns(np.array([pod])).spec(0).node_name)
+
+    def movable_pods(self, nodes: Mask) -> Ints:
+        """Return the pods on some nodes, apart from those of DaemonSets."""
+        pods = np.flatnonzero(self.state.pod_node >= 0)
+        return np.asarray(pods[nodes[self.state.pod_node[pods]] & ~self._is_daemon[pods]])
+
+    def overtakers(self, pod: int, nodes: Mask) -> Ints:
+        """Return the pods on some nodes that arrived after a pending pod, and were preferred to it during its wait."""
+        state, arrived_ns = self.state, self.run.history.arrived_ns
+        job = self.job_of(pod)
+        queue = self.queue if job >= 0 else None
+        is_first = state.pod_priority[pod] == self._top_priority if queue is None else queue.is_by_arrival
+        if is_first:
+            return np.zeros(0, dtype=np.int64)
+        pods = self.movable_pods(nodes)
+        pods = pods[
+            (arrived_ns[pods] > arrived_ns[pod]) & (state.pod_started[pods] >= self.backlogs.wait_start_ns(pod))
+        ]
+        if queue is None:
+            return np.asarray(pods[state.pod_priority[pods] > state.pod_priority[pod]])
+        return queue.preferred_to(job, pods)
+
+    @cached_property
+    def _top_priority(self) -> int:
+        return int(self.state.pod_priority.max())
 
     @cached_property
     def _daemon_pods(self) -> Ints:
+        return np.flatnonzero(self._is_daemon)
+
+    @cached_property
+    def _is_daemon(self) -> Mask:
         workloads = self.run.world.workloads
         is_daemon = [workloads.spec(owner).kind == "DaemonSet" for owner in range(len(workloads.names))]
-        return np.flatnonzero(np.array([*is_daemon, False])[self.state.pod_owner])
+        return np.asarray(np.array([*is_daemon, False])[self.state.pod_owner])

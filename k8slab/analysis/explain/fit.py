@@ -1,22 +1,24 @@
-"""Whether a pod or a gang fit the nodes at an earlier time, and if not, why."""
+"""Whether a pod or a gang fit the nodes at an earlier time, and what the filters said."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
-from typing import Final, NamedTuple
+from itertools import compress
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.analysis.explain.causes import Cause, Finding
-from k8slab.analysis.explain.filters import DEVICE_FILTERS, PastFilters
+from k8slab.analysis.explain.filters import DEVICE_FILTERS, Exclusion, Kinds, PastFilters
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns
+from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.resources import CPU
 from k8slab.policies import Evaluation, plugins
+from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.units import counted, format_amount, joined
+from k8slab.units import format_amount, joined
 
 _NAMES_LISTED: Final = 3
 
@@ -41,26 +43,43 @@ class Fit:
 
     all_available   : assume that no node is down, cordoned or being removed, and that their terminating pods are gone
     with_nominated  : whether nominated pods reserve capacity
+    pods            : the columns of the pods, if these are to differ from those in the state
     """
 
     def __init__(
-        self, filters: PastFilters, demand: Demand, *, all_available: bool = False, with_nominated: bool = True
+        self,
+        filters: PastFilters,
+        demand: Demand,
+        *,
+        all_available: bool = False,
+        with_nominated: bool = True,
+        pods: PodColumns | None = None,
     ) -> None:
         self.demand = demand
         self._filters = filters
         self._state = filters.state
         self._all_available = all_available
         self._with_nominated = with_nominated
-        self._pods = self._state.pod_columns(demand.pods)
+        self._edited = pods
+        self._pods = self._state.pod_columns(demand.pods) if pods is None else pods
+        self._kinds = filters.kinds(self._pods) if pods is None else _edited_kinds(filters, pods)
         self._profile = filters.policy.for_pod(self._pods, 0)
         self._domain = self._domains()
-        self.matching: Mask = filters.matching(self._pods, all_available=all_available) & (self._domain >= 0)
+        self.matching = self._matching(all_available=all_available)
         self.free = filters.free(self._pods)
         self._gone = filters.stuck_pods() if all_available else np.zeros(0, dtype=np.int64)
-        np.add.at(self.free.T, self._state.pod_node[self._gone], self._state.pod_request[self._gone])
+        if len(self._gone):
+            np.add.at(self.free.T, self._state.pod_node[self._gone], self._state.pod_request[self._gone])
         requests = self._pods.requests * filters.is_checked
         self._smallest = requests.min(axis=0)
         self._total = np.sort(requests, axis=0)[: demand.needed].sum(axis=0)
+
+    def variant(self, *, demand: Demand | None = None, **assumptions: Any) -> Fit:
+        """Return the fit of the same pods under other assumptions."""
+        return Fit(self._filters, demand or self.demand, pods=self._edited, **assumptions)
+
+    def _matching(self, *, all_available: bool) -> Mask:
+        return self._filters.matching(self._pods, self._kinds, all_available=all_available) & (self._domain >= 0)
 
     def _domains(self) -> Ints:
         """Return int64[N]: the topology domain of each node, or -1 if the pods cannot use it."""
@@ -93,24 +112,46 @@ class Fit:
         return self._profile.evaluate_snapshot(self._snapshot(), 0)
 
     @property
+    def nominated(self) -> PlacedPods | None:
+        """The nominated pods that reserve capacity."""
+        return self._nodes.nominated
+
+    @cached_property
     def has_room(self) -> Mask:
         """bool[N]: the matching nodes whose free amounts suffice for one of the pods."""
-        return np.asarray(self.matching & (self.free >= self._smallest[:, None]).all(axis=0))
+        return self.with_room(self.free)
 
-    def domains_with_room(self, free: Ints) -> Ints:
-        """Return the domains whose matching nodes may hold the pods, judging only by free amounts, int64[R, N]."""
-        free, domain = free[:, self.matching], self._domain[self.matching]
+    def with_room(self, free: Ints, nodes: Mask | None = None) -> Mask:
+        """Return those of some nodes, by default the matching ones, whose amounts suffice for one of the pods."""
+        nodes = self.matching if nodes is None else nodes & (self._domain >= 0)
+        return np.asarray(nodes & (free >= self._smallest[:, None]).all(axis=0))
+
+    def domains_with_room(self, free: Ints, nodes: Mask | None = None) -> Ints:
+        """Return the domains in which some nodes, by default the matching ones, may hold the pods.
+
+        It judges only by the free amounts, int64[R, N].
+        """
+        nodes = self.matching if nodes is None else nodes
+        free, domain = free[:, nodes], self._domain[nodes]
+        if (free.sum(axis=1) < self._total).any():
+            return domain[:0]
         requested = self._smallest > 0
         slots = (free[requested] // self._smallest[requested, None]).min(axis=0, initial=self.demand.needed)
         enough = np.bincount(domain, slots) >= self.demand.needed
-        for amounts, total in zip(free, self._total, strict=True):
-            enough &= np.bincount(domain, amounts) >= total
-        return np.flatnonzero(enough)
+        if self.demand.topology_key:
+            for amounts, total in zip(free, self._total, strict=True):
+                enough &= np.bincount(domain, amounts) >= total
+        return enough.nonzero()[0]
 
     @cached_property
     def depends_on_amounts(self) -> bool:
         """Whether `domains_with_room` is exact, apart from nominated pods."""
-        return self._filters.depend_on_amounts(self._pods)
+        return self._filters.depend_on_amounts(self._pods, self._kinds)
+
+    @cached_property
+    def has_constraints(self) -> bool:
+        """Whether a filter may reject a matching node for another reason than its free amounts and devices."""
+        return not (self._filters.by_amount and self._state.plain(self.demand.pods).all())
 
     @cached_property
     def fits(self) -> bool:
@@ -138,58 +179,55 @@ class Fit:
     @cached_property
     def unavailable(self) -> Ints:
         """The nodes that would match if they were not down, cordoned or being removed."""
-        matching = self._filters.matching(self._pods, all_available=True) & (self._domain >= 0)
-        return np.flatnonzero(matching & ~self.matching)
+        return (self._matching(all_available=True) & ~self.matching).nonzero()[0]
 
-    def why_not(self, capacity: Ints, recovered: Ints) -> Finding:
-        """Say why the pods do not fit.
+    def exclusions(self, nodes: Mask) -> list[Exclusion]:
+        """Say which taints and selectors keep the pods off some nodes."""
+        return self._filters.exclusions(self._pods, self._kinds, nodes)
 
-        capacity  : int64[R, N]  what is free on a node with only its DaemonSet pods
-        recovered : the nodes that end the wait in the time step in which their state or taints change
-        """
-        available = Fit(self._filters, self.demand, all_available=True) if len(self.unavailable) else self
-        if not available.matching.any():
-            return Finding(Cause.NO_MATCHING_NODE, "" if self._state.node_alive.any() else "The cluster had no nodes.")
-        if not len(available.domains_with_room(capacity)):
-            return Finding(Cause.TOO_LARGE, available._shortage(capacity, "for pods"))
-        if not len(self.domains_with_room(capacity)):
-            return Finding(Cause.UNAVAILABLE, "The available nodes could not hold it, even if they were empty.")
-        finding = self._why_not_on_available()
-        if available is self:
-            return finding
-        lacks_room = finding.cause in (Cause.FULL, Cause.FRAGMENTED)
-        detail = f"The available nodes were {finding.cause}. {finding.detail}" if lacks_room else finding.detail
-        if len(awaited := np.intersect1d(recovered, self.unavailable)):
-            names = listed(map(self._state.node_name, awaited.tolist()))
-            return Finding(Cause.UNAVAILABLE, f"{detail} It started as soon as {names} became available.")
-        if (not lacks_room or available._holds_backlog(self.unavailable)) and available.fits:
-            return Finding(Cause.UNAVAILABLE, f"{detail} It would have fit with the unavailable nodes.")
-        return finding
+    def constraint_rejections(self) -> dict[str, Mask]:
+        """Return the nodes that each filter rejects, apart from the static filters and those for amounts."""
+        filters = self._profile.filters
+        by_amount = (plugins.NodeResourcesFit, *DEVICE_FILTERS)
+        names = {item.name for item in filters if not (is_static(item) or isinstance(item, by_amount))}
+        rejections = [(filters[index].name, rejection.nodes) for index, rejection in self.evaluation.rejections]
+        if (prefilter := self.evaluation.prefilter) is not None:
+            rejections.insert(0, (prefilter.plugin, prefilter.outside))
+        rejected: dict[str, Mask] = {}
+        for name, nodes in rejections:
+            if name in names:
+                rejected[name] = rejected[name] | nodes if name in rejected else nodes
+        return rejected
 
-    def _holds_backlog(self, nodes: Ints) -> bool:
-        """Return whether enough is free for all pending pods that are small enough for one of some nodes.
+    def on_templates(self, templates: tuple[NodeTemplate, ...]) -> Mask:
+        """Return bool[G]: the templates whose new nodes could run the largest pod."""
+        available = np.array([template.available for template in templates])
+        suitable = (self._pods.requests[0] * self._filters.is_checked <= available).all(axis=1)
+        suitable &= self._filters.on_templates(self._pods, self._kinds, templates)
+        if key := self.demand.topology_key:
+            peer = self.demand.peer_node
+            values = [template.labels.get(key) for template in templates]
+            wanted = self._state.node_labels(peer).get(key) if peer >= 0 else None
+            suitable &= np.array([value is not None and wanted in (None, value) for value in values])
+        if self.has_constraints and suitable.any():
+            nodes = with_templates(self._nodes, list(compress(templates, suitable)))
+            evaluation = self._profile.evaluate_snapshot(self._filters.policy.snapshot(nodes, self._pods), 0)
+            suitable[suitable] = evaluation.feasible[self._state.node_count :]
+        return np.asarray(suitable)
 
-        Otherwise one cordoned node would be blamed for every wait in an overloaded cluster.
-        """
-        requests = self._state.pod_request[self._state.pending_rows()] * self._filters.is_checked
-        backlog = requests[(requests <= self.free[:, nodes].max(axis=1)).all(axis=1)].sum(axis=0)
-        return bool((backlog <= self.free[:, self.matching].sum(axis=1)).all())
-
-    def _why_not_on_available(self) -> Finding:
-        if not len(self.domains_with_room(self.free)):
-            return Finding(Cause.FULL if len(self.lacking) else Cause.FRAGMENTED, self._shortage(self.free, "free"))
-        nominated = self._nodes.nominated
-        if nominated is not None and Fit(self._filters, self.demand, with_nominated=False).fits:
-            names = listed(nominated.pods.names.to_array())
-            return Finding(Cause.RESERVATION, f"It would have fit without the nominated pods ({names}).")
-        return self._rejection()
-
-    @property
+    @cached_property
     def lacking(self) -> Ints:
         """The resources of which the matching nodes together have too little free."""
         return np.flatnonzero(self.free[:, self.matching].sum(axis=1) < self._total)
 
-    def _shortage(self, free: Ints, adjective: str) -> str:
+    @cached_property
+    def scarcest(self) -> int:
+        """The first lacking resource, or else that with the largest request for the most that one node has free."""
+        if len(self.lacking):
+            return int(self.lacking[0])
+        return int((self._smallest / np.maximum(self.free[:, self.matching].max(axis=1, initial=0), 1e-9)).argmax())
+
+    def shortage(self, free: Ints, adjective: str) -> str:
         """Compare the request with the amounts, int64[R, N], that do not hold it."""
         free = free[:, self.matching]
         too_little = free.sum(axis=1) < self._total
@@ -216,25 +254,10 @@ class Fit:
             return f"{start}, but no node had enough of each."
         return f"{start}, but not in pieces that hold so many of its pods{domain}."
 
-    def _rejection(self) -> Finding:
-        """Name the filters that rejected the nodes on which the amounts suffice."""
-        has_room = self.has_room
-        indices = np.unique(self.evaluation.rejected_by[has_room])
-        filters = [self._profile.filters[index] for index in indices[indices >= 0]]
-        filters = [item for item in filters if not isinstance(item, plugins.NodeResourcesFit)]
-        if filters and all(isinstance(item, DEVICE_FILTERS) for item in filters):
-            return Finding(Cause.FRAGMENTED, "Some nodes had enough free GPU capacity, but on devices in partial use.")
-        if filters:
-            names = joined(item.name for item in filters)
-            return Finding(Cause.CONSTRAINTS, f"{names} rejected the {counted(int(has_room.sum()), 'node')} with room.")
-        if len(self._pods) == 1:
-            prefilter = self.evaluation.prefilter
-            detail = "" if prefilter is None else f"{prefilter.plugin} rejected it: {prefilter.message}."
-            return Finding(Cause.CONSTRAINTS, detail)
-        cause = Cause.FRAGMENTED if self._state.plain(self.demand.pods).all() else Cause.CONSTRAINTS
-        return Finding(
-            cause, f"Enough was free in total, but fewer than {self.demand.needed:,} of its pods fit at once."
-        )
+
+def _edited_kinds(filters: PastFilters, pods: PodColumns) -> Kinds:
+    """Return kinds whose keys hold values, since the codes of edited pods are not those of the state."""
+    return {(pods.tolerations[at], pods.specs[at], *key): at for key, at in filters.kinds(pods).items()}
 
 
 def amount_text(resource: str, amount: int) -> str:

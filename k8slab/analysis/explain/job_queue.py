@@ -11,6 +11,7 @@ from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.filters import PastFilters
 from k8slab.analysis.explain.fit import Demand, Fit
 from k8slab.application.jobs.capacity import share_capacity
+from k8slab.application.jobs.queue_policy import submit_time
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.jobs.selection import SelectingQueue
@@ -64,19 +65,41 @@ class PastQueue:
         jobs = np.unique(self.job_of[self._state.pending_rows()])
         return self._table.by_submission(jobs[jobs >= 0])
 
-    def jobs_before(self, job: int) -> Ints | None:
-        """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""
-        state = self._state
-        table = self._table
-        jobs = self._waiting_jobs()
-        inputs = OrderInputs(table, state.now_ns, self._shares)
+    def _in_order(self, jobs: Ints) -> Ints | None:
+        """Sort jobs, given in order of submission, as the queue would. Return None if that reads lost progress."""
+        if self._queue.order is submit_time:
+            return jobs
+        inputs = OrderInputs(self._table, self._state.now_ns, self._shares)
         if self._run.world.parts.progress is not None and self._any_has_run(jobs):
             inputs.progress = _NoProgress()  # type: ignore[assignment]
         try:
-            jobs = jobs[sort_positions(self._queue.order, inputs, jobs)]
+            return np.asarray(jobs[sort_positions(self._queue.order, inputs, jobs)])
         except PluginError:
             return None
-        jobs = jobs[np.argsort(state.pod_nominated[table.leaders(jobs)] < 0, kind="stable")]
+
+    @property
+    def is_by_arrival(self) -> bool:
+        """Whether the queue never prefers a later job."""
+        return self._queue.order is submit_time and not self._decides_freely
+
+    @property
+    def _decides_freely(self) -> bool:
+        return self._queue.allocate is not None or isinstance(self._queue, SelectingQueue)
+
+    def preferred_to(self, job: int, pods: Ints) -> Ints:
+        """Return those of some bound pods whose jobs precede a job in the order; all if that is unknown."""
+        pods = pods[(self.job_of[pods] >= 0) & (self.job_of[pods] != job)]
+        if not len(pods) or self._decides_freely:
+            return pods
+        jobs = self._in_order(self._table.by_submission(np.unique(np.append(self.job_of[pods], job))))
+        return pods if jobs is None else pods[np.isin(self.job_of[pods], jobs[: np.argmax(jobs == job)])]
+
+    def jobs_before(self, job: int) -> Ints | None:
+        """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""
+        jobs = self._in_order(self._waiting_jobs())
+        if jobs is None:
+            return None
+        jobs = jobs[np.argsort(self._state.pod_nominated[self._table.leaders(jobs)] < 0, kind="stable")]
         jobs = jobs[: np.argmax(jobs == job)]
         if self._run.world.parts.kueue is None:
             return jobs
@@ -97,9 +120,11 @@ class PastQueue:
 
     def why_held(self, job: int) -> Finding | None:
         """Say why a job that fits did not start, or return None if the queue gives no reason."""
+        finding = self._why_held(job)
+        return finding and finding._replace(subject=self._queue.name, setting="queue")
+
+    def _why_held(self, job: int) -> Finding | None:
         queue = self._queue
-        if room := self._lacking_room(job):
-            return Finding(Cause.FRAGMENTED, f"The topology of queue {queue.name} had {room}.")
         if queue.allocate is not None:
             when = "last call" if queue.every is None else f"last round, which it holds every {queue.every}"
             return Finding(Cause.QUEUE_ORDER, f"Queue {queue.name} had not allocated these pods in its {when}.")
@@ -117,21 +142,22 @@ class PastQueue:
                 return self._behind_unknown(head) if before is None else self._behind(job, head, fit)
         return None
 
-    def _lacking_room(self, job: int) -> str:
-        """Return what the queue's topology had room for if that was too little, or "". It knows paths and slices."""
+    def lacking_room(self, job: int, fit: Fit) -> Finding | None:
+        """Say what the queue's topology, which knows paths and slices, had room for if that was too little."""
         placer = self._scheduler.parts.topology
         if placer is None or job in placer.declined:
-            return ""
-        demand = self.demand(job)
+            return None
+        demand = fit.demand
         request = placer.requests[job]
         if request.why_invalid(demand.needed):
-            return ""
-        fit = Fit(self._filters, demand)
+            return None
         levels = self._scheduler.parts.model.levels
         tree = DomainTree(levels, self._filters.nodes(all_available=False).labels, self._state.node_count)
         pods = fitting_pods(fit.free.T, self._state.pod_request[demand.pods].min(axis=0)) * fit.matching
         found = place(tree, request, demand.needed, pods[tree.nodes])
-        return found if isinstance(found, str) else ""
+        if not isinstance(found, str):
+            return None
+        return Finding(Cause.TOPOLOGY, f"The topology of queue {self._queue.name} had {found}.", demand.topology_key)
 
     def _behind_unknown(self, blocked: int) -> Finding | None:
         """Without the order, the queue is the cause by exclusion, unless a store can delay the scheduler too."""

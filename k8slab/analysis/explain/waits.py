@@ -106,11 +106,43 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
 
 
 def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame) -> pd.DataFrame:
-    """Return the result of `moments` in order of time, with the column `cause`."""
+    """Return the result of `moments` in order of time, with the fields of each `Finding` apart from its detail.
+
+    The columns `cause` and `also` hold the values of causes. `also` is "" without a second obstacle.
+    """
     chosen = chosen.sort_values("at_ns", kind="stable", ignore_index=True)
     questions = list(map(tuple, chosen[["pod", "at_ns", "end_ns"]].to_numpy().tolist()))
-    causes = {question: diagnosis.find(*question).cause.value for question in dict.fromkeys(questions)}
-    return chosen.assign(cause=np.array([causes[question] for question in questions], dtype=object))
+    answers = {question: diagnosis.find(*question) for question in dict.fromkeys(questions)}
+    findings = [answers[question] for question in questions]
+    columns = {
+        "cause": [item.cause.value for item in findings],
+        "subject": [item.subject for item in findings],
+        "setting": [item.setting for item in findings],
+        "also": ["" if item.also is None else item.also.cause.value for item in findings],
+    }
+    return chosen.assign(**{name: np.array(values, dtype=object) for name, values in columns.items()})
+
+
+def default_checks(diagnosis: Diagnosis, kind: str) -> pd.DataFrame:
+    """Return the result of `with_causes` for all waits and the default samples. It is cached, so do not change it."""
+    if kind not in diagnosis.checks:
+        chosen = moments(diagnosis, waits_of(diagnosis, kind), default_samples(diagnosis))
+        diagnosis.checks[kind] = with_causes(diagnosis, chosen)
+    return diagnosis.checks[kind]
+
+
+def bottlenecks_frame(checked: pd.DataFrame) -> pd.DataFrame:
+    """Sum the result of `with_causes` by cause, subject, setting and second cause, largest first.
+
+    Each row has `wait_s`, `wait_percent`, and the `pod`, `at_ns` and `end_ns` of a typical moment.
+    """
+    keys, total_ns = ["cause", "subject", "setting", "also"], checked["weight_ns"].sum()
+    rows = [
+        (*key, part["weight_ns"].sum() / SECOND_NS, 100 * part["weight_ns"].sum() / total_ns, *_middle(part))
+        for key, part in checked.groupby(keys)
+    ]
+    frame = pd.DataFrame(rows, columns=[*keys, "wait_s", "wait_percent", "pod", "at_ns", "end_ns"])
+    return frame.sort_values("wait_s", ascending=False, kind="stable", ignore_index=True)
 
 
 def totals_frame(checked: pd.DataFrame) -> pd.DataFrame:
@@ -136,13 +168,21 @@ def totals_frame(checked: pd.DataFrame) -> pd.DataFrame:
 
 def causes_frame(diagnosis: Diagnosis, kind: str, samples: float | None = None) -> pd.DataFrame:
     """Split the total wait of all pods or jobs by cause (`run_wait_causes`)."""
-    chosen = moments(diagnosis, waits_of(diagnosis, kind), samples or default_samples(diagnosis))
-    return totals_frame(with_causes(diagnosis, chosen))
+    if samples is None:
+        return totals_frame(default_checks(diagnosis, kind))
+    return totals_frame(with_causes(diagnosis, moments(diagnosis, waits_of(diagnosis, kind), samples)))
 
 
 def typical_moment(checked: pd.DataFrame, cause: str) -> tuple[int, int, int]:
-    """Return the arguments of `describe` for the time by which half of the waiting for a cause had passed."""
+    """Return the arguments of `describe` for a cause, at a moment with its most frequent second obstacle or none."""
     rows = checked[checked["cause"] == cause]
+    if (rows["also"] != "").any():
+        rows = rows[rows["also"] == rows.groupby("also")["weight_ns"].sum().idxmax()]
+    return _middle(rows)
+
+
+def _middle(rows: pd.DataFrame) -> tuple[int, int, int]:
+    """Return the moment by which half of some waiting had passed."""
     passed = rows["weight_ns"].cumsum().to_numpy()
     pod, at_ns, end_ns = rows[["pod", "at_ns", "end_ns"]].to_numpy()[passed.searchsorted(passed[-1] / 2)].tolist()
     return pod, at_ns, end_ns
@@ -160,8 +200,8 @@ def longest_frame(diagnosis: Diagnosis, kind: str) -> pd.DataFrame:
         by_pod = with_causes(diagnosis, pd.concat(chosen)).groupby("pod")
         typical = [typical_moment(checked, totals_frame(checked)["cause"][0]) for _, checked in by_pod]
         for pod, at_ns, end_ns in sorted(typical, key=lambda moment: moment[1]):
-            cause, detail = describe(diagnosis, pod, at_ns, end_ns)
-            rows[pod] = cause.value, f"At {format_duration(at_ns)}: {detail}"
+            finding = describe(diagnosis, pod, at_ns, end_ns)
+            rows[pod] = finding.cause.value, f"At {format_duration(at_ns)}: {finding.detail}"
     outcomes = diagnosis.run.frames.job_outcomes
     names = diagnosis.state.pod_names.take(pods).to_array()
     if kind == "job":

@@ -15,7 +15,7 @@ import pandas as pd
 from k8slab.analysis.frames.column import Column
 from k8slab.analysis.frames.kueue import KUEUE
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.kueue.explanation import flavor_text, state_at, why_pending
+from k8slab.domain.kueue.explanation import PastScheduler, flavor_text, why_pending
 from k8slab.domain.kueue.pods_ready import DEACTIVATED, TIMEOUT_REASONS
 from k8slab.domain.kueue.preemption import REASONS
 from k8slab.domain.kueue.scheduler import CYCLE_REPEATS, NODE_FAILURES, Event, EventKind
@@ -106,6 +106,10 @@ class KueueOutcomes:
     def names(self) -> list[str]:
         """The name of each job of the job table."""
         return list(self._jobs.names(np.arange(self._jobs.table.count)))
+
+    @cached_property
+    def _past(self) -> PastScheduler:
+        return PastScheduler(self._kueue)
 
     def _placements(self) -> dict[int, _Placements]:
         placements: dict[int, _Placements] = defaultdict(_Placements)
@@ -265,8 +269,8 @@ class KueueOutcomes:
             return f"is deactivated {span}, {timed_out}, and it had reached backoffLimitCount."
         if cause.reason in TIMEOUT_REASONS:
             return f"waits to be requeued {span}. Kueue evicted it {timed_out}."
-        past, workloads = state_at(self._kueue, at_ns)
-        reason = why_pending(past, workloads[cause.workload.number], self.names)
+        self._past.seek(at_ns)
+        reason = why_pending(self._past.scheduler, self._past.workloads[cause.workload.number], self.names)
         after = {EventKind.EVICT: " after a preemption", EventKind.REQUEUE: " after a timeout"}.get(cause.kind, "")
         if cause.reason == NODE_FAILURES:
             after = " after the loss of a node"

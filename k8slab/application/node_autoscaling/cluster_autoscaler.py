@@ -15,6 +15,7 @@ import numpy as np
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot, PendingPlacement
+from k8slab.application.node_autoscaling.decision_log import Backoff, DecisionLog
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_deletion import DeletionTimes, NodeDeletion
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
@@ -112,6 +113,7 @@ class ClusterAutoscaler:
         self._unschedulable = unschedulable
         self._classifier = classifier
         self._backoff = GroupBackoff()
+        self.decisions = DecisionLog()
         trial_policy = filters_only(policy, scoring=config.scoring)
         self._feasibility = FeasibilityCache(
             trial_policy, state, [group.template for group in provider.groups], provider.group_of
@@ -299,6 +301,7 @@ class ClusterAutoscaler:
             remaining = 0 if failure.timed_out else self._requested.get(failure.group, 0) - failure.count
             self._requested[failure.group] = max(remaining, 0)
             until_ns = self._backoff.record_failure(group, now_ns)
+            self.decisions.backoffs.append(Backoff(failure.group, now_ns, until_ns))
             backoff_note = f"; backing off for {(until_ns - now_ns) / SECOND_NS:g} s"
             self._record("scale-up-failed", group, failure.count, 0, failure.reason + backoff_note, now_ns)
 

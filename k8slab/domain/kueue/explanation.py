@@ -2,35 +2,70 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple
 
 from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, grouped_requests
+from k8slab.domain.kueue.nodes import Misfit
 from k8slab.domain.kueue.quota import Flavors, PodSet, Queue, Workload
-from k8slab.domain.kueue.scheduler import EventKind, KueueScheduler
+from k8slab.domain.kueue.scheduler import Event, EventKind, KueueScheduler
 from k8slab.domain.kueue.topology import why_topology_excludes
 from k8slab.units import counted, format_amount, joined
 
 
-def state_at(scheduler: KueueScheduler, time_ns: int) -> tuple[KueueScheduler, dict[int, Workload]]:
-    """Return a scheduler with the usage after all events up to a time, and its unfinished workloads by number."""
-    past = KueueScheduler(scheduler.config)
-    for pod_sets, history in scheduler.misfits.items():
-        past.misfits[pod_sets] = [(since_ns, misfit) for since_ns, misfit in history if since_ns <= time_ns]
-    settings = scheduler.config.pods_ready
-    workloads: dict[int, Workload] = {}
-    evicted_ns: dict[int, int] = {}
-    for event in scheduler.log:
-        if event.time_ns > time_ns:
-            break
-        number = event.workload.number
+class _Attempt(NamedTuple):
+    """An entry of `KueueScheduler.misfits`."""
+
+    time_ns: int
+    pod_sets: tuple[PodSet, ...]
+    misfit: Misfit
+
+
+class PastScheduler:
+    """A scheduler with the usage of an earlier time, and its unfinished workloads by number.
+
+    `seek` is cheapest in order of time.
+    """
+
+    def __init__(self, final: KueueScheduler) -> None:
+        self._final = final
+        self._rewind()
+
+    def _rewind(self) -> None:
+        self.scheduler = KueueScheduler(self._final.config)
+        self.workloads: dict[int, Workload] = {}
+        self._evicted_ns: dict[int, int] = {}
+        self._events = deque(self._final.log)
+        misfits = [
+            _Attempt(at_ns, pod_sets, misfit)
+            for pod_sets, history in self._final.misfits.items()
+            for at_ns, misfit in history
+        ]
+        self._attempts = deque(sorted(misfits, key=lambda attempt: attempt.time_ns))
+        self._now_ns = 0
+
+    def seek(self, time_ns: int) -> None:
+        """Move to the end of the events of a time."""
+        if time_ns < self._now_ns:
+            self._rewind()
+        self._now_ns = time_ns
+        while self._events and self._events[0].time_ns <= time_ns:
+            self._apply(self._events.popleft())
+        while self._attempts and self._attempts[0].time_ns <= time_ns:
+            attempt = self._attempts.popleft()
+            self.scheduler.misfits.setdefault(attempt.pod_sets, []).append((attempt.time_ns, attempt.misfit))
+
+    def _apply(self, event: Event) -> None:
+        past, number = self.scheduler, event.workload.number
         if event.kind is EventKind.SUBMIT:
             queue = past.queues[event.workload.queue.name]
-            workloads[number] = replace(
+            self.workloads[number] = replace(
                 event.workload, queue=queue, usage=None, placement=None, is_evicting=False, resume=()
             )
-        workload = workloads[number]
+        workload = self.workloads[number]
         match event.kind:
             case EventKind.SUBMIT:
                 past.submit(workload, event.time_ns)
@@ -40,13 +75,23 @@ def state_at(scheduler: KueueScheduler, time_ns: int) -> tuple[KueueScheduler, d
                 workload.queue.preempt(workload)
             case EventKind.EVICT:
                 past.evict(workload, event.time_ns, event.reason)
-                evicted_ns[number] = event.time_ns
+                self._evicted_ns[number] = event.time_ns
             case EventKind.REQUEUE:
+                settings = past.config.pods_ready
                 by_eviction = settings is not None and settings.orders_by_eviction
-                past.requeue(workload, event.time_ns, evicted_ns[number] if by_eviction else workload.created_ns)
+                past.requeue(workload, event.time_ns, self._evicted_ns[number] if by_eviction else workload.created_ns)
             case EventKind.FINISH:
-                past.finish(workloads.pop(number), event.time_ns)
-    return past, workloads
+                past.finish(self.workloads.pop(number), event.time_ns)
+
+
+def has_no_usable_flavor(workload: Workload) -> bool:
+    """Return whether taints, node labels or topologies exclude all flavors that have quota for some request."""
+    queue = workload.queue
+    return any(
+        flavors and all(name in pod_set.unsuitable or why_topology_excludes(queue, pod_set, name) for name in flavors)
+        for pod_set in workload.pod_sets
+        for flavors, _ in grouped_requests(queue, pod_set)
+    )
 
 
 def flavor_text(flavors: Flavors | None) -> str:
@@ -64,7 +109,7 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
         sentences.append(f"It is behind job {names[head.number]} in ClusterQueue {queue.name}, which is StrictFIFO.")
     if entry.mode is not FIT:
         sentences += _shortfalls(entry)
-    misfits = _latest_misfits(scheduler, workload)
+    misfits = [misfit.text for misfit in latest_misfits(scheduler, workload)]
     sentences += misfits
     if entry.mode is NO_CANDIDATES and (queue.preempts or not misfits):
         policies = f"withinClusterQueue is {queue.config.within_queue}, reclaimWithinCohort is {queue.config.reclaim}"
@@ -77,11 +122,11 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
     return " ".join(dict.fromkeys(sentences))
 
 
-def _latest_misfits(scheduler: KueueScheduler, workload: Workload) -> list[str]:
+def latest_misfits(scheduler: KueueScheduler, workload: Workload) -> list[Misfit]:
     """Return why the latest attempts have found no placement, for each flavor that they have tried."""
     history = scheduler.misfits.get(workload.pod_sets, [])
-    by_flavor = {misfit.flavor: misfit.text for since_ns, misfit in history if since_ns == history[-1][0]}
-    return list(filter(None, by_flavor.values()))
+    by_flavor = {misfit.flavor: misfit for since_ns, misfit in history if since_ns == history[-1][0]}
+    return [misfit for misfit in by_flavor.values() if misfit.text]
 
 
 def _shortfalls(entry: Assignment) -> Iterator[str]:

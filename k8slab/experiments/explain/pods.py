@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.explain.causes import MEANINGS, Cause
-from k8slab.analysis.explain.context import autoscaler_message, describe
+from k8slab.analysis.explain.context import autoscaler_message, describe, second_obstacle
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import listed
 from k8slab.analysis.explain.waits import Waits, default_samples, moments, totals_frame, typical_moment, with_causes
@@ -26,10 +26,21 @@ from k8slab.experiments.scheduling.explanation import Explanation
 from k8slab.units import counted, format_duration
 
 _CAUSES_DESCRIBED: Final = 4
-# The causes whose meaning alone does not say which filter or job it was.
-_NEED_DETAIL: Final = (Cause.CONSTRAINTS, Cause.RESERVATION, Cause.QUEUE_ORDER)
+# The causes whose meaning alone does not say which filter, job, taint or setting it was.
+_NEED_DETAIL: Final = (
+    Cause.CONSTRAINTS,
+    Cause.RESERVATION,
+    Cause.QUEUE_ORDER,
+    Cause.EXCLUDED,
+    Cause.OVERTAKEN,
+    Cause.NO_MATCHING_NODE,
+    Cause.SCALE_UP_DELAY,
+    Cause.SCALE_UP_LIMIT,
+    Cause.LAUNCH_FAILED,
+    Cause.PRIORITY_CUTOFF,
+)
 # The causes for which the filters reject the pod.
-_REJECTED: Final = frozenset(Cause) - {Cause.DEPENDENCY, Cause.QUOTA, Cause.GANG, Cause.UNKNOWN}
+_REJECTED: Final = frozenset(Cause) - {Cause.DEPENDENCY, Cause.QUOTA, Cause.NOT_ADMITTED, Cause.GANG, Cause.UNKNOWN}
 
 
 class PodStory:
@@ -91,10 +102,12 @@ class PodStory:
         if self._checked["sampled"].any():
             details.append(f"The split by cause is estimated from {len(self._checked):,} moments of the waiting.")
         pod, at_ns, end_ns = typical_moment(self._checked, main)
-        detail = self._diagnosis.find(pod, at_ns, end_ns).detail
+        finding = self._diagnosis.find(pod, at_ns, end_ns)
         sentences = [f"{answer}{MEANINGS[main]}."]
-        if main in _NEED_DETAIL and detail:
-            sentences.append(f"At {format_duration(at_ns)}: {detail}")
+        if main in _NEED_DETAIL and finding.detail:
+            sentences.append(f"At {format_duration(at_ns)}: {finding.detail}")
+        if finding.also is not None:
+            sentences.append(second_obstacle(finding, with_detail=finding.also.cause in _NEED_DETAIL))
         sentences += autoscaler_message(self._diagnosis, pod, main)
         if not len(self._stays.pod):
             sentences.append("It never ran.")
@@ -108,9 +121,12 @@ class PodStory:
         is_open = np.array([self._is_open(wait) for wait in range(len(waits.pod))], dtype=np.bool_)
         for wait in np.flatnonzero((waits.start_ns <= at_ns) & ((at_ns < waits.end_ns) | is_open)).tolist():
             pod = waits.pod.item(wait)
-            cause, detail = describe(self._diagnosis, pod, at_ns, waits.end_ns.item(wait))
-            details = [detail, self._ending(wait, f"The wait began at {format_duration(waits.start_ns[wait])}, and")]
-            result = self._result(f"{start} was waiting because {MEANINGS[cause]}.", details, self._stay_after(wait))
+            finding = describe(self._diagnosis, pod, at_ns, waits.end_ns.item(wait))
+            cause = finding.cause
+            ending = self._ending(wait, f"The wait began at {format_duration(waits.start_ns[wait])}, and")
+            second = second_obstacle(finding, with_detail=False)
+            answer = f"{start} was waiting because {MEANINGS[cause]}. {second}".rstrip()
+            result = self._result(answer, [finding.detail, ending], self._stay_after(wait))
             return replace(result, cause=cause.value, rejection=self._rejection(cause, pod, at_ns))
         (current,) = ((stays.start_ns <= at_ns) & ((at_ns < stays.end_ns) | (stays.last < 0))).nonzero()
         if len(current):

@@ -73,6 +73,14 @@ class Resizes(NamedTuple):
         return cls(events["time_ns"][resized], events["pod_row"][resized], growth)
 
 
+class Outages(NamedTuple):
+    """The intervals in which nodes were in the cluster, but not ready or cordoned. All columns are int64[K]."""
+
+    node: Ints
+    start_ns: Ints
+    end_ns: Ints
+
+
 class History:
     """Statistics of a run, computed from its journal.
 
@@ -262,6 +270,21 @@ class History:
         total, (node, at_ns, sign) = np.zeros(self.state.node_count, dtype=np.int64), self._readiness_changes
         np.add.at(total, node, sign * (self.until_ns - at_ns))
         return total
+
+    @cached_property
+    def outages(self) -> Outages:
+        """The times at which nodes were not ready or cordoned. One that outlasts the run ends at NEVER."""
+        joined_ns, removed_ns = self.node_lifetimes()
+        node, at_ns, sign = self._readiness_changes
+        # From its join to its removal, each node alternates between an outage, which may be empty, and being ready.
+        present = np.flatnonzero(joined_ns < NEVER)
+        start_node, start_ns = np.append(present, node[sign < 0]), np.append(joined_ns[present], at_ns[sign < 0])
+        last_ready = np.bincount(node, sign, len(joined_ns))[present] > 0
+        open_nodes = present[~last_ready]
+        end_node, end_ns = np.append(node[sign > 0], open_nodes), np.append(at_ns[sign > 0], removed_ns[open_nodes])
+        start_ns, end_ns = start_ns[np.lexsort((start_ns, start_node))], end_ns[np.lexsort((end_ns, end_node))]
+        lasts = end_ns > start_ns
+        return Outages(np.sort(start_node)[lasts], start_ns[lasts], end_ns[lasts])
 
     def _node_steps(self, weight: Ints) -> StepFunction:
         """Return the sum of a per-node weight over the ready nodes."""

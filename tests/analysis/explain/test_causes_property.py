@@ -8,7 +8,9 @@ import pytest
 
 from k8slab.analysis.explain.causes import Cause
 from k8slab.analysis.explain.waits import pod_waits
+from k8slab.domain.columns import NEVER
 from k8slab.policies.engine.compiled import allowed_nodes
+from k8slab.state import EVENT_TYPES
 from tests.support.simulation.feature_pairs import UNTIL_S, random_simulation
 
 pytestmark = [pytest.mark.long, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
@@ -31,6 +33,10 @@ class Moment:
         self.matching = allowed_nodes(world.policy, world.policy.snapshot(self.nodes, self.columns), 0)
         self.free = np.maximum(self.state.allocatable - self.state.requested, 0)[:, self.matching]
         self.request = self.columns.requests[0]
+        self.has_room = (self.request <= (self.state.allocatable - self.state.requested).T).all(axis=1)
+        journal = self.state.journal.columns(copy=False)
+        self.had_outages = (journal["verb"] == EVENT_TYPES.index("NODE_STATE")).any()
+        self.arrived_ns = journal["time_ns"][np.argmax(journal["pod_row"] == pod)]
 
     def fits(self, **changes):
         policy = replace(self.world.policy, post_filter=None)
@@ -49,29 +55,43 @@ class Moment:
 
     def holds(self, cause):
         state, parts = self.state, self.parts
-        if cause in (Cause.QUOTA, Cause.GANG):
-            return self.waiting is None and (self.job in parts.tracker.held) == (cause is Cause.QUOTA)
+        if parts is not None and self.job in parts.tracker.held:
+            return self.waiting is None and cause not in (Cause.GANG, Cause.RESERVATION, Cause.STORE)
+        if cause is Cause.GANG:
+            return self.waiting is None
         if self.fits():
             if cause is Cause.STORE:
                 return self.world.parts.store is not None
             expected = {"wait": Cause.QUEUE_ORDER, "backfill": Cause.RESERVATION}
             return cause is expected[parts.queue.when_blocked] and self.has_blocked_job()
         alive = np.flatnonzero(state.node_alive)
-        is_partial = self.waiting is not None and parts.table.topology[self.job] >= 0 and self.waiting.peer_node >= 0
+        has_outages = any(state.node_state[node] or state.node_taints(node) for node in alive)
+        cloud = self.world.parts.cloud
         checks = {
-            Cause.FULL: lambda: is_partial or not self.has_total(self.free),
+            Cause.FULL: lambda: self.matching.any(),
+            Cause.EXCLUDED: lambda: self.has_room[~self.matching & state.node_alive].any(),
+            Cause.OVERTAKEN: lambda: (state.pod_started[state.pod_node >= 0] > self.arrived_ns).any(),
+            Cause.TOPOLOGY: lambda: parts.table.topology[self.job] >= 0,
             Cause.FRAGMENTED: lambda: self.has_total(self.free),
-            Cause.CONSTRAINTS: lambda: (
-                (self.request <= self.free.T).all(axis=1).any() and not state.plain(self.pods)[0]
-            ),
+            Cause.CONSTRAINTS: lambda: not state.plain(self.pods)[0],
             Cause.NO_MATCHING_NODE: lambda: not self.matching.any(),
             Cause.TOO_LARGE: lambda: not self.fits_without_other_pods(),
-            Cause.UNAVAILABLE: lambda: any(state.node_state[node] or state.node_taints(node) for node in alive),
-            Cause.BOOTING: lambda: self.world.parts.cloud.upcoming().any(),
+            Cause.UNAVAILABLE: lambda: has_outages or self.had_outages,
+            Cause.BOOTING: lambda: cloud.upcoming().any(),
+            Cause.SCALE_UP_DELAY: lambda: self.growing_groups().any(),
+            Cause.SCALE_UP_LIMIT: lambda: (
+                not self.growing_groups().all() or "karpenter.sh/nodepool" in cloud.groups[0].template.labels
+            ),
+            Cause.LAUNCH_FAILED: lambda: "scale-up-failed" in self.world.sink.columns("node_scaling")["action"],
             Cause.PREEMPTION: lambda: state.pod_leaving[state.pods_on(state.pod_nominated[self.pod])].any(),
             Cause.RESERVATION: lambda: self.fits(nominated=None),
         }
         return checks[cause]()
+
+    def growing_groups(self):
+        cloud = self.world.parts.cloud
+        groups = [lease.group for lease in cloud.leases if lease.ended_ns == NEVER]
+        return np.bincount(groups, minlength=len(cloud.groups)) < [group.max_size for group in cloud.groups]
 
     def fits_without_other_pods(self):
         if self.waiting is not None:
@@ -90,7 +110,7 @@ def test_each_stated_cause_holds_at_its_time(seed):
     stepped = simulation.start(UNTIL_S, progress=False)
     for at_ns, pod, end_ns in sorted((random.randrange(start, end), pod, end) for pod, start, end in chosen):
         stepped.advance(f"{at_ns - stepped._world.clock.now()}ns")
-        cause, detail = diagnosis.find(pod, at_ns, end_ns)
+        cause, detail = diagnosis.find(pod, at_ns, end_ns)[:2]
         assert cause is not Cause.UNKNOWN or simulation.store is not None, detail
         assert cause is Cause.UNKNOWN or Moment(stepped._world, pod).holds(cause), (cause, detail, at_ns, pod)
 

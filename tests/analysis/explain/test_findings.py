@@ -83,11 +83,11 @@ def test_domain_of_a_peer_excludes_the_other_nodes(racks):
         assert not len(fit.unavailable)
 
 
-def test_unequal_pods_that_fit_in_total_are_fragmented(racks):
-    fit = Fit(racks.filters, Demand(np.array([1, 2, 3]), 3, "rack", 0))
-    assert fit.why_not(fit.free, np.zeros(0, dtype=int)) == (
-        "fragmented",
-        "Enough was free in total, but fewer than 3 of its pods fit at once.",
+def test_gang_that_fits_in_total_but_in_no_packing_finds_the_cluster_full():
+    workload = pods(name=list("abc"), cpu=[3, 3, 2], gang="g", min_count=3)
+    assert past(nodes(2), workload).find(0, 0, 100 * SECOND)[:2] == (
+        "full",
+        "Enough was free in total, but fewer than 3 of its pods fit at once. No tighter packing would hold it.",
     )
 
 
@@ -106,16 +106,16 @@ def test_holder_needs_more_than_two_percent(small, holders):
 
 
 def test_holders_of_a_fragmented_cluster_are_those_of_the_scarcest_resource():
-    web = sim.Deployment("web", {"cpu": 1, "memory": "5Gi"}, replicas=2)
-    cause, detail = finding(past(nodes(2), [web, pods(name=["a"], cpu=1, memory="4Gi", arrival_s=5)]), "a")
+    web = sim.Deployment("web", {"cpu": 1, "memory": "3Gi"}, replicas=2)
+    cause, detail = finding(past(nodes(2), [web, pods(name=["a"], cpu=1, memory="6Gi", arrival_s=5)]), "a")[:2]
     assert cause == "fragmented"
-    assert "were those of web (10 GiB memory)." in detail
+    assert "were those of web (6 GiB memory)." in detail
 
 
 def test_drained_node_is_named():
     health = sim.Health(drains=[sim.Drain(node="n1", at=50)])
     diagnosis = past(nodes(2, cpu=[1, 4]), pods(name=["a"], cpu=2, arrival_s=50), health=health, at=90)
-    cause, detail = finding(diagnosis, "a")
+    cause, detail = finding(diagnosis, "a")[:2]
     assert cause == "nodes unavailable"
     assert detail.startswith(
         "The available nodes could not hold it, even if they were empty. Down, cordoned or being removed: 1 matching "
@@ -130,7 +130,7 @@ def test_outage_is_the_cause_if_the_pod_starts_when_it_ends():
     workload = pods(name=list("abc"), cpu=4, arrival_s=100)
     diagnosis = past(nodes(2), workload, at=150, until=300, faults=[sim.ListedFailures(events=events)])
     start_s = int(diagnosis.run.frames.pod_intervals["start_s"].max())
-    cause, detail = finding(diagnosis, "b", start_s)
+    cause, detail = finding(diagnosis, "b", start_s)[:2]
     assert (cause, finding(diagnosis, "c", 300).cause) == ("nodes unavailable", "full")
     assert detail.startswith("The available nodes were full. It requests 4 cores.")
     assert "It started as soon as n1 became available." in detail
@@ -141,7 +141,7 @@ def test_capacity_of_a_nominated_pod_is_reserved():
     # The preemptor needs all 4 cores. Until its victim has stopped, 2 are free.
     workload = pods(name=["low", "high", "small"], cpu=[2, 4, 1], priority=[0, 9, 0], arrival_s=[0, 40, 45])
     found = finding(past(nodes(1), workload), "small")
-    assert found == ("reservation", "It would have fit without the nominated pods (high).")
+    assert found[:2] == ("reservation", "It would have fit without the nominated pods (high).")
 
 
 def test_filter_that_rejects_the_nodes_with_room_is_named():
@@ -174,7 +174,7 @@ def backfilled():
 
 
 def test_job_would_run_past_the_reservation_of_the_head(backfilled):
-    assert backfilled.find(5, 20 * SECOND, 100 * SECOND) == (
+    assert backfilled.find(5, 20 * SECOND, 100 * SECOND)[:2] == (
         "reservation",
         "It fit, but it was behind job head, which did not. That job had a reservation for 3m 25s, and this one, with "
         "an estimate of 3m 6s, would have run past it.",
@@ -207,7 +207,7 @@ def test_share_of_a_tenant_is_that_of_its_dominant_resource(backfilled):
 def test_gang_needs_its_minimum_at_first_and_then_one_pod_at_a_time():
     workload = pods(name=list("abc"), cpu=[2, 2, 2], gang="g", min_count=2, arrival_s=[0, 10, 20])
     diagnosis = past(nodes(1), workload, at=5)
-    assert finding(diagnosis, "a") == ("incomplete gang", "It needs 2 pods, and had 1 pending.")
+    assert finding(diagnosis, "a")[:2] == ("incomplete gang", "It needs 2 pods, and had 1 pending.")
     diagnosis.state.seek(20 * SECOND)
     demand = diagnosis.queue.demand(0)
     assert (demand.pods.tolist(), *demand[1:]) == ([2], 1, "", 0)
@@ -259,33 +259,22 @@ def test_amounts_do_not_decide_with_a_custom_filter(racks):
         return node.usage_cpu_milli == 0
 
     custom = racks.run.world.policy.with_filter(k8slab.node_filter(is_first))
-    one = racks.state.pod_columns(np.array([0]))
-    assert racks.filters.depend_on_amounts(one)
-    assert not PastFilters(racks.state, custom).depend_on_amounts(one)
+    one = Demand(np.array([0]))
+    assert Fit(racks.filters, one).depends_on_amounts
+    assert not Fit(PastFilters(racks.state, custom), one).depends_on_amounts
 
 
 def test_amounts_do_not_decide_beside_a_pod_with_anti_affinity():
     specs = Codes.of([PodSpec(anti_affinity=(PodTerm(HOSTNAME, (), ("default",)),)), None])
     diagnosis = past(nodes(1), replace(pods(name=list("ab"), cpu=1), specs=specs))
-    assert diagnosis.find(1, 50 * SECOND, 100 * SECOND) == (
+    assert diagnosis.find(1, 50 * SECOND, 100 * SECOND)[:3] == (
         "constraints",
-        "InterPodAffinity rejected the 1 node with room.",
+        "InterPodAffinity rejected the only node that it could otherwise use.",
+        "InterPodAffinity",
     )
-
-
-def test_backlog_has_the_pods_that_fit_the_nodes_in_every_resource():
-    # n1 is left empty, and both pods are too large for it in CPU alone.
-    diagnosis = past(nodes(2, cpu=[4, 1]), pods(name=list("abc"), cpu=4))
-    assert diagnosis.fit(1)._holds_backlog(np.array([1]))
 
 
 def test_pods_are_placed_in_the_given_domain_only(racks):
     fit = Fit(racks.filters, Demand(np.array([1, 2, 3]), 3, "rack"))
     # The rack of n0 and n1 holds both pods of 3 cores, and that of n2 only one.
     assert [fit._placed_in(fit._domain[row]) for row in (0, 2)] == [2, 1]
-
-
-def test_backlog_has_the_pods_that_fit_the_largest_of_the_nodes():
-    # n0 is full. The pending pod would fit n2, and no node that it may use has room.
-    cluster = nodes(3, cpu=[4, 1, 4], taints=["", "", "gpu:NoSchedule"])
-    assert not past(cluster, pods(name=list("ab"), cpu=4)).fit(1)._holds_backlog(np.array([1, 2]))

@@ -54,7 +54,8 @@ def test_sample_is_not_before_the_start_of_its_wait():
 def test_typical_moment_is_the_median_of_one_cause():
     causes = ["full", "quota", "full", "full"]
     checked = pd.DataFrame({"pod": 7, "at_ns": [1, 2, 3, 4], "end_ns": 9, "weight_ns": [1, 50, 3, 2], "cause": causes})
-    assert typical_moment(checked, "full") == (7, 3, 9)
+    assert typical_moment(checked.assign(also=""), "full") == (7, 3, 9)
+    assert typical_moment(checked.assign(also=["", "", "", "overtaken"], weight_ns=[1, 50, 3, 5]), "full") == (7, 4, 9)
 
 
 def test_margin_applies_if_any_moment_is_a_sample():

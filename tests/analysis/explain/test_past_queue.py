@@ -66,7 +66,7 @@ def test_topology_of_the_queue_reports_its_room():
         arrival_s=[0, 0, 5, 5],
     )
     diagnosis = past(cluster, workload, k8slab.QueuePolicy(topology=Topology(["rack"], required="rack")))
-    cause, detail = diagnosis.queue.why_held(2)
-    assert cause == "fragmented"
+    cause, detail = diagnosis.queue.lacking_room(2, diagnosis.fit(2))[:2]
+    assert cause == "topology"
     assert detail.startswith("The topology of queue ")
     assert " 1 of " in detail

@@ -6,7 +6,7 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from k8slab.analysis.explain.causes import Cause
+from k8slab.analysis.explain.causes import Cause, Finding
 from k8slab.analysis.explain.context import _booting_nodes, _outages, autoscaler_message
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.stays import Spans
@@ -102,7 +102,7 @@ def test_outages_are_the_current_faults_and_drains_of_the_unavailable_nodes():
 def test_store_is_the_cause_during_a_commit_of_the_scheduler(now_s, latency):
     asked_ns, committed_ns = np.array([[10, 20, 30], [15, 25, 32]]) * SECOND
     store = SimpleNamespace(controller=["s", "other", "s"], asked_ns=asked_ns, committed_ns=committed_ns)
-    expected = latency and ("store", f"It fit, but a commit of the scheduler took {latency}.")
+    expected = latency and Finding(Cause.STORE, f"It fit, but a commit of the scheduler took {latency}.")
     assert Stated(now_s, store=store)._commit() == expected
 
 
@@ -118,21 +118,7 @@ def test_first_release_is_the_earliest_end_of_a_stay_with_a_length():
     assert with_spans(Stated(0), *stays)._first_release_ns.tolist() == [7 * SECOND, NEVER, NEVER]
 
 
-def booting(now_s, *spans):
-    """Return the detail for a wait of the pod a until 60 s. The nodes are launched at 10 s, and join from 40 s on."""
-    leases = [
-        SimpleNamespace(node_row=row, launched_ns=10 * SECOND, joined_ns=(40 + 5 * row) * SECOND) for row in (0, 1)
-    ]
-    found = with_spans(Stated(now_s, cloud=SimpleNamespace(leases=leases)), *spans)._booting(0, 60 * SECOND)
-    return found and found.detail
-
-
-def test_pod_waits_for_the_last_of_its_nodes_that_are_booting():
+def test_final_node_counts_only_until_another_pod_leaves_it():
     own, other = (0, 0, 60, 99, -1), (1, 1, 60, 99, -1)
-    first = "Node n0 was launched at 10s, and took 30s to join."
-    assert [booting(now_s, own, other) for now_s in (9, 10, 39, 40)] == [None, first, first, None]
-    assert booting(10, own, (0, 1, 60, 99, -1), (0, 2, 60, 99, -1)) == (
-        "Node n1 was launched at 10s, and took 35s to join. It also needed 1 other booting node."
-    )
-    # Another pod had the node first, and made room by leaving.
-    assert booting(10, (1, 0, 40, 60, 5), own) is None
+    assert with_spans(Stated(0), own, other)._fresh_final_nodes(0, 60 * SECOND).tolist() == [0]
+    assert with_spans(Stated(0), (1, 0, 40, 60, 5), own)._fresh_final_nodes(0, 60 * SECOND).tolist() == []

@@ -19,19 +19,9 @@ def causes(cluster, workload, **settings):
 
 
 def test_wait_is_split_into_full_and_fragmented():
-    # Each node has a pod of 3 cores, and until 100 s also one of 1 core.
-    workload = pods(name=list("abcde"), cpu=[3, 3, 1, 1, 2], duration_s=[400, 400, 100, 100, 50])
+    # Each node has a pod of 2 cores, and until 100 s a second one.
+    workload = pods(name=list("abcde"), cpu=[2, 2, 2, 2, 3], duration_s=[400, 400, 100, 100, 50])
     assert causes(nodes(2), workload) == {"fragmented": 300, "full": 100}
-
-
-def test_gpu_shares_on_different_devices_are_fragmented():
-    workload = pods(name=list("abc"), cpu=1, gpu="600m", duration_s=200)
-    assert causes(nodes(1, gpu=2), workload) == {"fragmented": 200}
-
-
-def test_tainted_node_with_room_does_not_hide_a_full_cluster():
-    cluster = nodes(2, taints=["", "gpu:NoSchedule"])
-    assert causes(cluster, pods(name=list("ab"), cpu=4, duration_s=100)) == {"full": 100}
 
 
 def test_pods_that_can_never_run():
@@ -69,7 +59,7 @@ def test_outage_is_the_cause_if_anti_affinity_rejects_the_other_nodes(duration):
 
 def test_preemptor_waits_for_its_victim():
     workload = pods(name=["low", "high"], cpu=4, priority=[0, 9], arrival_s=[0, 100], duration_s=[1000, 200])
-    assert causes(nodes(1), workload) == {"full": 200, "preemption": 30}
+    assert causes(nodes(1), workload) == {"overtaken": 200, "preemption": 30}
 
 
 def test_booting_node_is_the_cause_from_its_launch():
@@ -77,7 +67,7 @@ def test_booting_node_is_the_cause_from_its_launch():
     groups = [sim.NodeGroup(name="g", instance_type=machine, initial=1, max_size=2)]
     scalers = [sim.ClusterAutoscaler(groups=groups)]
     found = causes(sim.cluster_of(groups), pods(name=list("ab"), cpu=3), autoscalers=scalers)
-    assert found == {"node booting": 90, "full": 10}
+    assert found == {"node booting": 90, "scale-up delay": 10}
 
 
 @pytest.mark.long

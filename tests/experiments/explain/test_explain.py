@@ -17,7 +17,7 @@ MACHINE = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "8Gi"}, pric
 
 @pytest.fixture(scope="module")
 def run():
-    workload = pods(name=[*"abcd", "<e>"], cpu=[3, 3, 1, 1, 2], duration_s=[400, 500, 100, 100, 50])
+    workload = pods(name=[*"abcd", "<e>"], cpu=[2, 2, 2, 2, 3], duration_s=[400, 500, 100, 100, 50])
     return k8slab.Simulation(nodes(2), workload).run(1000)
 
 
@@ -25,7 +25,7 @@ def test_longest_wait_has_its_causes_its_end_and_its_scores(run):
     explanation = run.explain()
     assert explanation.answer.startswith("Pod <e> waited 6m 40s, from 0s to 6m 40s. For 75 % of that time")
     assert explanation.waits.to_numpy().tolist() == [[0, 100, "full"], [100, 400, "fragmented"]]
-    assert "had 2 cores free, but at most 1 core on one node" in explanation.text
+    assert "had 4 cores free, but at most 2 cores on one node" in explanation.text
     assert "when a ended" in explanation.text
     assert list(explanation.rejection.frame["reason"]) == ["Insufficient cpu"] * 2
     assert "1 core less" in str(explanation.rejection.smallest_change())
@@ -64,7 +64,7 @@ def test_bad_questions_are_rejected(run):
 
 
 def test_cluster_at_a_time_has_the_pods_of_that_time(run):
-    probe = pods(name=["probe"], cpu=2)
+    probe = pods(name=["probe"], cpu=3)
     assert [list(run.at(time).bound.names) for time in (0, 100, 450)] == [list("abcd"), list("ab"), ["b"]]
     assert [k8slab.schedule(run.at(time), probe).placed for time in (100, 450)] == [0, 1]
 

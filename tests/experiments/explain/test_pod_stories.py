@@ -13,7 +13,7 @@ from k8slab.experiments.explain import pods as pod_stories
 from tests.support.simulation.small_inputs import nodes, pods
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
-FULL = "the cluster was full: the matching nodes together had less free than it requests."
+FULL = "the cluster was full: the matching nodes could not hold the waiting pods, however they were packed."
 
 
 def history(explanation):
@@ -97,16 +97,20 @@ def test_default_subject_needs_a_wait(overtaken):
 
 def test_longest_of_several_waits_is_described(preempted):
     explanation = preempted.explain("low")
-    assert explanation.answer == f"Pod low waited 3m 25s, in 2 waits. It waited because {FULL}"
-    assert explanation.details[1] == "The longest wait ended at 5m 30s on n0, when high ended."
-    assert explanation.waits.to_numpy().tolist() == [[5, 10, "full"], [130, 330, "full"]]
+    assert explanation.answer == (
+        "Pod low waited 3m 25s, in 2 waits. For 98 % of that time, it waited because later arrivals overtook it, by "
+        "their priority or by the queue's order. At 2m 10s: It would have fit in place of high, which arrived later "
+        "but had a higher priority. At the same time, the nodes that it could use were full."
+    )
+    assert explanation.details[2] == "The longest wait ended at 5m 30s on n0, when high ended."
+    assert explanation.waits.to_numpy().tolist() == [[5, 10, "full"], [130, 330, "overtaken"]]
     assert history(explanation) == [
         (5, "arrived"),
         (5, "waited 5s: full"),
         (10, "was bound to n0"),
         (100, "preemption began: preempted by high"),
         (130, "was preempted on n0"),
-        (130, "waited 3m 20s: full"),
+        (130, "waited 3m 20s: overtaken"),
         (330, "was bound to n0"),
     ]
 
@@ -152,12 +156,14 @@ def test_earlier_wait_of_a_pod_that_has_not_ended_is_closed():
     assert run.explain("b", 80).answer == "At 1m 20s, pod b was on n0, since 1m."
 
 
-def test_constraint_that_no_filter_names_adds_no_sentence():
+def test_constraint_is_named_behind_a_nominated_pod():
     # The resource filter rejects the node first, for the nominated pod. Without that pod, the affinity would.
     near = replace(PLAIN, affinity=(PodTerm(HOSTNAME, (Requirement("app", "In", ("db",)),), ("default",)),))
     workload = pods(name=["low", "high", "a"], cpu=[2, 4, 1], priority=[0, 9, 0], arrival_s=[0, 40, 45])
     run = k8slab.Simulation(nodes(1), replace(workload, specs=Codes.of([None, None, near]))).run(60)
-    assert run.explain("a").answer.endswith("such as pod affinity, spread, volumes or devices. It never ran.")
+    assert run.explain("a").answer.endswith(
+        "InterPodAffinity rejected the only node that it could otherwise use. It never ran."
+    )
 
 
 def test_name_of_a_pod_and_a_node_gets_a_note():
@@ -226,7 +232,7 @@ def test_kind_of_the_longest_waits_can_differ_from_the_default(queued):
 @pytest.mark.parametrize(("described", "others"), [(1, ["Other causes: full."]), (2, [])])
 def test_causes_beyond_the_described_ones_are_only_named(monkeypatch, described, others):
     monkeypatch.setattr(pod_stories, "_CAUSES_DESCRIBED", described)
-    workload = pods(name=list("abcde"), cpu=[3, 3, 1, 1, 2], duration_s=[400, 400, 100, 100, 50])
+    workload = pods(name=list("abcde"), cpu=[2, 2, 2, 2, 3], duration_s=[400, 400, 100, 100, 50])
     details = k8slab.Simulation(nodes(2), workload).run(500).explain("e").details
     assert [text for text in details if text.startswith("Other")] == others
 

@@ -40,7 +40,10 @@ class Saved(SavedExplanations):
 
 def test_loaded_run_explains_its_longest_waits():
     assert Saved().explain().answer.startswith("Job a waited 1m 30s, mainly because the cluster was full")
-    assert Saved().explain_job("b") == "Job b waited 5s, mainly because Kueue had not given it quota. B."
+    assert (
+        Saved().explain_job("b")
+        == "Job b waited 5s, mainly because its ClusterQueue had too little quota available. B."
+    )
     assert Saved().wait_causes("job")["cause"].tolist() == ["full"]
 
 

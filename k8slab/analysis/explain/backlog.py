@@ -1,0 +1,127 @@
+"""The pending pods that compete for some nodes, and the capacity that would have kept up with them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.explain.filters import PastFilters
+from k8slab.analysis.explain.stays import BOUND, Spans
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+
+class Backlog(NamedTuple):
+    """The pending pods that can use some nodes. The first `own` of them are those whose wait is explained.
+
+    requests    : int64[K, R]
+    duration_ns : int64[K]  how long each pod would run
+    start_ns    : the time since which pods have waited for these nodes without a break
+    """
+
+    pods: Ints
+    own: int
+    requests: Ints
+    duration_ns: Ints
+    start_ns: int
+    now_ns: int
+
+    @property
+    def work(self) -> Floats:
+        """float64[R]: the sum of request times duration."""
+        return np.asarray(self.duration_ns.astype(np.float64) @ self.requests)
+
+    def at_once(self) -> Ints:
+        """Return the requests, int64[k, R], for which there must be room at once to clear the backlog.
+
+        Room that had been usable since `start_ns` would have run several short pods in turn. So a pod that runs for a
+        third of that time counts as a third, and one in three such pods is returned. The own pods always are.
+        """
+        period_ns = max(self.now_ns - self.start_ns, 1)
+        shares = np.minimum(self.duration_ns / period_ns, 1.0)
+        count = np.maximum(np.floor(np.cumsum(shares) + 0.5), np.minimum(np.arange(1, len(shares) + 1), self.own))
+        return np.asarray(self.requests[np.diff(count, prepend=0) > 0])
+
+    def fits_in(self, free: Ints) -> bool:
+        """Return whether the sum of some free amounts, int64[R, n], would clear the backlog."""
+        return bool((self.at_once().sum(axis=0) <= free.sum(axis=1)).all())
+
+    def up_to(self, amounts: Ints) -> Backlog:
+        """Return the own pods, and the others that request at most these amounts, int64[R]."""
+        kept = (self.requests <= amounts).all(axis=1)
+        kept[: self.own] = True
+        return self._replace(pods=self.pods[kept], requests=self.requests[kept], duration_ns=self.duration_ns[kept])
+
+
+class PastBacklogs:
+    """The backlogs of a run, at the time of a `PastState`.
+
+    is_held : returns which of some pods Kueue has not admitted
+    """
+
+    def __init__(self, run: RunRecord, filters: PastFilters, spans: Spans, is_held: Callable[[Ints], Mask]) -> None:
+        self._run = run
+        self._filters = filters
+        self._state = filters.state
+        self._is_held = is_held
+        journal = run.world.state.journal.columns(copy=False)
+        waits = spans.take((spans.node < 0) & ((spans.end_ns > spans.start_ns) | (spans.last < 0)))
+        is_bound = (waits.last >= 0) & (journal["verb"][waits.last] == BOUND)
+        # Here `node` is the node that ends the wait, or -1.
+        self._waits = waits._replace(
+            node=np.where(is_bound, journal["node_row"][waits.last], -1),
+            end_ns=np.where(waits.last < 0, NEVER, waits.end_ns),
+        )
+        self._busy_periods = lru_cache(maxsize=16)(self._find_busy_periods)
+
+    def _current(self) -> Ints:
+        now_ns = self._state.now_ns
+        begun = self._waits.start_ns.searchsorted(now_ns, side="right")
+        return np.flatnonzero(self._waits.end_ns[:begun] > now_ns)
+
+    def wait_start_ns(self, pod: int) -> int:
+        """Return the time since which a pod has been pending."""
+        current = self._current()
+        return int(self._waits.start_ns[current[self._waits.pod[current] == pod]].min(initial=self._state.now_ns))
+
+    def of(self, own: Ints, needed: int, nodes: Mask, capacity: Ints) -> Backlog:
+        """Return the backlog for some nodes, which have a capacity of int64[R, N]. It starts with `needed` own pods."""
+        state = self._state
+        current = self._current()
+        pods, final = self._waits.pod[current], self._waits.node[current]
+        is_own = np.zeros(state.pod_count, dtype=np.bool_)
+        is_own[own] = True
+        competes = nodes[final] & (final >= 0)
+        if (unplaced := np.flatnonzero((final < 0) & ~is_own[pods])).size:
+            is_small = (self._requests(pods[unplaced]) <= capacity[:, nodes].max(axis=1, initial=0)).all(axis=1)
+            competes[unplaced] = is_small & self._filters.match_any(pods[unplaced], nodes)
+        if not self._is_held(own[:1]).any():
+            competes &= ~self._is_held(pods)
+        oldest_ns = int(self._waits.start_ns[current[competes | is_own[pods]]].min(initial=state.now_ns))
+        pods = np.concatenate([own[-needed:], pods[competes & ~is_own[pods]]])
+        start_ns = self._busy_since(oldest_ns, nodes)
+        duration_ns = self._run.world.kubelets.lifetime(pods)
+        return Backlog(pods, needed, self._requests(pods), duration_ns, start_ns, state.now_ns)
+
+    def _requests(self, pods: Ints) -> Ints:
+        return np.asarray(self._state.pod_request[pods] * self._filters.is_checked)
+
+    def _busy_since(self, at_ns: int, nodes: Mask) -> int:
+        """Go back from a time for as long as some pod was waiting that then got one of these nodes."""
+        start_ns, end_ns = self._busy_periods(nodes.tobytes())
+        period = start_ns.searchsorted(at_ns, side="right") - 1
+        return int(start_ns[period]) if period >= 0 and at_ns < end_ns[period] else at_ns
+
+    def _find_busy_periods(self, node_mask: bytes) -> tuple[Ints, Ints]:
+        waits = self._waits
+        chosen = np.frombuffer(node_mask, dtype=np.bool_)[waits.node] & (waits.node >= 0)
+        start_ns, reach_ns = waits.start_ns[chosen], np.maximum.accumulate(waits.end_ns[chosen])
+        is_first = np.ones(len(start_ns), dtype=np.bool_)
+        is_first[1:] = start_ns[1:] >= reach_ns[:-1]
+        return start_ns[is_first], reach_ns[np.roll(is_first, -1)]

@@ -1,0 +1,304 @@
+"""Why a pod or a gang did not fit the nodes. An obstacle is the main cause only if its removal clears the backlog."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.explain.backlog import Backlog
+from k8slab.analysis.explain.causes import Cause, Finding
+from k8slab.analysis.explain.fit import Fit, listed
+from k8slab.analysis.explain.packing import can_pack, can_share_devices
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.devices import SLICING_LABEL, device_requests
+from k8slab.errors import PluginError
+from k8slab.state.past import NotRecorded
+from k8slab.units import counted, format_duration, joined
+
+if TYPE_CHECKING:
+    from k8slab.analysis.explain.diagnosis import Diagnosis
+
+# A past outage is the cause while the capacity that it took would have done this share of the backlog's work.
+_OUTAGE_SHARE: Final = 0.5
+_LACKS_ROOM: Final = (Cause.FULL, Cause.FRAGMENTED, Cause.OVERTAKEN)
+
+
+class _Restriction(NamedTuple):
+    """An obstacle without which the pods would fit, and the nodes, bool[N], that they could then use."""
+
+    finding: Finding
+    nodes: Mask
+
+
+class Obstacles:
+    """The obstacles to one demand, at the time of the state."""
+
+    def __init__(self, diagnosis: Diagnosis, fit: Fit) -> None:
+        self._diagnosis = diagnosis
+        self._state = diagnosis.state
+        self._fit = fit
+        self._capacity = diagnosis.capacity()
+
+    def find(self, recovered: Ints) -> Finding:
+        """Say why the pods do not fit. `recovered` are the nodes whose change of state or taints ends the wait."""
+        if missing := self._missing_nodes():
+            return missing
+        finding = self._on_available_nodes()
+        return self._outage(finding, recovered) or self._past_outage(finding) or finding
+
+    def unless_full(self, finding: Finding) -> Finding:
+        """Return an obstacle to pods that have room, unless that room is too little for the backlog."""
+        if self._backlog(self._fit.matching).fits_in(self._fit.free[:, self._fit.matching]):
+            return finding
+        return self._full("").along_with(finding)
+
+    def _backlog(self, nodes: Mask) -> Backlog:
+        if nodes is self._fit.matching:
+            return self._own_backlog
+        return self._diagnosis.backlogs.of(self._fit.demand.pods, self._fit.demand.needed, nodes, self._capacity)
+
+    @cached_property
+    def _own_backlog(self) -> Backlog:
+        return self._backlog(self._fit.matching.copy())
+
+    @cached_property
+    def _all_available(self) -> Fit:
+        return self._fit.variant(all_available=True) if len(self._fit.unavailable) else self._fit
+
+    @cached_property
+    def _anywhere(self) -> Fit:
+        """The fit without the topology key."""
+        fit = self._fit
+        return fit.variant(demand=fit.demand._replace(topology_key="")) if fit.demand.topology_key else fit
+
+    # -- nodes that could not hold the pods even if they were empty -------------------------
+
+    def _missing_nodes(self) -> Finding | None:
+        available, capacity = self._all_available, self._capacity
+        if not len(available.domains_with_room(capacity)):
+            if self._anywhere is not self._fit and len(self._anywhere.domains_with_room(capacity)):
+                key = self._fit.demand.topology_key
+                return Finding(Cause.TOPOLOGY, f"No {key} that it could use would hold it, even if it were empty.", key)
+            excluded = self._excluded_nodes()
+            if available.matching.any():
+                too_large = Finding(Cause.TOO_LARGE, available.shortage(capacity, "for pods"))
+                return too_large.along_with(excluded and excluded.finding)
+            if excluded:
+                return excluded.finding._replace(cause=Cause.NO_MATCHING_NODE)
+            return Finding(Cause.NO_MATCHING_NODE, "" if self._state.node_alive.any() else "The cluster had no nodes.")
+        if available is not self._fit and not len(self._fit.domains_with_room(capacity)):
+            return Finding(Cause.UNAVAILABLE, "The available nodes could not hold it, even if they were empty.")
+        return None
+
+    # -- outages ------------------------------------------------------------------------------
+
+    def _outage(self, finding: Finding, recovered: Ints) -> Finding | None:
+        """Return the nodes that are down, cordoned or being removed as the cause, if they are."""
+        available, unavailable = self._all_available, self._fit.unavailable
+        if not len(unavailable):
+            return None
+        if len(awaited := np.intersect1d(recovered, unavailable)):
+            names = listed(map(self._state.node_name, awaited.tolist()))
+            return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} It started as soon as {names} became available.")
+        if finding.cause is not Cause.CONSTRAINTS:
+            # Otherwise one cordoned node would be blamed for every wait in an overloaded cluster.
+            backlog = self._backlog(available.matching).up_to(available.free[:, unavailable].max(axis=1))
+            if not backlog.fits_in(available.free[:, available.matching]):
+                return None
+        if not available.fits:
+            return None
+        return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} It would have fit with the unavailable nodes.")
+
+    def _past_outage(self, finding: Finding) -> Finding | None:
+        """Return an outage as the cause if the backlog is mainly work that the unavailable nodes would have done."""
+        outages = self._diagnosis.run.history.outages
+        if finding.cause not in _LACKS_ROOM or not len(outages.node):
+            return None
+        nodes = self._all_available.matching
+        backlog = self._backlog(nodes)
+        start_ns = np.maximum(outages.start_ns, backlog.start_ns)
+        end_ns = np.minimum(outages.end_ns, self._state.now_ns)
+        counts = (end_ns > start_ns) & self._all_available.with_room(self._capacity)[outages.node]
+        resource = self._fit.scarcest
+        lost = self._capacity[resource, outages.node[counts]] @ (end_ns - start_ns)[counts].astype(np.float64)
+        if not counts.any() or lost < _OUTAGE_SHARE * backlog.work[resource]:
+            return None
+        names = listed(map(self._state.node_name, np.unique(outages.node[counts]).tolist()))
+        span = f"{format_duration(start_ns[counts].min())} and {format_duration(end_ns[counts].max())}"
+        return Finding(
+            Cause.UNAVAILABLE,
+            f"{_lead(finding)} The backlog had built up between {span}, with {names} down or cordoned.",
+        )
+
+    # -- the available nodes --------------------------------------------------------------------
+
+    def _on_available_nodes(self) -> Finding:
+        fit = self._fit
+        has_room = bool(len(fit.domains_with_room(fit.free)))
+        if has_room and (reserved := self._reservation()):
+            return reserved
+        if rejected := self._rejected_everywhere():
+            lack = None if has_room else Finding(Cause.FULL, self._shortage(), self._resource)
+            return rejected.along_with(lack)
+        restriction = (self._constraint() if has_room else None) or self._topology() or self._excluded_nodes()
+        if restriction is None:
+            return self._lack_of_room(has_room=has_room)
+        # The nodes beyond the matching ones have their own backlog.
+        if not self._backlog(restriction.nodes).fits_in(fit.free[:, restriction.nodes]):
+            return self._full(self._shortage() if not has_room else "").along_with(restriction.finding)
+        if restriction.finding.cause is Cause.EXCLUDED:
+            return restriction.finding.along_with(self._lack_of_room(has_room=has_room))
+        return restriction.finding
+
+    def _reservation(self) -> Finding | None:
+        nominated = self._fit.nominated
+        if nominated is None or not self._fit.variant(with_nominated=False).fits:
+            return None
+        names = listed(nominated.pods.names.to_array())
+        return Finding(Cause.RESERVATION, f"It would have fit without the nominated pods ({names}).")
+
+    @cached_property
+    def _rejections(self) -> dict[str, Mask]:
+        """The nodes that each filter rejects for another reason than their amounts, taints and labels."""
+        if not self._fit.has_constraints:
+            return {}
+        with suppress(NotRecorded, PluginError):
+            fit = self._fit if self._fit.nominated is None else self._fit.variant(with_nominated=False)
+            return fit.constraint_rejections()
+        return {}
+
+    def _rejecting(self, nodes: Mask) -> list[str]:
+        """Return the filters that reject some of these nodes, if each node is rejected by one."""
+        names = [name for name, rejected in self._rejections.items() if (rejected & nodes).any()]
+        return names if names and not (nodes & ~self._rejected).any() else []
+
+    @cached_property
+    def _rejected(self) -> Mask:
+        return np.asarray(np.logical_or.reduce([np.zeros_like(self._fit.matching), *self._rejections.values()]))
+
+    def _rejected_everywhere(self) -> Finding | None:
+        if not self._rejections:
+            return None
+        nodes = self._fit.with_room(self._capacity)
+        if not (names := self._rejecting(nodes)):
+            return None
+        count = int(nodes.sum())
+        which = "the only node" if count == 1 else f"all {count:,} nodes"
+        return Finding(Cause.CONSTRAINTS, f"{joined(names)} rejected {which} that it could otherwise use.", names[0])
+
+    def _constraint(self) -> _Restriction | None:
+        """Name the filters that rejected the nodes on which the amounts suffice."""
+        fit = self._fit
+        names = [name for name, rejected in self._rejections.items() if (rejected & fit.has_room).any()]
+        if names and (len(fit.demand.pods) > 1 or self._rejecting(fit.has_room)):
+            count = int((fit.has_room & self._rejected).sum())
+            detail = f"{joined(names)} rejected the {counted(count, 'node')} with room."
+            return _Restriction(Finding(Cause.CONSTRAINTS, detail, names[0]), fit.matching)
+        if len(fit.demand.pods) > 1 and not self._state.plain(fit.demand.pods).all():
+            return _Restriction(Finding(Cause.CONSTRAINTS, self._pieces()), fit.matching)
+        return None
+
+    def _topology(self) -> _Restriction | None:
+        fit, anywhere = self._fit, self._anywhere
+        if anywhere is fit or not anywhere.fits:
+            return None
+        detail = self._pieces() if len(fit.domains_with_room(fit.free)) else self._shortage()
+        return _Restriction(Finding(Cause.TOPOLOGY, detail, fit.demand.topology_key), anywhere.matching)
+
+    def _excluded_nodes(self) -> _Restriction | None:
+        """Name the taints and selectors that kept the pods off available nodes that would hold them."""
+        fit, filters = self._fit, self._diagnosis.filters
+        excluded = filters.available() & ~fit.matching
+        if not excluded.any() or self._diagnosis.is_pinned(fit.demand.pods.item(0)):
+            return None
+        excluded = fit.with_room(fit.free, excluded & ~self._rejected)
+        nodes = fit.matching | excluded
+        if not excluded.any() or not len(fit.domains_with_room(fit.free, nodes)):
+            return None
+        reasons = fit.exclusions(excluded)
+        if not reasons:
+            return None
+        counts = ", ".join(f"{item.count:,} {item.reason}" for item in reasons)
+        detail = f"{counted(int(excluded.sum()), 'other node')} had room for it: {counts}."
+        return _Restriction(Finding(Cause.EXCLUDED, detail, reasons[0].plugin, reasons[0].taint_key), nodes)
+
+    # -- lack of room -------------------------------------------------------------------------
+
+    @property
+    def _resource(self) -> str:
+        return self._state.schema.names[self._fit.scarcest]
+
+    def _shortage(self) -> str:
+        return self._fit.shortage(self._fit.free, "free")
+
+    def _pieces(self) -> str:
+        """Say why pods do not fit although the free amounts would suffice."""
+        pods = self._fit.demand.pods
+        if len(pods) == 1:
+            uses_devices = device_requests(self._state.schema.names, self._state.pod_request[pods]).any()
+            return "Some nodes had enough free GPU capacity, but on devices in partial use." if uses_devices else ""
+        return f"Enough was free in total, but fewer than {self._fit.demand.needed:,} of its pods fit at once."
+
+    def _full(self, shortage: str) -> Finding:
+        """Return the finding for pods for which, but for the backlog, enough is free in total."""
+        others = len(self._own_backlog.pods) - self._own_backlog.own
+        company = f" along with the {counted(others, 'other waiting pod')}" if others else ""
+        return Finding(Cause.FULL, f"{shortage} No tighter packing would hold it{company}.".lstrip(), self._resource)
+
+    def _lack_of_room(self, *, has_room: bool) -> Finding:
+        detail = self._pieces() if has_room else self._shortage()
+        if len(self._anywhere.lacking):
+            full = Finding(Cause.FULL, detail, self._resource)
+        elif self._can_repack():
+            return Finding(Cause.FRAGMENTED, detail, self._resource)
+        else:
+            full = self._full(detail)
+        overtaken = self._overtaken()
+        if overtaken is None:
+            return full
+        # With older pods in the backlog, another order would mostly move the wait to other pods.
+        arrived_ns = self._diagnosis.run.history.arrived_ns[self._own_backlog.pods]
+        return overtaken.along_with(full) if arrived_ns[0] <= arrived_ns.min() else full.along_with(overtaken)
+
+    def _can_repack(self) -> bool:
+        """Return whether the matching nodes could hold their pods and the backlog."""
+        state, nodes = self._state, self._anywhere.matching
+        backlog = self._backlog(nodes)
+        if not backlog.fits_in(self._fit.free[:, nodes]):
+            return False
+        movable = state.pod_request[self._diagnosis.movable_pods(nodes)] * self._diagnosis.filters.is_checked
+        requests = np.concatenate([movable, backlog.at_once()])
+        if not can_pack(self._capacity[:, nodes], requests):
+            return False
+        if not self._diagnosis.filters.tracks_devices or state.node_label(SLICING_LABEL) is not None:
+            return True
+        devices = state.node_devices.capacity[nodes].ravel()
+        return can_share_devices(devices[devices > 0], device_requests(state.schema.names, requests))
+
+    def _overtaken(self) -> Finding | None:
+        """Name the later arrivals that were preferred to the pods, if these would fit in their place."""
+        state, fit = self._state, self._fit
+        overtakers = self._diagnosis.overtakers(fit.demand.pods.item(0), fit.matching)
+        if not len(overtakers):
+            return None
+        free = fit.free.copy()
+        np.add.at(free.T, state.pod_node[overtakers], state.pod_request[overtakers])
+        if not len(fit.domains_with_room(free)):
+            return None
+        pod = fit.demand.pods.item(0)
+        is_by_priority = (state.pod_priority[overtakers] > state.pod_priority[pod]).all()
+        queue = self._diagnosis.run.simulation.queue.name
+        how = "had a higher priority" if is_by_priority else f"came first in the order of queue {queue}"
+        names = listed(self._diagnosis.unit_names(overtakers))
+        detail = f"It would have fit in place of {names}, which arrived later but {how}."
+        return Finding(Cause.OVERTAKEN, detail, setting="priority" if is_by_priority else "queue")
+
+
+def _lead(finding: Finding) -> str:
+    """Describe the available nodes, as the start of the detail of an outage."""
+    if finding.cause in (Cause.FULL, Cause.FRAGMENTED):
+        return f"The available nodes were {finding.cause}. {finding.detail}"
+    return finding.detail

@@ -1,0 +1,241 @@
+"""Why a node autoscaler had not yet provided a node for pods that one of its groups could run."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.explain.causes import Cause, Finding
+from k8slab.analysis.explain.fit import Fit, listed
+from k8slab.analysis.explain.group_limits import GroupLimit, group_limits
+from k8slab.analysis.explain.packing import can_pack
+from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
+from k8slab.application.node_autoscaling.decision_log import Backoff, DecisionLog
+from k8slab.application.node_autoscaling.karpenter.launching import UNAVAILABLE_NS
+from k8slab.application.node_autoscaling.karpenter.pools import DRIFTED_LABEL
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.simulation.node_autoscaling.cloud import TIMED_OUT, Cloud
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter
+from k8slab.units import counted, duration_ns, format_duration
+
+if TYPE_CHECKING:
+    from k8slab.analysis.explain.diagnosis import Diagnosis
+    from k8slab.analysis.runtime.record import RunRecord
+
+# An autoscaler that has launched nothing after so many scans or batches, plus the longest time for which
+# cluster-autoscaler collects new pods, does not intend to.
+_ROUNDS: Final = 3
+_COLLECTION_NS: Final = 30 * SECOND_NS
+
+
+class _Launches(NamedTuple):
+    """The leases of a cloud, as columns of length L.
+
+    booted_ns : when the node joined or its launch timed out, or NEVER
+    """
+
+    group: Ints
+    node: Ints
+    launched_ns: Ints
+    booted_ns: Ints
+    ended_ns: Ints
+    timed_out: Mask
+
+
+def node_autoscaler(run: RunRecord) -> ClusterAutoscaler | Karpenter | None:
+    """Return the settings of a run's cluster-autoscaler or Karpenter."""
+    return next((item for item in run.simulation.autoscalers if isinstance(item, ClusterAutoscaler | Karpenter)), None)
+
+
+def decision_log(run: RunRecord) -> DecisionLog:
+    """Return the log of a run's cluster-autoscaler."""
+    controllers = (getattr(item, "loop", item) for item in run.world.calendar.controllers)
+    return next(item.decisions for item in controllers if isinstance(item, ClusterAutoscalerLoop))
+
+
+class PastScaleUps:
+    """The node groups of a run, at the time of its `PastState`."""
+
+    def __init__(self, diagnosis: Diagnosis, cloud: Cloud) -> None:
+        self._diagnosis = diagnosis
+        self._state = diagnosis.state
+        self._groups = cloud.groups
+        self._scaler = node_autoscaler(diagnosis.run)
+        self._limits = [] if self._scaler is None else group_limits(self._scaler, cloud, diagnosis.run.world)
+        self._can_launch = np.array([DRIFTED_LABEL not in group.template.labels for group in cloud.groups])
+        self._templates = tuple(group.template for group in cloud.groups)
+        rows = [
+            (item.group, item.node_row, item.launched_ns, min(item.joined_ns, item.ended_ns), item.ended_ns)
+            for item in cloud.leases
+        ]
+        timed_out = np.array([item.end == TIMED_OUT for item in cloud.leases], dtype=np.bool_)
+        self._launches = _Launches(*np.array(rows, dtype=np.int64).reshape(-1, 5).T, timed_out)  # type: ignore[call-arg]
+
+    @cached_property
+    def _backoffs(self) -> list[Backoff]:
+        if isinstance(self._scaler, ClusterAutoscaler):
+            return decision_log(self._diagnosis.run).backoffs
+        actions = self._diagnosis.run.world.sink.columns("node_scaling")
+        failed = actions["action"] == "scale-up-failed"
+        numbers = {group.name: number for number, group in enumerate(self._groups)}
+        return [
+            Backoff(numbers[name], at_ns, at_ns + UNAVAILABLE_NS)
+            for name, at_ns in zip(actions["group"][failed], actions["time_ns"][failed].tolist(), strict=True)
+        ]
+
+    @property
+    def change_ns(self) -> list[int]:
+        """The times at which a finding can change without a change of the state."""
+        launches = self._launches
+        times = [*launches.launched_ns.tolist(), *launches.ended_ns[launches.timed_out].tolist()]
+        return times + [at_ns for item in self._backoffs for at_ns in (item.start_ns, item.end_ns)]
+
+    def _booting(self) -> Mask:
+        now_ns = self._state.now_ns
+        return np.asarray((self._launches.launched_ns <= now_ns) & (now_ns < self._launches.booted_ns))
+
+    def booting_nodes(self, nodes: Ints) -> Finding | None:
+        """Name the last to join of those of some nodes that are booting."""
+        launches = self._launches
+        (booting,) = (self._booting() & np.isin(launches.node, nodes)).nonzero()
+        if not len(booting):
+            return None
+        last = booting[launches.booted_ns[booting].argmax()]
+        others = f" It also needed {counted(len(booting) - 1, 'other booting node')}." if len(booting) > 1 else ""
+        detail = (
+            f"Node {self._state.node_name(launches.node.item(last))} was launched at "
+            f"{format_duration(launches.launched_ns[last])}, and took "
+            f"{format_duration(launches.booted_ns[last] - launches.launched_ns[last])} to join.{others}"
+        )
+        return Finding(Cause.BOOTING, detail, self._groups[launches.group[last]].name, "boot")
+
+    def find(self, fit: Fit, end_ns: int) -> Finding | None:
+        """Say why the pods have no new node, or return None if no group could run them. The wait ends at `end_ns`."""
+        if self._scaler is None:
+            return None
+        suitable = fit.on_templates(self._templates) & self._can_launch
+        if not suitable.any():
+            return None
+        pod = fit.demand.pods.item(0)
+        limits = self._reached_limits(suitable)
+        at_limit = self._limit(limits) if len(limits) == suitable.sum() else None
+        if cutoff := self._cutoff(pod, suitable):
+            return cutoff.along_with(at_limit)
+        can_grow = suitable.copy()
+        can_grow[list(limits)] = False
+        now_ns = self._state.now_ns
+        backoffs = [item for item in self._backoffs if can_grow[item.group] and item.start_ns <= now_ns < item.end_ns]
+        can_grow[[item.group for item in backoffs]] = False
+        considered_ns = self._considered_ns(pod)
+        booting = self._booting() & suitable[self._launches.group]
+        if can_grow.any():
+            # A group that can grow has launched all that the pods of that time need.
+            is_for_pod = self._launches.launched_ns >= considered_ns
+        else:
+            is_for_pod = booting & self._have_room_for(pod, booting)
+        if launch := self._launch_in_progress(booting & (is_for_pod | self._join_after(end_ns))):
+            return launch
+        if can_grow.any():
+            return self._delay(can_grow, considered_ns, end_ns)
+        return self._failure(backoffs[-1]).along_with(self._limit(limits) if limits else None) if backoffs else at_limit
+
+    def _cutoff(self, pod: int, suitable: Mask) -> Finding | None:
+        scaler, priority = self._scaler, self._state.pod_priority.item(pod)
+        if not isinstance(scaler, ClusterAutoscaler) or priority >= scaler.expendable_pods_priority_cutoff:
+            return None
+        setting = "expendable_pods_priority_cutoff"
+        detail = f"Its priority is {priority:,}, and {setting} is {scaler.expendable_pods_priority_cutoff:,}."
+        return Finding(Cause.PRIORITY_CUTOFF, detail, self._groups[suitable.argmax()].name, setting)
+
+    def _reached_limits(self, suitable: Mask) -> dict[int, GroupLimit]:
+        """Return by group the first limit that one more node would exceed."""
+        launches, now_ns = self._launches, self._state.now_ns
+        exists = (launches.launched_ns <= now_ns) & (now_ns < launches.ended_ns)
+        sizes = np.bincount(launches.group[exists], minlength=len(self._groups))
+        reached: dict[int, GroupLimit] = {}
+        for limit in self._limits:
+            for group in np.flatnonzero(suitable & limit.blocks(sizes)).tolist():
+                reached.setdefault(group, limit)
+        return reached
+
+    def _limit(self, limits: dict[int, GroupLimit]) -> Finding:
+        group, first = next(iter(limits.items()))
+        texts = listed(dict.fromkeys(limit.text for limit in limits.values()))
+        detail = f"One more node would have exceeded {texts}."
+        return Finding(Cause.SCALE_UP_LIMIT, detail, first.pool or self._groups[group].name, first.setting)
+
+    def _considered_ns(self, pod: int) -> int:
+        """Return the time from which the autoscaler launches nodes for a pending pod."""
+        start_ns = self._diagnosis.backlogs.wait_start_ns(pod)
+        if not isinstance(self._scaler, ClusterAutoscaler):
+            return start_ns
+        return max(start_ns, self._diagnosis.run.history.arrived_ns.item(pod) + duration_ns(self._scaler.new_pod_delay))
+
+    def _have_room_for(self, pod: int, booting: Mask) -> bool:
+        """Return whether some launches would hold a pod, and the pending pods before it that are small enough."""
+        if not booting.any():
+            return False
+        state, arrived_ns = self._state, self._diagnosis.run.history.arrived_ns
+        capacity = np.array([self._templates[group].available for group in self._launches.group[booting].tolist()])
+        pods = state.pending_rows()
+        pods = pods[(arrived_ns[pods] < arrived_ns[pod]) | ((arrived_ns[pods] == arrived_ns[pod]) & (pods <= pod))]
+        requests = state.pod_request[pods]
+        return can_pack(capacity.T, requests[(requests <= capacity.max(axis=0)).all(axis=1)])
+
+    def _join_after(self, end_ns: int) -> Mask:
+        """Return the launches whose nodes join no earlier than a wait ends. A further launch would not shorten it."""
+        return np.asarray((end_ns <= self._launches.booted_ns) & (end_ns < self._diagnosis.run.until_ns))
+
+    def _launch_in_progress(self, chosen: Mask) -> Finding | None:
+        """Describe the latest of some launches, and prefer one that succeeds."""
+        launches = self._launches
+        (awaited,) = chosen.nonzero()
+        if not len(awaited):
+            return None
+        joining = awaited[~launches.timed_out[awaited]]
+        last = joining[-1] if len(joining) else awaited[-1]
+        group = self._groups[launches.group[last]].name
+        launch = f"A node of group {group} was launched at {format_duration(launches.launched_ns[last])}"
+        if not len(joining):
+            return Finding(Cause.LAUNCH_FAILED, f"{launch}, and did not join in time.", group, self._timeout_setting)
+        if launches.booted_ns[last] == NEVER:
+            return Finding(Cause.BOOTING, f"{launch}, and had not joined when the run ended.", group, "boot")
+        boot = format_duration(launches.booted_ns[last] - launches.launched_ns[last])
+        return Finding(Cause.BOOTING, f"{launch}, and took {boot} to join.", group, "boot")
+
+    @property
+    def _timeout_setting(self) -> str:
+        return "max_node_provision_time" if isinstance(self._scaler, ClusterAutoscaler) else "registration"
+
+    def _failure(self, backoff: Backoff) -> Finding:
+        launches, group = self._launches, self._groups[backoff.group].name
+        is_late = launches.timed_out & (launches.group == backoff.group) & (launches.ended_ns == backoff.start_ns)
+        what = "a node had not joined in time" if is_late.any() else "the cloud had rejected a launch"
+        detail = (
+            f"Group {group} was not used from {format_duration(backoff.start_ns)} to "
+            f"{format_duration(backoff.end_ns)}, because {what}."
+        )
+        return Finding(Cause.LAUNCH_FAILED, detail, group, self._timeout_setting if is_late.any() else "launch_failure")
+
+    def _delay(self, can_grow: Mask, considered_ns: int, end_ns: int) -> Finding | None:
+        """Name the autoscaler's timer, unless it goes on launching nothing, as when it has halted."""
+        scaler, now_ns = self._scaler, self._state.now_ns
+        assert scaler is not None
+        setting = "scan_interval" if isinstance(scaler, ClusterAutoscaler) else "batch_max"
+        patience_ns = _ROUNDS * duration_ns(getattr(scaler, setting)) + _COLLECTION_NS
+        launches = self._launches
+        later = can_grow[launches.group] & (launches.launched_ns > now_ns)
+        failures_ns = [item.start_ns for item in self._backoffs if can_grow[item.group] and item.start_ns > now_ns]
+        next_ns = min([int(launches.launched_ns[later].min(initial=end_ns)), *failures_ns[:1]])
+        if next_ns - max(now_ns, considered_ns) > patience_ns:
+            return None
+        if now_ns < considered_ns:
+            setting = "new_pod_delay"
+        group = self._groups[launches.group[later.argmax()] if later.any() else can_grow.argmax()].name
+        value = format_duration(duration_ns(getattr(scaler, setting)))
+        return Finding(Cause.SCALE_UP_DELAY, f"Group {group} could grow, and {setting} is {value}.", group, setting)
