@@ -1,45 +1,47 @@
-"""Carry out the drains of five consolidation plans on a real control plane, with the commands that they print."""
+"""Run the commands that plans print on a real control plane."""
 
 import json
-import random
 import shlex
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import k8slab
+from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.servers.control_plane import ControlPlane
 from tests.servers.kubelets import Kubelets
-from tests.servers.processes import wait_until
-from tests.support.kubernetes.random_changes import HOST, ZONE, namespaced, node
+from tests.servers.processes import program, wait_until
+from tests.support.kubernetes.mixed_pools import PRIORITY_CLASSES, controller, pod_count, pool_objects, template
+from tests.support.kubernetes.random_changes import ZONE, node
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarning")]
-POOLS = [f"pool{number}" for number in range(5)]
-KINDS = {"Node": "v1", "Pod": "v1", "Deployment": "apps/v1", "ReplicaSet": "apps/v1"}
-
-
-def deployments(pool):
-    """Yield four Deployments: one with anti-affinity, one that is tied to a zone, and two plain ones."""
-    rng = random.Random(pool)
-    for name in ("apart", "zonal", "web", "api"):
-        selector = {"matchLabels": {"app": name}}
-        requests = {"cpu": rng.choice(["500m", "1", "1500m"]), "memory": rng.choice(["2Gi", "8Gi"])}
-        spec = {"containers": [{"name": "main", "image": "app", "resources": {"requests": requests}}]}
-        spec["nodeSelector"] = {"pool": pool, ZONE: "zone-0"} if name == "zonal" else {"pool": pool}
-        if name == "apart":
-            term = {"labelSelector": selector, "topologyKey": HOST}
-            spec["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
-        template = {"metadata": {"labels": {"app": name}}, "spec": spec}
-        yield namespaced(
-            "apps/v1", "Deployment", name, pool, {"replicas": 3, "selector": selector, "template": template}
-        )
+POOLS = {"pool0": 30, "pool1": 34, "pool2": 38, "pool3": 44, "pool4": 50}
+KINDS = {
+    **dict.fromkeys(["Node", "Pod", "PersistentVolume", "PersistentVolumeClaim"], "v1"),
+    **dict.fromkeys(["Deployment", "ReplicaSet", "StatefulSet"], "apps/v1"),
+    "Job": "batch/v1",
+    "PodDisruptionBudget": "policy/v1",
+    "PriorityClass": "scheduling.k8s.io/v1",
+}
 
 
 def single_pod(pool, name, cores):
-    labels = {"app": name}
-    container = {"name": "main", "image": "app", "resources": {"requests": {"cpu": str(cores)}}}
-    template = {"metadata": {"labels": labels}, "spec": {"containers": [container], "nodeSelector": {"pool": pool}}}
-    return namespaced("apps/v1", "Deployment", name, pool, {"selector": {"matchLabels": labels}, "template": template})
+    return controller("Deployment", pool, 1, template(pool, name, str(cores)))
+
+
+def namespace(name):
+    return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
+
+
+def create(server, *objects):
+    path = server.folder / "objects.json"
+    path.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
+    server.kubectl("create", "--validate=false", "-f", path)
+
+
+def dump_of(server):
+    return [item for kind, version in KINDS.items() for item in server.list(kind, version)]
 
 
 def running_nodes(kubelets):
@@ -47,35 +49,81 @@ def running_nodes(kubelets):
     return [pod["spec"]["nodeName"] for pod in pods if pod["status"]["phase"] == "Running"]
 
 
+def wait_for_pods(kubelets, count):
+    wait_until(lambda: len(running_nodes(kubelets)) == count, f"{count} pods to run", timeout=240)
+
+
+def carry_out(plan, server, kubelets):
+    """Run each line in a shell whose kubectl has the server's kubeconfig. A prompt waits for the pods to settle."""
+    kubectl = [program("kubectl"), "--kubeconfig", str(server.kubeconfig), "--cache-dir", str(server.folder / "cache")]
+    for line in plan.commands:
+        if line.startswith("read "):
+            kubelets.settle(1)
+        else:
+            script = f'kubectl() {{ {shlex.join(kubectl)} "$@"; }}\n{line}'
+            done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, timeout=600)
+            assert done.returncode == 0, done.stderr
+
+
 def plan_for(pool, items):
-    own = [
-        item for item in items if pool in (item["metadata"].get("namespace"), item["metadata"]["name"].split("-")[0])
-    ]
-    return k8slab.ClusterWhatIf(own, progress=False).consolidate(effort=0.2)
+    def belongs(item):
+        metadata = item["metadata"]
+        return item["kind"] == "PriorityClass" or pool in (metadata.get("namespace"), metadata["name"].split("-")[0])
+
+    return k8slab.ClusterWhatIf(list(filter(belongs, items)), progress=False).consolidate()
 
 
-def test_every_pod_runs_again_after_the_planned_drains(tmp_path):
-    objects = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": pool}} for pool in POOLS]
-    objects += [node(pool, number, 8 if number < 2 else 4) for pool in POOLS for number in range(6)]
-    objects += [item for pool in POOLS for item in deployments(pool)]
-    (tmp_path / "objects.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
+def test_planned_drains_preempt_no_pod_fail_no_job_and_leave_no_pod_pending(tmp_path):
+    objects = [item for pool, size in POOLS.items() for item in pool_objects(pool, size)]
     with ControlPlane(tmp_path) as server:
         kubelets = Kubelets(server)
-        server.kubectl("create", "--validate=false", "-f", tmp_path / "objects.json")
-        wait_until(lambda: len(running_nodes(kubelets)) == 60, "the pods to run", timeout=120)
-        items = [item for kind, version in KINDS.items() for item in server.list(kind, version)]
+        create(server, *PRIORITY_CLASSES, *objects)
+        wait_for_pods(kubelets, pod_count(objects))
+
+        def allows_disruptions():
+            return all(one["status"]["disruptionsAllowed"] for one in server.list("PodDisruptionBudget", "policy/v1"))
+
+        wait_until(allows_disruptions, "the budgets", interval=0.5)
+        items = dump_of(server)
         plans = [plan_for(pool, items) for pool in POOLS]
-        assert all(plan.ok and len(plan.drainable) >= 2 for plan in plans)
-
-        def carry_out(plan):
-            for line in plan.commands:
-                if not line.startswith("#"):
-                    server.kubectl(*shlex.split(line)[1:])
-
+        for plan, size in zip(plans, POOLS.values(), strict=True):
+            assert plan.ok, plan.text
+            assert len(plan.drainable) >= 0.4 * size
         with ThreadPoolExecutor(len(plans)) as pool:
-            list(pool.map(carry_out, plans))
-        wait_until(lambda: len(running_nodes(kubelets)) == 60, "the evicted pods to run again", timeout=60)
+            list(pool.map(lambda plan: carry_out(plan, server, kubelets), plans))
+        preemptions = "/api/v1/events?fieldSelector=reason%3DPreempted"
+        assert server.request("GET", preemptions)["items"] == []
+        wait_for_pods(kubelets, pod_count(objects))
+        assert server.request("GET", preemptions)["items"] == []
+        assert [job["status"].get("conditions") for job in server.list("Job", "batch/v1")] == [None] * 2 * len(POOLS)
         assert {name for plan in plans for name in plan.drainable}.isdisjoint(running_nodes(kubelets))
+
+
+def test_commands_make_room_and_then_move_all_pods_to_the_cheapest_nodes(tmp_path):
+    with ControlPlane(tmp_path) as server:
+        kubelets = Kubelets(server)
+        web = controller("Deployment", "shop", 6, template("shop", "web", "1"))
+        create(server, namespace("shop"), *(node("shop", number, 4) for number in range(3)), web)
+        wait_for_pods(kubelets, 6)
+        create(server, single_pod("shop", "big", 3))
+        kubelets.settle(1)
+        room = k8slab.ClusterWhatIf(dump_of(server), progress=False).make_room("big")
+        assert (room.ok, len(room.moves)) == (True, 1)
+        carry_out(room, server, kubelets)
+        wait_for_pods(kubelets, 7)
+
+        catalogue = InstanceCatalogue(
+            [InstanceType(name="five", resources={"cpu": "5", "memory": "64Gi"}, price_per_hour=1)]
+        )
+        cheapest = k8slab.ClusterWhatIf(dump_of(server), progress=False).cheapest_nodes(catalogue, effort=0.1)
+        assert cheapest.ok
+        for number, zone in enumerate([*cheapest.nodes["zone"], *cheapest.spare["zone"]], start=3):
+            new = node("shop", number, 5)
+            new["metadata"]["labels"][ZONE] = zone
+            create(server, new)
+        carry_out(cheapest, server, kubelets)
+        wait_for_pods(kubelets, 7)
+        assert set(cheapest.replaced).isdisjoint(running_nodes(kubelets))
 
 
 def test_order_of_the_nodes_decides_whether_a_drain_succeeds(tmp_path):
@@ -83,20 +131,14 @@ def test_order_of_the_nodes_decides_whether_a_drain_succeeds(tmp_path):
     orders = {"pool0": ["pool0-n0", "pool0-n1"], "pool1": ["pool1-n1", "pool1-n0"]}
     with ControlPlane(tmp_path) as server:
         kubelets = Kubelets(server)
-
-        def create(*objects):
-            (tmp_path / "objects.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
-            server.kubectl("create", "--validate=false", "-f", tmp_path / "objects.json")
-
-        create(*({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": pool}} for pool in orders))
+        create(server, *map(namespace, orders))
         for number, (name, cores) in enumerate({"small": 1, "large": 2}.items()):
             for pool in orders:
-                create(node(pool, number, cores), single_pod(pool, name, cores))
-            wait_until(lambda count=2 * number + 2: len(running_nodes(kubelets)) == count, "the pods", timeout=60)
-        create(*(node(pool, 1 + cores, cores) for pool in orders for cores in (1, 2)))
+                create(server, node(pool, number, cores), single_pod(pool, name, cores))
+            wait_for_pods(kubelets, 2 * number + 2)
+        create(server, *(node(pool, 1 + cores, cores) for pool in orders for cores in (1, 2)))
         wait_until(lambda: not any(item["spec"].get("taints") for item in server.list("Node", "v1")), "the nodes")
-        items = [item for kind, version in KINDS.items() for item in server.list(kind, version)]
-        cluster = k8slab.ClusterWhatIf(items, progress=False)
+        cluster = k8slab.ClusterWhatIf(dump_of(server), progress=False)
         assert [cluster.drain(nodes).ok for nodes in orders.values()] == [False, True]
         for nodes in orders.values():
             server.kubectl("drain", *nodes)

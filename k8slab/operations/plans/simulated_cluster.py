@@ -17,7 +17,7 @@ from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.platforms import findings_of_change
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.findings.table import Finding
-from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, PENDING, Comparison, Outcome
+from k8slab.operations.what_if.outcomes import FAILURES, PENDING, Comparison, Outcome
 from k8slab.operations.what_if.reasons import Cause
 from k8slab.operations.what_if.steady_state import SteadyState, run_until_drained, settle_again
 from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods, pods_of_kind
@@ -118,7 +118,7 @@ class SimulatedCluster:
         row = self._state.pod_row(pod)
         first_new = self._state.pod_count
         if row < 0 or not self._evictor.evict(np.array([row]), _OWNER, self._now())[0]:
-            self._stop(Harm(f"{pod} {PREDICATES[BLOCKED][0]}"))
+            self._stop(Harm(f"the eviction of {pod} is refused"))
             return
         self._steady = settle_again(self._steady, self._bar)
         pending = self._state.pending_rows()
