@@ -26,8 +26,13 @@ KINDS = {
 }
 
 
-def single_pod(pool, name, cores):
-    return controller("Deployment", pool, 1, template(pool, name, str(cores)))
+def single_pod(pool, name, cores, priority=None):
+    return controller("Deployment", pool, 1, template(pool, name, str(cores), priority))
+
+
+def preempted_namespaces(server):
+    events = server.request("GET", "/api/v1/events?fieldSelector=reason%3DPreempted")["items"]
+    return {event["involvedObject"]["namespace"] for event in events}
 
 
 def namespace(name):
@@ -91,10 +96,8 @@ def test_planned_drains_preempt_no_pod_fail_no_job_and_leave_no_pod_pending(tmp_
             assert len(plan.drainable) >= 0.4 * size
         with ThreadPoolExecutor(len(plans)) as pool:
             list(pool.map(lambda plan: carry_out(plan, server, kubelets), plans))
-        preemptions = "/api/v1/events?fieldSelector=reason%3DPreempted"
-        assert server.request("GET", preemptions)["items"] == []
         wait_for_pods(kubelets, pod_count(objects))
-        assert server.request("GET", preemptions)["items"] == []
+        assert not preempted_namespaces(server)
         assert [job["status"].get("conditions") for job in server.list("Job", "batch/v1")] == [None] * 2 * len(POOLS)
         assert {name for plan in plans for name in plan.drainable}.isdisjoint(running_nodes(kubelets))
 
@@ -127,20 +130,26 @@ def test_commands_make_room_and_then_move_all_pods_to_the_cheapest_nodes(tmp_pat
 
 
 def test_order_of_the_nodes_decides_whether_a_drain_succeeds(tmp_path):
-    """The small pod prefers the only node that the large one fits. Each pool drains its first two nodes."""
-    orders = {"pool0": ["pool0-n0", "pool0-n1"], "pool1": ["pool1-n1", "pool1-n0"]}
+    """The small pod prefers the only node that the large one fits. Each pool drains its first two nodes.
+
+    In pool2, the large pod has a higher priority. That saves it in a simultaneous drain, but with kubectl it preempts.
+    """
+    orders = {"pool0": ["pool0-n0", "pool0-n1"], "pool1": ["pool1-n1", "pool1-n0"], "pool2": ["pool2-n0", "pool2-n1"]}
     with ControlPlane(tmp_path) as server:
         kubelets = Kubelets(server)
-        create(server, *map(namespace, orders))
+        create(server, *PRIORITY_CLASSES, *map(namespace, orders))
         for number, (name, cores) in enumerate({"small": 1, "large": 2}.items()):
             for pool in orders:
-                create(server, node(pool, number, cores), single_pod(pool, name, cores))
-            wait_for_pods(kubelets, 2 * number + 2)
+                priority = "urgent" if (pool, name) == ("pool2", "large") else None
+                create(server, node(pool, number, cores), single_pod(pool, name, cores, priority))
+            wait_for_pods(kubelets, 3 * number + 3)
         create(server, *(node(pool, 1 + cores, cores) for pool in orders for cores in (1, 2)))
         wait_until(lambda: not any(item["spec"].get("taints") for item in server.list("Node", "v1")), "the nodes")
         cluster = k8slab.ClusterWhatIf(dump_of(server), progress=False)
-        assert [cluster.drain(nodes).ok for nodes in orders.values()] == [False, True]
+        assert [cluster.drain(nodes).ok for nodes in orders.values()] == [False, True, True]
         for nodes in orders.values():
             server.kubectl("drain", *nodes)
+        wait_for_pods(kubelets, 5)
         kubelets.settle(1)
-        assert sorted(running_nodes(kubelets)) == ["pool0-n3", "pool1-n2", "pool1-n3"]
+        assert sorted(running_nodes(kubelets)) == ["pool0-n3", "pool1-n2", "pool1-n3", "pool2-n2", "pool2-n3"]
+        assert preempted_namespaces(server) == {"pool2"}

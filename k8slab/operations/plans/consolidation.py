@@ -106,7 +106,7 @@ class Consolidation:
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
             headroom=reserves.headroom,
             survive=reserves.survive,
-            stranded=[item.pod for item in reserves.stranded(end)],
+            stranded=reserves.stranded(end),
             given_up=() if end is None else tuple(given_up(cluster, self._problem, self._rows, end)),
         )
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import replace
 from typing import Final
 
 import numpy as np
@@ -33,7 +32,7 @@ _SPOT_LABELS: Final = {
 
 def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -> list[Notice]:
     """Return what the drain that leads to `end` gives up. `rows` has the state row of each pod of the model."""
-    after = Settled(replace(cluster.baseline, steady_states={0: end}))
+    after = cluster.at(end)
     stays = cluster.nodes.alive.copy()
     stays[end.drained] = False
     return [

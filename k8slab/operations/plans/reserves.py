@@ -75,19 +75,25 @@ class Reserves:
         """Return the requirements that the cluster misses after a drain, but did not miss before."""
         return self._crowded_nodes(end) or self._newly_stranded(end)
 
-    def stranded(self, end: SteadyState | None) -> list[Stranded]:
-        """Lose each failure domain after a drain, or without one for None, and return the pods that find no node."""
+    def stranded(self, end: SteadyState | None) -> list[str]:
+        """Return the pods that find no node after a loss now, if their workload still does not after a drain."""
+        now = self._stranded_now
+        workloads = {item.workload for item in (now if end is None else self._stranded_after(end))}
+        return [item.pod for item in now if item.workload in workloads]
+
+    def _stranded_after(self, end: SteadyState) -> list[Stranded]:
         if self.survive is None:
             return []
-        if end is None:
-            return self._stranded_now
-        return self._stranded_in(Settled(replace(self._cluster.baseline, steady_states={0: end})), end.drained)
+        return self._stranded_in(self._cluster.at(end), end.drained)
 
     @cached_property
     def _stranded_now(self) -> list[Stranded]:
+        if self.survive is None:
+            return []
         return self._stranded_in(self._cluster, np.zeros(0, dtype=np.int64))
 
     def _stranded_in(self, cluster: Settled, drained: Ints) -> list[Stranded]:
+        """Lose each failure domain in turn, and let the scheduler place its pods."""
         state = cluster.state
         rows = np.array([row for row in cluster.relocating.tolist() if cluster.pods[row].workload], dtype=np.int64)
         domains = self.domain_of[state.pod_node[rows]]
@@ -114,8 +120,8 @@ class Reserves:
 
     def _newly_stranded(self, end: SteadyState) -> list[Harm]:
         """Blame the last drained node that could have taken a stranded pod."""
-        stranded = self.stranded(end)
-        more = Counter(item.workload for item in stranded) - Counter(item.workload for item in self.stranded(None))
+        stranded = self._stranded_after(end)
+        more = Counter(item.workload for item in stranded) - Counter(item.workload for item in self._stranded_now)
         for item in stranded:
             if item.workload in more:
                 others = end.drained[self.domain_of[end.drained] != item.domain].tolist()

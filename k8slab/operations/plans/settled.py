@@ -29,6 +29,7 @@ from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES
 from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.removals import unevaluated_moves
+from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.feasibility import GpuConstraints, with_required_filters
 from k8slab.policies.routing import scheduler_names
@@ -147,6 +148,10 @@ class Settled:
             if evictions[owners[index]] > tolerated:
                 found.append(index)
         return found
+
+    def at(self, end: SteadyState) -> Settled:
+        """Return the same cluster at the end of another simulation."""
+        return Settled(replace(self.baseline, steady_states={0: end}), allow=self.allow)
 
     def without(self, rows: Ints) -> NodeColumns:
         """Return the nodes without these pods."""
