@@ -116,6 +116,11 @@ def test_notes_of_cheapest_nodes(fields, notes):
     assert cheapest(**fields).notes == ["No plan costs less than 0.500 per hour.", *notes]
 
 
+@pytest.mark.parametrize("reserve", [{}, {"headroom": 0.1}, {"survive": "node"}])
+def test_reserves_of_cheapest_nodes_are_not_claimed_for_the_drain(reserve):
+    assert ("holds for the chosen destinations" in cheapest(orders=3, **reserve).text) == bool(reserve)
+
+
 def test_only_a_running_pod_without_a_node_prevents_the_commands():
     plan = cheapest(unplaced=unplaced("a", "", ""))
     assert (plan.ok, plan.commands) == (False, [])

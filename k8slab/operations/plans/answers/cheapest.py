@@ -176,6 +176,8 @@ class CheapestNodesPlan(Plan):
             sentences.append(
                 f"If any one {self.survive} is lost, the {pods} of its new nodes fit on the remaining ones."
             )
+        if self.orders and (self.headroom or self.survive):
+            sentences.append("That holds for the chosen destinations; in the drain, single nodes can get more pods.")
         if self.not_recreated:
             sentences.append(f"No controller would recreate {some(self.not_recreated)}.")
         if pending := len(self.unplaced) - len(self._left_behind):
