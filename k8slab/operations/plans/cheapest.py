@@ -13,6 +13,7 @@ from scipy.optimize import LinearConstraint
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.notices import Notice
+from k8slab.domain.resources import is_extended
 from k8slab.errors import InputError
 from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
@@ -169,11 +170,11 @@ class CheapestNodes:
         if (model.rules[:, RULE_KIND] == SKEW).any():
             found += self._even_shares(one_of_each, totals)
         needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
-        # What all pods would cost on nodes of one kind.
-        shares = supply_matrix(totals, len(one_of_each.room))[: len(kinds)].min(axis=1, initial=1)
-        economy = self._price / np.maximum(shares, TOLERANCE)
+        economy = self._economy(one_of_each, can_run)
         is_offered = needed > 0
-        is_offered[np.argsort(economy, kind="stable")[:_ECONOMICAL_KINDS]] = True
+        # The kinds of a pool for a few pods must not displace those for all the others.
+        users = np.bincount(model.mask_of[model.class_of], minlength=len(allowed)) @ allowed
+        is_offered[np.argsort(economy / np.maximum(users, TOLERANCE), kind="stable")[:_ECONOMICAL_KINDS]] = True
         is_offered[np.argsort(self._price, kind="stable")[:_CHEAP_KINDS]] = True
         for zone in np.unique(self._zone).tolist():
             usable = allowed & (self._zone == zone)
@@ -191,6 +192,15 @@ class CheapestNodes:
                 break
             counts[is_exhausted] *= 3
         return candidates
+
+    def _economy(self, one_of_each: Problem, pods: Mask) -> Floats:
+        """Return what some pods would cost on nodes of each kind. Devices do not count, since most kinds have none."""
+        model = one_of_each.model
+        requested = model.request[model.class_of[pods]].sum(axis=0)
+        counted = [row for row in one_of_each.exact if requested[row] and not is_extended(one_of_each.resources[row])]
+        room = one_of_each.room * model.allowed.any(axis=0)[:, None]
+        shares = (room[: len(self._price), counted] / requested[counted]).min(axis=1, initial=1)
+        return np.asarray(self._price / np.maximum(shares, TOLERANCE))
 
     def _even_shares(self, problem: Problem, totals: list[Demand]) -> list[Demand]:
         """Return demands that spread the first nodes over the zones. They are a guess, and no part of the bound."""

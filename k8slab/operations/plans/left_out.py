@@ -70,7 +70,11 @@ class TypeChoice:
         self._special_families = {providers.family_of(name) for name in self._in_use if providers.is_special(name)}
         requested = {name for name, used in zip(pods.schema.names, pods.requests.any(axis=0), strict=True) if used}
         known = [item for item in types if not self._is_unknown_special(item)]
-        self._lacking_devices = set(filter(is_extended, requested)).difference(*map(_offered_resources, known))
+        nodes = cluster.nodes
+        present = {name for name, has in zip(nodes.schema.names, nodes.allocatable.any(axis=1), strict=True) if has}
+        self._lacking_devices = set(filter(is_extended, requested - present)).difference(
+            *map(_offered_resources, known)
+        )
         self.needs = {item.name: self._needs(item) for item in types}
 
     def unavoidable(self) -> frozenset[Allow]:

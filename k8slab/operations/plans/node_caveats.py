@@ -14,7 +14,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.answers.plan import some
-from k8slab.operations.plans.node_kinds import Offer
+from k8slab.operations.plans.node_kinds import Offer, devices_of
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled
 from k8slab.simulation.node_autoscaling import providers
@@ -80,6 +80,11 @@ def _about_types(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]
         message = f"The plan counts all vCPUs of {some(burstable)}, which burstable types have only with CPU credits."
         yield Notice("burstable-types", message, len(burstable))
     in_use = set(zip(original.label(TYPE_LABEL), original.label(ZONE), strict=True))
+    families = {providers.family_of(name) for name, _ in in_use}
+    with_devices = {item.instance_type.name for item in chosen if devices_of(item.instance_type.amounts())}
+    if others := sorted(name for name in with_devices if providers.family_of(name) not in {"", *families}):
+        message = f"The dump does not show whether the pods run on the accelerators of {some(others)}."
+        yield Notice("new-accelerators", message, len(others))
     unseen = [item for item in chosen if (providers.type_name(item.instance_type), item.zone) not in in_use]
     unconfirmed = {item.instance_type.name for item in unseen if item.zone and not item.is_listed_in_zone}
     if doubtful := sorted(filter(providers.provider_of, unconfirmed)):

@@ -86,11 +86,11 @@ class NodeKinds:
     def offers(self) -> Iterator[Offer]:
         """Yield the kinds, pool by pool."""
         pools = self._pools()
-        devices = [{name for node in pool.values() for name in _devices(_allocatable(node))} for pool in pools]
+        devices = [{name for node in pool.values() for name in devices_of(_allocatable(node))} for pool in pools]
         for pool, own in zip(pools, devices, strict=True):
             # Devices need the image and the plugin of a pool that has them.
             elsewhere = set().union(*devices) - own
-            candidates = [item for item in self._candidates(pool) if elsewhere.isdisjoint(_devices(item.amounts))]
+            candidates = [item for item in self._candidates(pool) if elsewhere.isdisjoint(devices_of(item.amounts))]
             if len(candidates) > _FEW_TYPES:
                 candidates = self._unsurpassed(candidates)
             yield from map(self._with_disk, candidates)
@@ -197,7 +197,7 @@ def _labels(name: str, instance_type: InstanceType, like: ApiObject) -> dict[str
     if like_type == own_type:
         dropped = ()
     elif providers.family_of(own_type) == providers.family_of(like_type) != "":
-        has_same_devices = _devices(instance_type.amounts()).items() <= _devices(_allocatable(like)).items()
+        has_same_devices = devices_of(instance_type.amounts()).items() <= devices_of(_allocatable(like)).items()
         dropped = _MACHINE_PREFIXES if has_same_devices else dropped
     inherited = node_copy(like, name)["metadata"]["labels"].items()
     labels = {key: value for key, value in inherited if not key.startswith(dropped)}
@@ -228,7 +228,8 @@ def _allocatable(node: ApiObject) -> dict[str, int]:
     return {name: int(value) for name, value in node.status.quantities("allocatable").items()}
 
 
-def _devices(amounts: dict[str, int]) -> dict[str, int]:
+def devices_of(amounts: dict[str, int]) -> dict[str, int]:
+    """Return the extended resources among some amounts."""
     return {name: value for name, value in amounts.items() if value and is_extended(name)}
 
 
