@@ -23,7 +23,7 @@ from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.migration import Migration, NewNode
 from k8slab.operations.plans.model import Problem, read_problem
-from k8slab.operations.plans.node_caveats import node_caveats
+from k8slab.operations.plans.node_caveats import node_caveats, type_caveats
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
 from k8slab.operations.plans.verification import Verifier
@@ -38,6 +38,8 @@ _CHEAP_KINDS: Final = 12
 _SPARE_NODES: Final = 4
 _OWN_NODES_PER_SPARE: Final = 4
 _ALL_NODES_PER_SPARE: Final = 50
+# A spare node for the drain may be the most economical kind up to each of these shares of the plan's highest price.
+_SPARE_PRICES: Final = (1, 1 / 2, 1 / 4, 1 / 8)
 _NO_LIMIT: Final = 2**62
 _MAX_DOUBLINGS: Final = 8
 # The first placement takes the largest pods first, with each of these amounts of noise. Without noise, all pods of one
@@ -93,6 +95,7 @@ class CheapestNodes:
         self._effort = effort
         self._kept: dict[str, Cause] = {}
         self._chosen_kinds: Ints = np.zeros(0, dtype=np.int64)
+        self._kind_economy: Floats = np.zeros(0)
         self._offers = Offers(cluster, catalogue, headroom)
         kinds = self._offers.kinds
         if not kinds:
@@ -170,7 +173,7 @@ class CheapestNodes:
         if (model.rules[:, RULE_KIND] == SKEW).any():
             found += self._even_shares(one_of_each, totals)
         needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
-        economy = self._economy(one_of_each, can_run)
+        economy = self._kind_economy = self._economy(one_of_each, can_run)
         is_offered = needed > 0
         # The kinds of a pool for a few pods must not displace those for all the others.
         users = np.bincount(model.mask_of[model.class_of], minlength=len(allowed)) @ allowed
@@ -343,7 +346,7 @@ class CheapestNodes:
             notices=(
                 *self._original.notices(),
                 *self._drain_blockers(),
-                *node_caveats(self._original, offers, kinds, after.take(np.arange(len(kinds))), rows),
+                *node_caveats(self._original, offers, after.take(np.arange(len(kinds))), rows),
             ),
             unevaluated=tuple(cluster.unevaluated(rows)),
             moves=moves,
@@ -366,13 +369,34 @@ class CheapestNodes:
     def with_migration(self, plan: CheapestNodesPlan) -> CheapestNodesPlan:
         """Simulate the commands of the result of `plan`, and add the spare nodes that they need."""
         offers = self._offers
-        kinds = self._chosen_kinds
-        allowance = self._limit - np.bincount(self._type[kinds], minlength=len(self._limit))
+        chosen = self._chosen_kinds
+        allowance = self._limit - np.bincount(self._type[chosen], minlength=len(self._limit))
+        others = self._spare_kinds()
+        kinds = np.append(chosen, others)
+        names = [*plan.nodes["node"], *(f"spare-kind-{kind}" for kind in others.tolist())]
         new_nodes = {
             name: NewNode(offers.model_name(kind), int(self._type[kind]), int(allowance[self._type[kind]]))
-            for name, kind in zip(plan.nodes["node"], kinds.tolist(), strict=True)
+            for name, kind in zip(names, kinds.tolist(), strict=True)
         }
-        return Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, self._effort).confirmed()
+        table = self._node_frame(kinds, names)
+        plan = Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, table, self._effort).confirmed()
+        spare = (
+            set() if plan.spare is None else set(plan.spare[["instance_type", "zone", "like"]].itertuples(index=False))
+        )
+        added = [item for item in offers.kinds if (item.instance_type.name, item.zone, item.like) in spare]
+        planned = [offers.kinds[kind] for kind in chosen.tolist()]
+        return replace(plan, notices=(*plan.notices, *type_caveats(self._original, [*planned, *added])))
+
+    def _spare_kinds(self) -> Ints:
+        """Return further kinds for spare nodes: in each pool of the plan, the most economical of several sizes."""
+        chosen = self._chosen_kinds
+        pools = np.unique([kind.like for kind in self._offers.kinds], return_inverse=True)[1]
+        found = []
+        for pool in np.unique(pools[chosen]).tolist():
+            for share in _SPARE_PRICES:
+                affordable = np.flatnonzero((pools == pool) & (self._price <= share * self._price[chosen].max()))
+                found += affordable[np.argsort(self._kind_economy[affordable], kind="stable")[:1]].tolist()
+        return np.setdiff1d(np.array(found, dtype=np.int64), chosen)
 
     def _node_frame(self, kinds: Ints, names: list[str]) -> pd.DataFrame:
         offers = [self._offers.kinds[kind] for kind in kinds.tolist()]

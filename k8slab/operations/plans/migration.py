@@ -15,11 +15,13 @@ import numpy as np
 import pandas as pd
 
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.domain.arrays import Ints
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.kernels.plans.drains import Orders
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.answers.cheapest import migration_steps
 from k8slab.operations.plans.drain_estimate import DrainEstimate, shuffle_counts
-from k8slab.operations.plans.effort import Effort
+from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.model import read_problem
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
@@ -36,6 +38,8 @@ _BY_HAND: Final = (
 )
 # The estimate chooses among this many spare nodes of each kind, and one more for every two that the plan has.
 _CANDIDATES: Final = 3
+# Up to so many pods, the estimate tries each kind for each spare node, also those that the plan does not have.
+_FEW_PODS: Final = 1000
 # Up to so many spare nodes, the estimate also tries to do without each of them.
 _MAX_PRUNED: Final = 40
 # Each failed simulation adds twice as many spare nodes as the last.
@@ -43,7 +47,7 @@ _MAX_SIMULATIONS: Final = 6
 
 
 class NewNode(NamedTuple):
-    """A node of a plan: the node that it copies, the number of its type, and how many more of that may be added."""
+    """A kind of new node: the node that it copies, the number of its type, and how many more of that may be added."""
 
     model: str
     instance_type: int
@@ -51,21 +55,30 @@ class NewNode(NamedTuple):
 
 
 class Migration:
-    """The drain of the nodes that a plan replaces. A spare node is given as the node of the plan that it copies.
+    """The drain of the nodes that a plan replaces. A spare node is given as the entry of `kinds` that it copies.
 
-    models    : the dump that has the model of each new node
-    new_nodes : by name, the nodes of the plan
+    models : the dump that has the model of each new node
+    kinds  : by name, the nodes of the plan, and further kinds for spare nodes
+    table  : the same, with the columns of `plan.nodes`
     """
 
     def __init__(
-        self, cluster: Settled, plan: CheapestNodesPlan, models: Dump, new_nodes: Mapping[str, NewNode], effort: Effort
+        self,
+        cluster: Settled,
+        plan: CheapestNodesPlan,
+        models: Dump,
+        kinds: Mapping[str, NewNode],
+        table: pd.DataFrame,
+        effort: Effort,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._models = models
-        self._new_nodes = new_nodes
+        self._kinds = kinds
+        self._table = table.set_index("node")
+        self._new_nodes = {name: kinds[name] for name in plan.nodes["node"]}
         self._effort = effort
-        self._attached = {model: attached_objects(models, model) for model in {new.model for new in new_nodes.values()}}
+        self._attached = {model: attached_objects(models, model) for model in {new.model for new in kinds.values()}}
         # By old node, the new node of its largest pod. The nodes with the largest pods come first.
         self._successors = self._find_successors()
 
@@ -117,8 +130,10 @@ class Migration:
 
     def _estimated_spare(self, order: list[str]) -> list[str]:
         """Return spare nodes with which no pod fails in the estimate, or none if that cannot be reached."""
-        first = {new.model: name for name, new in self._new_nodes.items()}
-        counts = Counter(new.model for new in self._new_nodes.values())
+        is_small = len(self._plan.moves) <= _FEW_PODS
+        kinds = self._kinds if is_small else self._new_nodes
+        first = {new.model: name for name, new in kinds.items()}
+        counts = Counter(new.model for new in kinds.values())
         candidates = [first[model] for model, count in counts.items() for _ in range(_CANDIDATES + count // 2)]
         cluster = Settled(self._with_nodes(candidates), allow=self._cluster.allow)
         row_of = cluster.nodes.names.row
@@ -130,7 +145,7 @@ class Migration:
         estimate = DrainEstimate(cluster, problem, rows[problem.order], no_headroom, self._effort.seed)
         unused: defaultdict[str, list[int]] = defaultdict(list)
         for name, original in zip(self._spare_names(candidates), candidates, strict=True):
-            unused[self._new_nodes[original].model].append(row_of(name))
+            unused[self._kinds[original].model].append(row_of(name))
             estimate.set_open(row_of(name), is_open=False)
         opened: dict[int, str] = {}
         for count in shuffle_counts(len(rows)):
@@ -138,17 +153,21 @@ class Migration:
             while (blame := estimate.blame(nodes, orders)).any():
                 crowded = [order[index] for index in np.argsort(-blame, kind="stable")[: np.count_nonzero(blame)]]
                 wanted = [*self._suiting(crowded), *first.values()]
-                available = [name for name in wanted if unused[self._new_nodes[name].model]]
+                available = [name for name in wanted if unused[self._kinds[name].model]]
                 # The blame of one order is in units of about half a node.
                 added = self._allowed(available, list(opened.values()))[: max(1, int(blame.sum() / (count + 1) / 2))]
+                if is_small:
+                    options = [name for name in dict.fromkeys(available) if self._allowed([name], opened.values())]
+                    candidate_rows = {name: unused[self._kinds[name].model][-1] for name in options}
+                    added = self._best_value(estimate, nodes, orders, candidate_rows) or added
                 if not added:
                     return []
                 for name in added:
-                    if left := unused[self._new_nodes[name].model]:
+                    if left := unused[self._kinds[name].model]:
                         opened[left[-1]] = name
                         estimate.set_open(left.pop(), is_open=True)
         if len(opened) <= _MAX_PRUNED:
-            prices = self._plan.nodes.set_index("node")["price_per_hour"]
+            prices = self._table["price_per_hour"]
             for node in sorted(opened, key=lambda node: -prices[opened[node]]):
                 estimate.set_open(node, is_open=False)
                 if estimate.fails(nodes, orders):
@@ -157,16 +176,30 @@ class Migration:
                     del opened[node]
         return list(opened.values())
 
+    def _best_value(
+        self, estimate: DrainEstimate, nodes: Ints, orders: Orders, options: Mapping[str, int]
+    ) -> list[str]:
+        """Return the one of some closed nodes, by name, that removes the most blame for its price, if any does."""
+        before = estimate.blame(nodes, orders).sum()
+        values = {}
+        for name, row in options.items():
+            estimate.set_open(row, is_open=True)
+            gain = before - estimate.blame(nodes, orders).sum()
+            estimate.set_open(row, is_open=False)
+            if gain > 0:
+                values[name] = gain / (self._table["price_per_hour"][name] + TOLERANCE)
+        return sorted(values, key=values.__getitem__, reverse=True)[:1]
+
     def _suiting(self, old_nodes: Iterable[str]) -> list[str]:
         """Return for each old node a node of the plan that suits its largest pod."""
         return [self._successors[node] for node in old_nodes if node in self._successors]
 
     def _allowed(self, wanted: Iterable[str], spare: Iterable[str]) -> list[str]:
         """Return the wanted spare nodes that the limits of the catalog allow besides `spare`."""
-        used = Counter(self._new_nodes[name].instance_type for name in spare)
+        used = Counter(self._kinds[name].instance_type for name in spare)
         allowed = []
         for name in wanted:
-            new = self._new_nodes[name]
+            new = self._kinds[name]
             if used[new.instance_type] < new.allowance:
                 used[new.instance_type] += 1
                 allowed.append(name)
@@ -176,7 +209,7 @@ class Migration:
         return [f"new-node-{len(self._new_nodes) + number}" for number in range(len(spare))]
 
     def _spare_frame(self, spare: list[str]) -> pd.DataFrame:
-        frame = self._plan.nodes.set_index("node").loc[spare].reset_index()
+        frame = self._table.loc[spare].reset_index()
         return frame.assign(node=np.array(self._spare_names(spare), dtype=object))
 
     def _with_nodes(self, spare: Sequence[str]) -> Baseline:
@@ -185,7 +218,7 @@ class Migration:
         objects = []
         names = [*self._new_nodes, *self._spare_names(spare)]
         for name, original in zip(names, [*self._new_nodes, *spare], strict=True):
-            model = self._models.get("Node", self._new_nodes[original].model)
+            model = self._models.get("Node", self._kinds[original].model)
             assert model is not None
             objects += [node_copy(model, name), *(attached_copy(item, name) for item in self._attached[model.name])]
         dump = baseline.dump.copy()

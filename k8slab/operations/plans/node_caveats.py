@@ -13,6 +13,7 @@ from k8slab.domain.columns import NodeColumns
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.node_kinds import Offer, devices_of
 from k8slab.operations.plans.offers import Offers
@@ -30,15 +31,13 @@ _SPOT_LABELS: Final = {
 }
 
 
-def node_caveats(original: Settled, offers: Offers, kinds: Ints, new: NodeColumns, rows: Ints) -> list[Notice]:
-    """Return the notices about the nodes `new`, which are of `kinds` and get the pods `rows`."""
+def node_caveats(original: Settled, offers: Offers, new: NodeColumns, rows: Ints) -> list[Notice]:
+    """Return the notices about the nodes `new`, which get the pods `rows`."""
     if not len(new):
         return []
-    chosen = [offers.kinds[kind] for kind in np.unique(kinds).tolist()]
     return [
         *_about_room(original, offers, new, rows),
         *_about_platforms(original, new),
-        *_about_types(original, chosen),
         *_about_spot_nodes(original, offers),
     ]
 
@@ -63,12 +62,16 @@ def _about_platforms(original: Settled, new: NodeColumns) -> Iterator[Notice]:
     if others := sorted(architectures - {item.architecture for item in original.origins.platforms}):
         message = f"The plan has {joined(others)} nodes, and the dump does not show whether the images run on them."
         yield Notice("new-architecture", message)
-    elif len(architectures) > 1:
-        message = f"The new nodes have several architectures. The scheduler may use any for a pod without {ARCH}."
+    elif len(architectures) > 1 and Allow.OTHER_ARCHITECTURE not in original.allow:
+        message = (
+            f"The new nodes have several architectures, and the scheduler may choose any. Give pods a selector on "
+            f"{ARCH}, or use --allow other-architecture."
+        )
         yield Notice("several-architectures", message)
 
 
-def _about_types(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]:
+def type_caveats(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]:
+    """Yield the notices about the types of some new nodes."""
     assumed: defaultdict[str, set[str]] = defaultdict(set)
     for offer in chosen:
         if offer.assumptions:

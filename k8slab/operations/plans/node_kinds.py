@@ -118,6 +118,7 @@ class NodeKinds:
         cluster = self._cluster.origins.cluster
         first = next(iter(pool.values()))
         by_family = {providers.family_of(name): node for name, node in pool.items() if providers.family_of(name)}
+        by_architecture = {node.labels.get(ARCH, PLATFORM_LABELS[ARCH]): node for node in reversed(pool.values())}
         zone = first.labels.get(ZONE, "")
         # A list that lacks the zone altogether, or has it under an unknown ID, says nothing about it.
         zone_names = {zone, first.labels.get(_ZONE_ID)} & self._listed_zones
@@ -127,7 +128,8 @@ class NodeKinds:
             is_absent = zone_names and described.zones and not is_listed and name not in pool
             if is_absent or described.labels.get(ZONE, zone) != zone:
                 continue
-            like = pool.get(name) or by_family.get(providers.family_of(name), first)
+            similar = by_architecture.get(described.labels.get(ARCH, PLATFORM_LABELS[ARCH]), first)
+            like = pool.get(name) or by_family.get(providers.family_of(name), similar)
             if name in pool and (own := node_type(cluster, cluster.names.row(like.name), self._nodes)):
                 described = like_node(providers.with_named_hardware(self._catalogue[described.name]), own, self._keys)
                 amounts = described.amounts()

@@ -7,6 +7,8 @@ import pytest
 import k8slab
 from k8slab.errors import UnknownName
 from k8slab.operations.plans.allowances import Allow
+from k8slab.operations.plans.cheapest import CheapestNodes
+from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.left_out import TypeChoice
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled
@@ -17,6 +19,7 @@ from tests.support.kubernetes.eks import ARCH, TYPE, deployment, eks_node, price
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = [eks_node("a"), *deployment("web", ["a"])]
 GPU = {"nvidia.com/gpu": "1"}
+QUICK = Effort(0.01, 0, progress=False)
 USUAL = {"m5.large", "m5.xlarge", "m5.4xlarge"}
 
 
@@ -214,3 +217,33 @@ def test_each_pool_has_its_own_disk_pod_limit_and_attach_limit(tmp_path):
     assert [(item["ephemeral-storage"], item["pods"]) for item in amounts] == [(9, 29), (9, 58), (7, 29), (7, 30)]
     drivers = offers.cluster.nodes.objects.claims.node_drivers
     assert [drivers[f"offer-{number}"][0].limit for number in range(4)] == [25, 31, 20, 20]
+
+
+def test_new_node_is_like_one_of_its_type_or_family_or_architecture():
+    nodes = [eks_node("a", "t3.medium"), eks_node("b"), eks_node("c", "m6g.xlarge"), eks_node("d", "m5.large")]
+    types = (sized(name, 2, 1) for name in ("m5.xlarge", "m5.2xlarge", "c5.large", "c7g.large"))
+    assert [like for _, like in kinds(nodes, *types)] == ["b", "d", "a", "c"]
+
+
+def test_gpu_pods_keep_their_family_unless_others_are_allowed(tmp_path):
+    objects = [*WEB, eks_node("g", "g5.xlarge"), *deployment("ml", ["g"], more=GPU)]
+    prices = price_list(tmp_path, "m5.large", "g4dn.xlarge")
+    assert cheapest(objects, prices).kept == ["g"]
+    plan = cheapest(objects, prices, allow="special")
+    assert (plan.kept, "new-accelerators" in codes(plan)) == ([], True)
+
+
+def test_economy_of_a_type_does_not_depend_on_gpus(tmp_path):
+    objects = [eks_node("g", "g5.xlarge"), *deployment("ml", ["g"], "3860m", more=GPU)]
+    catalogue = InstanceCatalogue.load(price_list(tmp_path, "m5.large", "m5.xlarge", "g5.xlarge"))
+    search = CheapestNodes(settled([*objects, *deployment("web", [None] * 2, "1930m")]), catalogue, 0, None, QUICK)
+    search.plan()
+    assert search._kind_economy == pytest.approx([0.1 * 4, 0.21 * 7720 / 3920, 7720 / 3920])
+
+
+def test_spare_node_of_the_drain_can_be_of_another_type():
+    # Two nodes of 4 cores hold these pods only if the small ones share a node, but the scheduler spreads them.
+    pods = [*deployment("small", ["a", "a"], "2"), *deployment("large", ["a"], "4")]
+    types = InstanceCatalogue([sized("four", 4, 1, limit=2), sized("two", 2, 0.6)])
+    plan = cheapest([node("a", cpu="8"), *pods], types)
+    assert (plan.nodes["instance_type"].tolist(), plan.spare["instance_type"].tolist()) == (["four"] * 2, ["two"])

@@ -197,7 +197,7 @@ class CheapestNodesPlan(Plan):
         for row in () if self.left_out is None else self.left_out.to_dict("records"):
             sentence = f"--allow {row['allow']} adds {counted(row['types'], 'type')} that the plan leaves out"
             if row["saving_per_hour"] > _TOLERANCE:
-                sentence += f", which would save about {money(row['saving_per_hour'])} more"
+                sentence += f", which would save about {money(row['saving_per_hour'])} with chosen destinations"
             elif row["saving_per_hour"] >= 0:
                 sentence += ", which would save nothing"
             sentences.append(f"{sentence}.")
