@@ -13,7 +13,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.arrays import Mask
 from k8slab.domain.claims.subjects import label_keys
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
-from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, is_extended
+from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, is_extended
 from k8slab.domain.selectors import node_value_matches
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.new_nodes import attached_copy, lasting_taints, node_copy
@@ -96,14 +96,20 @@ class NodeKinds:
             yield from map(self._with_disk, candidates)
 
     def _pools(self) -> list[dict[str, ApiObject]]:
-        """Return for each pool a node of each of its types."""
+        """Return for each pool the smallest node of each of its types."""
         keys = sorted(key for key in self._keys if not key.startswith(_HARDWARE_PREFIXES))
         pools: dict[str, dict[str, ApiObject]] = {}
         for node in self._nodes.values():
             labels = node_copy(node, "")["metadata"]["labels"]
             pool = repr(([labels.get(key) for key in keys], lasting_taints(node)))
-            pools.setdefault(pool, {}).setdefault(labels.get(TYPE_LABEL, ""), node)
+            by_type = pools.setdefault(pool, {})
+            name = labels.get(TYPE_LABEL, "")
+            by_type[name] = min(by_type.get(name, node), node, key=self._size)
         return list(pools.values())
+
+    def _size(self, node: ApiObject) -> list[int]:
+        nodes = self._cluster.nodes
+        return [nodes.allocatable[nodes.schema.index(name), nodes.names.row(node.name)] for name in (PODS, CPU, MEMORY)]
 
     def _described(self, os: str) -> list[tuple[Description, dict[str, int]]]:
         """Return the types with their amounts, as nodes of one operating system have them."""

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 import k8slab
+from k8slab.datasets import ZONE
 from k8slab.errors import UnknownName
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.cheapest import CheapestNodes
@@ -241,9 +242,19 @@ def test_economy_of_a_type_does_not_depend_on_gpus(tmp_path):
     assert search._kind_economy == pytest.approx([0.1 * 4, 0.21 * 7720 / 3920, 7720 / 3920])
 
 
-def test_spare_node_of_the_drain_can_be_of_another_type():
-    # Two nodes of 4 cores hold these pods only if the small ones share a node, but the scheduler spreads them.
-    pods = [*deployment("small", ["a", "a"], "2"), *deployment("large", ["a"], "4")]
-    types = InstanceCatalogue([sized("four", 4, 1, limit=2), sized("two", 2, 0.6)])
-    plan = cheapest([node("a", cpu="8"), *pods], types)
-    assert (plan.nodes["instance_type"].tolist(), plan.spare["instance_type"].tolist()) == (["four"] * 2, ["two"])
+@pytest.mark.parametrize(("limit", "spare"), [(None, "four"), (2, "six")])
+def test_spare_node_of_the_drain_is_the_best_value_of_any_type(limit, spare):
+    # Two nodes of 4 cores hold the pods of zone x only if the small ones share a node, but the scheduler spreads them.
+    in_x = {"nodeSelector": {ZONE: "x"}}
+    pods = [*deployment("small", ["a", "a"], "2", **in_x), *deployment("large", ["a"], "4", **in_x)]
+    pods += deployment("huge", ["b"], "8", nodeSelector={ZONE: "y"})
+    types = InstanceCatalogue([sized("four", 4, 1, limit=limit), sized("six", 6, 1.45), sized("eight", 8, 3)])
+    plan = cheapest([node("a", "x", cpu="8"), node("b", "y", cpu="8"), *pods], types)
+    assert sorted(plan.nodes["instance_type"]) == ["eight", "four", "four"]
+    assert plan.spare["instance_type"].tolist() == [spare]
+
+
+def test_smallest_node_of_a_type_describes_it(tmp_path):
+    nodes = [eks_node("a"), eks_node("b", pods="44"), eks_node("c")]
+    (offer,) = Offers(settled(nodes), InstanceCatalogue.load(price_list(tmp_path, "m5.xlarge")), 0).kinds
+    assert (offer.like, offer.instance_type.amounts()["pods"]) == ("b", 44)
