@@ -17,6 +17,7 @@ from k8slab.cli import plan_options as plans
 from k8slab.cli.console import plain, report_spinner, warn
 from k8slab.cli.inputs import report_version
 from k8slab.cli.options import JsonOption, PolicyOption, out_option, seed_option
+from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
 
@@ -156,13 +157,31 @@ def what_if_command(
     seed: Annotated[int, seed_option("Seed for random ties.")] = 0,
     out: Annotated[Path, out_option("FILE", "The HTML report.")] = Path("what-if.html"),
     as_json: JsonOption = False,
+    accept: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--accept",
+            metavar="KIND[/NAME]",
+            show_default=False,
+            help="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas.",
+        ),
+    ] = None,
+    server_dry_run: Annotated[
+        bool,
+        typer.Option(
+            "--server-dry-run",
+            help="Let the cluster's API server validate the applied objects and their pods. It stores nothing.",
+        ),
+    ] = False,
+    kubeconfig: KubeconfigOption = None,
+    context: ContextOption = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
     Prints a verdict (safe, unsafe or not evaluated), and then each finding
     with its cause and a tested remedy. The scheduler, the workload
     controllers, disruption budgets, quotas and volumes are simulated.
-    The real cluster is not contacted.
+    The real cluster is contacted only with --server-dry-run.
     Any other part of a change that may affect pods is named as unevaluated.
 
     All questions except --removable-nodes and the plans can be combined.
@@ -179,6 +198,8 @@ def what_if_command(
       k8slab what-if dump.json --lose-any zone --fail-on default,-terminating
       k8slab what-if dump.json --apply nodepool.yaml --with-autoscalers
       helm template ./chart | k8slab what-if dump.json --apply - -n shop
+      k8slab what-if dump.json --apply chart.yaml --server-dry-run
+      k8slab what-if dump.json --apply chart.yaml --accept ScaledObject/web
       k8slab what-if dump.json --more-replicas shop/web
       k8slab what-if dump.json --removable-nodes --json
       k8slab what-if dump.json --consolidate --catalogue prices.csv
@@ -187,8 +208,8 @@ def what_if_command(
 
     [bold]Exit status[/bold]
 
-      0   the change is safe
-      1   a finding fails, or a part of the change was not evaluated
+      0   no finding fails, and all is evaluated or accepted
+      1   a finding fails, or a part is refused or not evaluated
       2   an error, or Ctrl-C
 
     [bold]Findings[/bold]
@@ -211,6 +232,10 @@ def what_if_command(
         "lose_node": _split(lose_node),
         "with_autoscalers": with_autoscalers,
         "catalogue": catalogue and str(catalogue),
+        "accept": _split(accept),
+        "server_dry_run": server_dry_run,
+        "kubeconfig": kubeconfig,
+        "context": context,
     }
     changes: dict[str, Any] = {name: value for name, value in given.items() if value}
     plan = plans.PlanOptions(
@@ -297,6 +322,10 @@ def _check_question(changes: dict[str, Any], more_replicas: str | None, removabl
         raise InputError("--catalogue requires --with-autoscalers")
     if "with_autoscalers" in changes and more_replicas is not None:
         raise InputError("--more-replicas counts the room on the present nodes, so it takes no --with-autoscalers")
+    if changes.keys() & {"accept", "server_dry_run"} and "apply" not in changes:
+        raise InputError("--accept and --server-dry-run require --apply, the manifests")
+    if changes.keys() & {"kubeconfig", "context"} and "server_dry_run" not in changes:
+        raise InputError("--kubeconfig and --context require --server-dry-run")
     if "like" in changes and "add_nodes" not in changes:
         raise InputError("--like requires --add-nodes, the number of nodes to add")
     if "one_by_one" in changes and "drain" not in changes:

@@ -52,8 +52,8 @@ IMPORTS = {
     "topology": "",
     "trials": "claims node_autoscaling scheduling",
     "what_if": (
-        "admission adoption claims disruption health kueue node_autoscaling plans readers removal runtime "
-        "scheduling workloads"
+        "admission adoption claims cluster_scheduler disruption health kueue node_autoscaling plans readers removal "
+        "runtime scheduling workloads"
     ),
     "workloads": "admission disruption node_autoscaling pod_autoscaling prometheus readers runtime scheduling",
 }

@@ -138,8 +138,6 @@ class Dump:
     ----------
     others : Counter
         The number of objects of each kind that is not read.
-    other_names : set of OtherName
-        The identities of those objects.
     report : Report
         What was skipped or changed so far.
     server_version : str
@@ -153,11 +151,10 @@ class Dump:
     # KEDA's objects, which are not simulated. The class default serves older pickles.
     scaled_objects: tuple[ApiObject, ...] = ()
     expanded: Mapping[str, ApiObject] = MappingProxyType({})
-    other_names: Set[OtherName] = frozenset()
+    _other_objects: Mapping[OtherName, ApiObject] = MappingProxyType({})
 
     def __init__(self) -> None:
         self.others: Counter[str] = Counter()
-        self.other_names = set()
         self.report = Report()
         self.server_version = ""
         self.descheduler_policy: ApiObject | None = None
@@ -191,7 +188,7 @@ class Dump:
         other.descheduler_policy = self.descheduler_policy
         other.scaled_objects = self.scaled_objects
         other.expanded = dict(self.expanded)
-        other.other_names = set(self.other_names)
+        other._other_objects = dict(self._other_objects)
         return other
 
     @property
@@ -228,9 +225,15 @@ class Dump:
                 self._add(_named(obj))
             elif (name := _named(obj).name) not in self._objects["Node"]:
                 self.report.add("workload-node", name)
-        self.other_names |= {OtherName.of(Item(obj.kind, version, obj.content)) for obj, version in others}
+        by_name = {OtherName.of(Item(obj.kind, version, obj.content)): obj for obj, version in others}
+        self._other_objects = {**self._other_objects, **by_name}
         for obj, api_version in others:  # These may depend on any other object of the file.
             self._add_other(obj, api_version)
+
+    @property
+    def other_names(self) -> Set[OtherName]:
+        """The identities of the objects whose kind is not read."""
+        return self._other_objects.keys()
 
     @property
     def snapshot_ns(self) -> int | None:
@@ -279,6 +282,23 @@ class Dump:
     def get(self, kind: str, full_name: str) -> ApiObject | None:
         """Return the object of a kind and a name (namespace/name), if there is one."""
         return self._objects.get(kind, {}).get(full_name)
+
+    def find(self, manifest: Item, namespace: str) -> ApiObject | None:
+        """Return the object, of any kind, to which a manifest would be applied in a namespace."""
+        given = ApiObject(manifest.kind, manifest.content)
+        if not _has_name(given):
+            return None
+        if _is_read(manifest):
+            placed = ApiObject(given.kind, {"metadata": {"name": given.name, "namespace": namespace}})
+            return self.get(given.kind, placed.full_name)
+        name = OtherName.of(manifest, namespace)
+        if name in self._other_objects:
+            return self._other_objects[name]
+        found = self._other_objects.get(name._replace(namespace="default"))
+        if found is None or not _has_name(found) or found.metadata.get("namespace"):
+            return None
+        # A live object without a namespace belongs to none. A manifest without one is in that of the change.
+        return found if found.is_live or not given.metadata.get("namespace") else None
 
     def kueue_objects(self, *kinds: str) -> list[ApiObject]:
         """Return Kueue's objects of some of the `KUEUE_KINDS`, in input order. They also count among `others`."""

@@ -68,6 +68,21 @@ _MESSAGES: Final = {
     "tiny-request": (
         "request", "The scheduler reserves almost nothing for {0}: {1}. The unit m is milli; did you mean Mi?"
     ),
+    "refused-pod": ("workload", "The API server would refuse the new pods of {0}: {1}."),
+    "server-unchecked": ("object", "The API server's dry run did not decide on {0}: {1}."),
+    "server-deferred": (
+        "object", "The API server can fully validate {0} only after other parts of the change are applied: {1}."
+    ),
+    "server-validated": ("dry run", "The API server accepted {0}, and stored nothing: {1}."),
+    "other-cluster": ("", "The dump is not of the cluster at {1}: its namespace kube-system has another uid."),
+    "stale-template": (
+        "workload", "The dump and the API server have different templates for {0}: {1}. Take a new snapshot."
+    ),
+    "stale-dump": (
+        "workload", "The API server already has {0} as in the manifests, but the dump does not: {1}. Take a new "
+        "snapshot."
+    ),
+    "unchanged-object": ("applied object", "Found no change in {0}: {1}."),
     "assumed-namespace": (
         "namespace", "Applied the manifests without a namespace to {1}, which has workloads of their names. Use "
         "--namespace to choose another."
@@ -242,6 +257,8 @@ _MAX_DETAILS_BY_CODE: Final = dict.fromkeys(
         "unmodeled-field",
         "unexpanded",
         "refused-manifest",
+        "refused-pod",
+        "server-unchecked",
         "unsimulated-change",
         "other-queue",
         "other-scheduler",

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from http.client import HTTPException
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from k8slab.domain.instants import SECOND_NS
@@ -35,6 +35,15 @@ _RELOAD_INTERVAL_S: Final = 10.0
 _RENEWAL_PAUSE_NS: Final = 2 * SECOND_NS
 _MAX_RETRY_AFTER_S: Final = 60
 _MAX_MESSAGE_CHARS: Final = 500
+_STRATEGIC_PATCH: Final = "application/strategic-merge-patch+json"
+_MERGE_PATCH: Final = "application/merge-patch+json"
+
+
+class Response(NamedTuple):
+    """An HTTP status and the decoded body, which is empty if an error has no JSON."""
+
+    status: int
+    body: dict[str, Any]
 
 
 class Connection:
@@ -60,6 +69,21 @@ class Connection:
             response = self._open(method, path, timeout_s, query, body)
             try:
                 return _decode(response.data)
+            finally:
+                response.release_conn()
+
+    def exchange(
+        self, method: str, path: str, timeout_s: float, *, query: Mapping[str, Any] | None = None, body: Any = None
+    ) -> Response:
+        """Like `request`, but return any error status other than 401. PATCH is a JSON merge patch, as for any kind."""
+        with self._translating():
+            response = self._send(method, path, timeout_s, query, body, _MERGE_PATCH)
+            if response.status == 401:
+                raise self.error_for(response.status, _error_body(response))
+            if response.status >= 300:
+                return Response(response.status, _error_body(response))
+            try:
+                return Response(response.status, _decode(response.data))
             finally:
                 response.release_conn()
 
@@ -91,7 +115,7 @@ class Connection:
 
     def error_for(self, status: int, answer: Body, retry_after: str = "") -> StoreError:
         """Return the error for an HTTP status and the Status object that came with it."""
-        message = self._without_credentials(str(answer.get("message") or "no details"))[:_MAX_MESSAGE_CHARS]
+        message = self.without_credentials(str(answer.get("message") or "no details"))[:_MAX_MESSAGE_CHARS]
         text = f"{self.server} answered {status}: {message}"
         if status == 401:
             return Unauthenticated(f"{self.server} rejected the credentials (401). Log in again or renew the token.")
@@ -121,10 +145,18 @@ class Connection:
                         self._use(login)
             return self._login is not rejected
 
-    def _open(self, method: str, path: str, timeout_s: float, query: Any, body: Any, may_retry: bool = True) -> Any:
+    def _open(self, method: str, path: str, timeout_s: float, query: Any, body: Any) -> Any:
+        response = self._send(method, path, timeout_s, query, body, _STRATEGIC_PATCH)
+        if response.status < 300:
+            return response
+        raise self.error_for(response.status, _error_body(response), response.headers.get("Retry-After", ""))
+
+    def _send(
+        self, method: str, path: str, timeout_s: float, query: Any, body: Any, patch_type: str, may_retry: bool = True
+    ) -> Any:
         from urllib3 import Timeout
 
-        content_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        content_type = patch_type if method == "PATCH" else "application/json"
         headers = {"Accept": "application/json", "Content-Type": content_type, "User-Agent": "k8slab"}
         login, authorization = self._credentials()
         if authorization:
@@ -139,15 +171,10 @@ class Connection:
             redirect=False,
             preload_content=False,
         )
-        if response.status < 300:
-            return response
-        answer = {}
-        with suppress(StoreUnavailable):  # A proxy answers with HTML or plain text.
-            answer = _decode(response.data)
-        response.release_conn()
         if response.status == 401 and may_retry and self._reload(login):
-            return self._open(method, path, timeout_s, query, body, may_retry=False)
-        raise self.error_for(response.status, answer, response.headers.get("Retry-After", ""))
+            response.drain_conn()
+            return self._send(method, path, timeout_s, query, body, patch_type, may_retry=False)
+        return response
 
     def _credentials(self) -> tuple[Login, str]:
         """Return the login and its Authorization header. A plugin runs once per expiry, and pauses after a failure."""
@@ -165,7 +192,8 @@ class Connection:
                 raise Unauthenticated(f"cannot renew the credentials for {self.server}. Log in again.") from None
         return login, next((str(setting["value"]).strip() for setting in settings.values()), "")
 
-    def _without_credentials(self, text: str) -> str:
+    def without_credentials(self, text: str) -> str:
+        """Return a message of the server without the token."""
         for value in self._login.configuration.api_key.values():
             text = re.sub(rf"(?<!\w){re.escape(value.split()[-1])}(?!\w)", "<credentials>", text)
         return text
@@ -199,6 +227,14 @@ class Connection:
         refusal = re.match(r"Tunnel connection failed: \d+", str(cause))
         reason = getattr(cause, "strerror", None) or (refusal[0] if refusal else "the connection was lost")
         return StoreUnavailable(f"cannot reach {target}: {reason}")
+
+
+def _error_body(response: Any) -> dict[str, Any]:
+    answer = {}
+    with suppress(StoreUnavailable):  # A proxy answers with HTML or plain text.
+        answer = _decode(response.data)
+    response.release_conn()
+    return answer
 
 
 def _decode(content: bytes) -> dict[str, Any]:

@@ -103,6 +103,8 @@ class Answer(ABC):
         The parts of the change itself that could not be evaluated. If there are any, the answer is not `ok`.
     platform_findings : tuple, default ()
         The findings about pods that land on another operating system or architecture, or on a virtual node.
+    accepted : tuple of str, default ()
+        The applied objects that `accept` names, as KIND [NAMESPACE/]NAME.
     """
 
     question: str
@@ -110,6 +112,7 @@ class Answer(ABC):
     notices: tuple[Notice, ...]
     unevaluated: tuple[Notice, ...] = field(default=(), kw_only=True)
     platform_findings: tuple[Finding, ...] = field(default=(), kw_only=True)
+    accepted: tuple[str, ...] = field(default=(), kw_only=True)
 
     @property
     def ok(self) -> bool:
@@ -165,7 +168,7 @@ class Answer(ABC):
         -------
         dict
             The keys version, question, ok, answer, summary, unevaluated, notices, inputs, verdict and caveats, and a
-            list of rows per table.
+            list of rows per table. The key accepted is present if any object is accepted.
         """
         tables = {name: json.loads(frame.to_json(orient="records")) for name, frame in self.tables.items()}
         return {
@@ -180,6 +183,7 @@ class Answer(ABC):
             "inputs": self.inputs,
             "verdict": self.verdict,
             "caveats": [notice.message for notice in self.caveats],
+            **({"accepted": list(self.accepted)} if self.accepted else {}),
         }
 
     def to_html(self, path: str | Path) -> Path:
@@ -423,7 +427,7 @@ class ChangeAnswer(Answer):
             if pods := [item for item in moved if cause in item.reason.causes]:
                 names = list(dict.fromkeys(item.workload or item.pod for item in pods))
                 sentences.append(f"{what}: {counted(len(pods), 'pod')} of {_listed(names)}.")
-        return [*sentences, *self._describe_time_and_nodes()]
+        return [*sentences, *self._describe_time_and_nodes(), *caveats.notes(self.notices)]
 
     @property
     def outages(self) -> list[str]:

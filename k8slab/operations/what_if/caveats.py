@@ -16,9 +16,13 @@ ONE_ORDER: Final = Notice("one-order", "Only one order of placing the pods was s
 NO_AUTOSCALER: Final = Notice(
     "node-autoscaler", "The dump has no NodePool or cluster-autoscaler that can be simulated, so no autoscaler acts."
 )
+NO_VALIDATION: Final = Notice("no-validation", "The API server's validation did not run; --server-dry-run includes it.")
 _CODES: Final = (
+    NO_VALIDATION.code,
     NO_BUDGETS.code,
     ONE_ORDER.code,
+    "accepted",
+    "accepts-nothing",
     "insights-archive",
     "newer-kubernetes",
     "assumed-node",
@@ -27,7 +31,11 @@ _CODES: Final = (
     "node-autoscaler",
     "outage-by-chance",
     "pod-autoscaler",
+    "server-deferred",
+    "stale-dump",
 )
+# The routine notices that the answer repeats after its findings.
+_NOTES: Final = ("unchanged-object", "server-validated")
 # The notices that only say what was done with input that is fully understood. Any other could change a verdict.
 _ROUTINE: Final = IN_ANSWER | {
     "autoscaled", "autoscaler-group", "cron-job", "drifted-node", "finished", "helm-hook", "inactive", "kueue-other",
@@ -40,6 +48,11 @@ _MAX_NAMED: Final = 3
 def among(notices: Iterable[Notice]) -> list[Notice]:
     """Return the notices that are caveats."""
     return [notice for notice in notices if notice.code in _CODES]
+
+
+def notes(notices: Iterable[Notice]) -> list[str]:
+    """Return the messages that say what was done with the applied objects."""
+    return [notice.message for notice in notices if notice.code in _NOTES]
 
 
 def is_routine(notice: Notice) -> bool:

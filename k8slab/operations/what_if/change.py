@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import product
 from typing import Any
 
@@ -14,10 +15,15 @@ from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_s
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
+from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
 from k8slab.limits import NODES
+from k8slab.operations.what_if.accepted import Pattern
 from k8slab.operations.what_if.checks.object_quotas import check_object_quotas
+from k8slab.operations.what_if.dry_run.validation import validate
+from k8slab.operations.what_if.manifest_files import Manifests, read_manifests
 from k8slab.operations.what_if.manifests import apply_manifests, restart
 from k8slab.operations.what_if.new_nodes import add_nodes, nodes_with_label
+from k8slab.operations.what_if.unchanged import mark_unchanged
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.units import counted, joined
 from k8slab.validation import check_integer
@@ -50,13 +56,17 @@ class Change:
     lose_node: Names = ()
     with_autoscalers: bool = False
     catalogue: InstanceCatalogue | str | None = None
+    accept: Names = ()
+    server_dry_run: bool = False
+    kubeconfig: str | os.PathLike[str] | None = None
+    context: str | None = None
 
     def __post_init__(self) -> None:
         check_integer(self.add_nodes, "add_nodes", 0)
         NODES.check(self.add_nodes, "add_nodes")
         if self.like is not None and not self.add_nodes:
             raise InputError(f"like={self.like!r} describes new nodes; also give the number of nodes to add")
-        for key in ("drain", "lose_zone", "lose_node", "restart", "cordon"):
+        for key in ("drain", "lose_zone", "lose_node", "restart", "cordon", "accept"):
             object.__setattr__(self, key, as_names(getattr(self, key), key))
         if self.namespace is not None and not (isinstance(self.namespace, str) and self.namespace):
             raise InputError(f"namespace={self.namespace!r}; expected a name")
@@ -68,6 +78,16 @@ class Change:
             raise InputError("uncordon applies between the drains of single nodes; also set one_by_one")
         if self.catalogue is not None and not self.with_autoscalers:
             raise InputError("catalogue has the instance types of an autoscaler; also set with_autoscalers")
+        if self.accept and self.apply is None:
+            raise InputError("accept names applied objects; also give the manifests to apply")
+        for entry in self.accept:
+            Pattern.parse(entry)
+        if not isinstance(self.server_dry_run, bool):
+            raise InputError(f"server_dry_run={self.server_dry_run!r}; expected True or False")
+        if self.server_dry_run and self.apply is None:
+            raise InputError("server_dry_run validates applied objects; also give the manifests to apply")
+        if not self.server_dry_run and (self.kubeconfig is not None or self.context is not None):
+            raise InputError("kubeconfig and context select the API server for a dry run; also set server_dry_run")
 
     @property
     def is_empty(self) -> bool:
@@ -93,13 +113,28 @@ class Change:
     def _edits_existing_objects(self) -> bool:
         return self.apply is not None or bool(self.restart or self.cordon or self.taint)
 
-    def edited(self, dump: Dump, schedulers: Collection[str]) -> Dump:
-        """Return a copy of the dump with the changed objects. `schedulers` are the names that the policy serves."""
-        copy = dump.copy()
+    def manifests(self, dump: Dump, schedulers: Collection[str] = (), *, progress: bool = False) -> Manifests | None:
+        """Read any manifests, and leave out those that change nothing. Only this method contacts the API server."""
+        if self.apply is None:
+            return None
+        manifests = read_manifests(dump, self.apply, self.namespace)
+        if self.server_dry_run:
+            with DryRunApi(self.kubeconfig, self.context) as api:
+                return validate(api, manifests, schedulers, progress=progress)
+        return replace(manifests, entries=mark_unchanged(manifests.entries, dump))
+
+    def edited(self, dump: Dump, schedulers: Collection[str], manifests: Manifests | None = None) -> Dump:
+        """Return a copy of the dump with the changed objects.
+
+        schedulers : the names that the policy serves
+        manifests  : the result of `manifests`, or a part of it; by default they are read now
+        """
+        manifests = manifests or self.manifests(dump, schedulers)
+        copy = (dump if manifests is None else manifests.dump).copy()
         if self.add_nodes:
             add_nodes(copy, self.add_nodes, self.like)
-        if self.apply is not None:
-            apply_manifests(copy, self.apply, self.namespace, schedulers, node_pools=self.with_autoscalers)
+        if manifests is not None:
+            apply_manifests(copy, manifests, schedulers, node_pools=self.with_autoscalers)
         for name in self.restart:
             restart(copy, name, self.namespace)
         if self.apply is not None or self.restart:

@@ -23,6 +23,7 @@ from k8slab.experiments import manifest
 from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.operations.kueue.gating import admitted_controllers, report_gated_pods
 from k8slab.operations.what_if import caveats, descheduling
+from k8slab.operations.what_if.accepted import Acceptance, differing_workloads, remaining_notices, select_accepted
 from k8slab.operations.what_if.answers import ChangeAnswer, ReplicasAnswer
 from k8slab.operations.what_if.autoscaling import autoscaling_of
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
@@ -34,6 +35,7 @@ from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, 
 from k8slab.operations.what_if.headroom import add_replicas, find_workload
 from k8slab.operations.what_if.kueue import Decision, admit_applied, decisions_table
 from k8slab.operations.what_if.losses import LossAnswer, loss_answer
+from k8slab.operations.what_if.manifest_files import Manifests
 from k8slab.operations.what_if.new_nodes import add_nodes
 from k8slab.operations.what_if.outcomes import (
     ALREADY_PENDING,
@@ -190,12 +192,16 @@ class Evaluation:
         self._applies_policy = False
         # At most one run, in a list that the copies of this evaluation share.
         self._unchanged: list[SteadyState] = []
+        self._acceptance = Acceptance()
         if change.edits_objects or change.with_autoscalers:
-            self._dump = change.edited(baseline.dump, self._schedulers)
+            manifests = change.manifests(baseline.dump, self._schedulers, progress=baseline.progress)
+            self._dump = change.edited(baseline.dump, self._schedulers, manifests)
             self._decisions = admit_applied(baseline.dump, self._dump)
             self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
             self._adoption = self._adopt(self._dump)
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
+            if manifests is not None and change.accept:
+                self._acceptance = self._accept(manifests)
 
     def as_baseline(self) -> Baseline:
         """Return the cluster with the edited objects, as the start of further questions."""
@@ -273,12 +279,24 @@ class Evaluation:
             count=per_node.total(),
             limit=limit,
             nodes=nodes,
-            unevaluated=self._unevaluated(after, checks.report),
             platform_findings=platforms.findings_of_replicas(
                 self._baseline.adoption.cluster, after.world.state, target.name, target.pod_spec(), per_node.elements()
             ),
             fail_on=self._fail_on,
+            unevaluated=self._unevaluated(after, checks.report, Report()),
+            accepted=self._acceptance.titles,
         )
+
+    def _accept(self, manifests: Manifests) -> Acceptance:
+        """Find what the accepted objects cause, by making the change without them."""
+        others, acceptance = select_accepted(self._change.accept, manifests)
+        without = self._change.edited(self._baseline.dump, self._schedulers, others)
+        admit_applied(self._baseline.dump, without)
+        self._adopt(without)
+        defined = {obj.title for obj in differing_workloads(self._dump, without)}
+        names = {item.part.name for item in self._adoption.workloads if item.controller.title in defined}
+        names |= {pod.full_name for pod in self._dump.of("Pod") if pod.title in defined}
+        return replace(acceptance, caused=self._dump.report.since(without.report), workloads=frozenset(names))
 
     def _answer_in_order(self, order: int) -> ChangeAnswer:
         after = self._baseline.settle(self._change, self._dump, self._adoption, order)
@@ -301,19 +319,18 @@ class Evaluation:
             ]
         rollouts = rollout_table(before, after, rerun)
         created = comparison.created_pods(outcomes)
-        checks = self._pod_checks()
-        checks.check_pods(created)
-        self._report_gated(outcomes, checks.report)
-        _report_claims(after, created, checks.report)
+        about_pods = self._check_pods(after, created, outcomes)
+        of_accepted = self._of_accepted_pods(after, created, outcomes, about_pods)
         lacks_room = any(item.outcome == PENDING for item in reported) or waits_for_pending_pod(after, rollouts)
-        unevaluated = [*self._unevaluated(after, checks.report), *caveats.absent_volumes(lacking_volumes(reported))]
+        unevaluated = [*self._unevaluated(after, about_pods, of_accepted)]
+        unevaluated += caveats.absent_volumes(lacking_volumes(reported))
         if BLOCKED not in self._fail_on:  # Otherwise, a series that stops is unsafe.
             unevaluated += caveats.undrained_nodes(self._undrained_nodes(after))
         later = self._later_blockers(after, order)
         return ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
-            notices=self._notices(checks.report, lacks_room=lacks_room),
+            notices=self._notices(about_pods, lacks_room=lacks_room),
             pods=outcome_table(reported),
             workloads=workload_table(outcomes, comparison, before, after, rollouts),
             nodes=node_table(before, after),
@@ -322,6 +339,7 @@ class Evaluation:
             rollouts=rollouts,
             admissions=decisions_table(self._decisions),
             unevaluated=tuple(unevaluated),
+            accepted=self._acceptance.titles,
             fail_on=self._fail_on,
             later_blockers=outcome_table(later) if after.stopped_at else None,
             pod_outcomes=(*reported, *later),
@@ -414,6 +432,25 @@ class Evaluation:
     def _pod_checks(self) -> AffectedPodChecks:
         return AffectedPodChecks(self._dump, self._adoption, self._schedulers)
 
+    def _check_pods(self, after: SteadyState, created: Sequence[Pod], outcomes: Sequence[Outcome]) -> Report:
+        """Return the notices about the pods that the change creates."""
+        checks = self._pod_checks()
+        checks.check_pods(created)
+        self._report_gated(outcomes, checks.report)
+        _report_claims(after, created, checks.report)
+        return checks.report
+
+    def _of_accepted_pods(
+        self, after: SteadyState, created: Sequence[Pod], outcomes: Sequence[Outcome], about_pods: Report
+    ) -> Report:
+        """Return the part of the result of `_check_pods` that is only about the pods of accepted objects."""
+        accepted = self._acceptance.workloads
+        if not accepted:
+            return Report()
+        other_pods = [pod for pod in created if (pod.workload or pod.name) not in accepted]
+        other_outcomes = [item for item in outcomes if (item.workload or item.pod) not in accepted]
+        return about_pods.since(self._check_pods(after, other_pods, other_outcomes))
+
     def _report_gated(self, outcomes: Iterable[Outcome], report: Report) -> None:
         """Report the new and the evicted pods that Kueue gates. A pod that was Pending before has passed its gate."""
         changed = []
@@ -440,12 +477,17 @@ class Evaluation:
         elif lacks_room:
             found += caveats.node_autoscaler(self._dump)
         found += caveats.applied_autoscalers(self._baseline.dump, self._dump)
+        found += self._acceptance.notices
+        if self._change.apply is not None and not self._change.server_dry_run:
+            found.append(caveats.NO_VALIDATION)
         return tuple(found)
 
-    def _unevaluated(self, after: SteadyState, about_pods: Report) -> tuple[Notice, ...]:
+    def _unevaluated(self, after: SteadyState, about_pods: Report, of_accepted_pods: Report) -> tuple[Notice, ...]:
         """Return the notices about the change, and about the pods that it creates, that rule out an ok answer."""
         about_objects = self._dump.report.since(self._baseline.report)
-        by_code = {notice.code: notice for notice in (*about_pods.notices(), *about_objects.notices())}
+        notices = remaining_notices(about_pods, of_accepted_pods)
+        notices += remaining_notices(about_objects, self._acceptance.caused)
+        by_code = {notice.code: notice for notice in notices}
         found = verdict.unevaluated(by_code.values())
         if not after.settled and self._baseline.steady_state().settled:
             found.append(_NOT_SETTLED)

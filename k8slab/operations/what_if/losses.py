@@ -116,4 +116,5 @@ def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAns
         losses=pd.DataFrame(rows, columns=LossRow._fields, dtype=object).astype(counts),
         findings=frame.sort_values("fails", ascending=False, kind="stable", ignore_index=True),
         unevaluated=tuple(unevaluated),
+        accepted=answer.accepted,
     )

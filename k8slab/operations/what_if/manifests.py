@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -11,8 +11,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS, kueue_integration, resumed
 from k8slab.datasets.kubernetes.kinds.merging import RESTARTED_AT, as_manifest, merged
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
-from k8slab.datasets.kubernetes.pods import is_finished, owner_of
-from k8slab.datasets.kubernetes.sources import Item, Source, name_of, read_source, split_sources
+from k8slab.datasets.kubernetes.pods import is_finished
+from k8slab.datasets.kubernetes.sources import Item
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
@@ -24,11 +24,10 @@ from k8slab.operations.what_if.checks.components import check_components, check_
 from k8slab.operations.what_if.checks.object_counts import check_object_counts
 from k8slab.operations.what_if.checks.resized_claims import check_resized_claims
 from k8slab.operations.what_if.checks.workloads import check_new_pods, refusal
+from k8slab.operations.what_if.manifest_files import HOOKS, Manifest, Manifests, PodResult
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
-from k8slab.units import joined
 
 _INT32: Final = 2**31 - 1
-_HOOKS: Final = ("helm.sh/hook", "argocd.argoproj.io/hook")
 _RESTARTABLE: Final = ("Deployment", "StatefulSet", "DaemonSet")
 # The prefixes of kubectl's KIND/NAME form.
 _KIND_NAMES: Final = {
@@ -43,17 +42,17 @@ class _File(NamedTuple):
     items: list[Item]
 
 
-def apply_manifests(
-    dump: Dump, source: Source, namespace: str | None, schedulers: Collection[str], *, node_pools: bool = False
-) -> None:
+def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str], *, node_pools: bool = False) -> None:
     """Apply manifests, and record in the dump's report what cannot be evaluated.
 
-    namespace : for manifests without one; by default, that of the existing workloads of their names, or "default"
     schedulers : the scheduler names that the policy serves
     node_pools : whether Karpenter is simulated, so that a NodePool is evaluated
     """
-    files = _read_files(source, dump)
-    namespace = namespace or _likely_namespace(dump, _objects(files))
+    namespace = manifests.namespace
+    for entry in manifests.entries:
+        for remark in entry.remarks:
+            dump.report.add(remark.code, remark.detail)
+    files = _as_files(entry for entry in manifests.entries if not entry.is_left_out)
     as_given = [item for file in files for item in file.items]
     files = [
         _File(file.origin, [_prepared(item, file.origin, namespace, dump) for item in file.items]) for file in files
@@ -71,10 +70,24 @@ def apply_manifests(
         check_components(obj, before, dump)
     check_reloads(_objects(files), before, dump)
     check_resized_claims(before, dump)
-    check_object_counts(as_given, namespace, before, dump)
+    maybe_new = [entry.item for entry in manifests.entries if not (entry.is_left_out or entry.is_stored)]
+    check_object_counts(maybe_new, namespace, before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
     _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
     report_gated_manifests(as_given, namespace, dump)
+    _record_dry_runs(manifests.pods, before, dump)
+
+
+def _record_dry_runs(pods: Mapping[str, PodResult], before: Dump, dump: Dump) -> None:
+    """Give the changed controllers what the API server has done to their pods."""
+    for controller in (obj for kind in CONTROLLER_KINDS for obj in dump.of(kind) if obj.title in pods):
+        if controller is before.get(controller.kind, controller.full_name):
+            continue
+        result = pods[controller.title]
+        for remark in result.remarks:
+            dump.report.add(remark.code, remark.detail)
+        if result.admission is not None:
+            dump.put(result.admission.recorded_in(controller))
 
 
 def _link_node_pool(pool: ApiObject, before: Dump, dump: Dump) -> None:
@@ -86,14 +99,11 @@ def _link_node_pool(pool: ApiObject, before: Dump, dump: Dump) -> None:
         dump.report.add("unsimulated-change", f"{pool.title} (the dump lacks its present version, so drift is unknown)")
 
 
-def _read_files(source: Source, dump: Dump) -> list[_File]:
-    parts = split_sources(source)
-    files = []
-    for part in parts:
-        files += [_File(origin, list(items)) for origin, items in read_source(part, dump.report, API_VERSIONS)]
-    if not any(file.items for file in files):
-        raise InputError(f"{joined([name_of(part) for part in parts])}: no Kubernetes object to apply")
-    return files
+def _as_files(entries: Iterable[Manifest]) -> list[_File]:
+    files: dict[int, _File] = {}
+    for entry in entries:
+        files.setdefault(entry.file, _File(entry.origin, [])).items.append(entry.item)
+    return list(files.values())
 
 
 def _objects(files: list[_File]) -> list[ApiObject]:
@@ -168,36 +178,6 @@ def _is_named(obj: ApiObject, name: str, namespace: str | None) -> bool:
     return name == obj.full_name or (name == obj.name and namespace in (None, obj.namespace))
 
 
-def _likely_namespace(dump: Dump, objects: list[ApiObject]) -> str:
-    """Return the namespace that the manifests without one are meant for. kubectl takes it from its context."""
-    found = _namespaces_of_workloads(dump, [obj for obj in objects if not obj.metadata.get("namespace")])
-    if not found or "default" in found:
-        return "default"
-    if len(found) > 1:
-        raise InputError(
-            f"the manifests have no namespace, and workloads of their names exist in {joined(sorted(found))}. "
-            "Choose a namespace with --namespace"
-        )
-    (namespace,) = found
-    dump.report.add("assumed-namespace", namespace)
-    return namespace
-
-
-def _namespaces_of_workloads(dump: Dump, manifests: list[ApiObject]) -> set[str]:
-    """Return the namespaces in which the dump has the workloads that manifests define or scale."""
-    defined = {(obj.kind, str(obj.metadata.get("name"))) for obj in manifests}
-    targets = [obj.spec.inside("scaleTargetRef") for obj in manifests if obj.kind == "HorizontalPodAutoscaler"]
-    named = defined | {(target.text("kind"), target.text("name")) for target in targets}
-    existing = [obj for kind in (*CONTROLLER_KINDS, "HorizontalPodAutoscaler") for obj in dump.of(kind)]
-    found = {obj.namespace for obj in existing if (obj.kind, obj.name) in named}
-    for obj in (*existing, *dump.of("Pod")):  # The dump may have only the pods or the ReplicaSets of a workload.
-        if owner := owner_of(obj):
-            deployment = ("Deployment", owner.name.rpartition("-")[0]) if owner.kind == "ReplicaSet" else None
-            if (owner.kind, owner.name) in defined or deployment in defined:
-                found.add(obj.namespace)
-    return found
-
-
 def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     """Return an object as a manifest with a namespace. A CronJob becomes the Job of one run."""
     obj = ApiObject(item.kind, item.content, origin=origin)
@@ -212,7 +192,7 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     if kueue_integration(obj):  # Kueue decides when it starts.
         content = resumed(content, WORKLOAD_KINDS[f"{item.kind}.{item.api_version.partition('/')[0]}"])
     is_cron_job = is_batch and item.kind == "CronJob"
-    is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, _HOOKS))
+    is_hook = is_batch and item.kind == "Job" and any(map(obj.metadata.inside("annotations").get, HOOKS))
     if (is_cron_job or is_hook) and dump.get("Job", f"{namespace}/{obj.metadata.get('name')}"):
         content["metadata"]["name"] = f"{obj.name}-next"  # It runs again, as a new Job.
     return _one_run(obj, content["metadata"], dump) if is_cron_job else item._replace(content=content)

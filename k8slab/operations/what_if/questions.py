@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
@@ -202,7 +203,16 @@ class ClusterWhatIf(PlanQuestions):
         """
         return self.change(add_nodes=count, like=like)
 
-    def apply(self, manifests: Source, *, namespace: str | None = None) -> ChangeAnswer:
+    def apply(
+        self,
+        manifests: Source,
+        *,
+        namespace: str | None = None,
+        accept: Names = (),
+        server_dry_run: bool = False,
+        kubeconfig: str | os.PathLike[str] | None = None,
+        context: str | None = None,
+    ) -> ChangeAnswer:
         """Apply manifests as `kubectl apply` does, and look at the cluster after any rollouts.
 
         Parameters
@@ -212,6 +222,17 @@ class ClusterWhatIf(PlanQuestions):
         namespace : str, optional
             The namespace of the manifests without one. By default, the one that has workloads of their names, or
             else "default".
+        accept : str or sequence of str, default ()
+            The applied objects that you have reviewed, as KIND, KIND/NAME or KIND/NAMESPACE/NAME. An effect of theirs
+            that is not evaluated then allows an ok answer. Their findings and refusals still count.
+        server_dry_run : bool, default False
+            Whether to send the changed objects, and one pod of each changed template, to the cluster's API server with
+            dryRun=All. It stores nothing. Its refusals make the change unsafe, and the simulation uses the objects that
+            it returns. This needs the extra `kubernetes`, and the rights in docs/reference/what-if.md.
+        kubeconfig : str or path, optional
+            For the dry run. By default $KUBECONFIG, then ~/.kube/config, then the service account of this pod.
+        context : str, optional
+            For the dry run. By default the kubeconfig's current context.
 
         Returns
         -------
@@ -219,7 +240,14 @@ class ClusterWhatIf(PlanQuestions):
             Where the new pods run, which pods they preempt, and what stays Pending or is rejected. For a Job in a
             Kueue queue, also whether it is admitted, with which flavor, and which workloads it preempts.
         """
-        return self.change(apply=manifests, namespace=namespace)
+        return self.change(
+            apply=manifests,
+            namespace=namespace,
+            accept=accept,
+            server_dry_run=server_dry_run,
+            kubeconfig=kubeconfig,
+            context=context,
+        )
 
     def change(
         self,
@@ -239,6 +267,10 @@ class ClusterWhatIf(PlanQuestions):
         with_autoscalers: bool = False,
         catalogue: InstanceCatalogue | str | None = None,
         fail_on: Names = "default",
+        accept: Names = (),
+        server_dry_run: bool = False,
+        kubeconfig: str | os.PathLike[str] | None = None,
+        context: str | None = None,
     ) -> ChangeAnswer:
         """Make several changes: first change the nodes and the workloads, then drain and lose nodes.
 
@@ -275,6 +307,14 @@ class ClusterWhatIf(PlanQuestions):
         fail_on : str or sequence of str, default "default"
             The kinds of findings that make the change unsafe, such as ``["default", "outage"]``. A leading "-" accepts
             a kind, as in ``"-terminating"``. docs/reference/what-if.md lists them.
+        accept : str or sequence of str, default ()
+            The applied objects that you have reviewed; see `apply`.
+        server_dry_run : bool, default False
+            Whether the API server validates the manifests; see `apply`.
+        kubeconfig : str or path, optional
+            The kubeconfig for that; see `apply`.
+        context : str, optional
+            Its context; see `apply`.
 
         Returns
         -------
@@ -285,6 +325,8 @@ class ClusterWhatIf(PlanQuestions):
         ------
         InputError
             If no change is given, a node or zone is unknown, or a manifest is invalid.
+        StoreError
+            If the API server of a dry run cannot be reached, or rejects the credentials.
         """
         change = Change(
             drain=drain,
@@ -301,6 +343,10 @@ class ClusterWhatIf(PlanQuestions):
             lose_node=lose_node,
             with_autoscalers=with_autoscalers,
             catalogue=catalogue,
+            accept=accept,
+            server_dry_run=server_dry_run,
+            kubeconfig=kubeconfig,
+            context=context,
         )
         kinds = failing_kinds(fail_on)
         if change.is_empty:

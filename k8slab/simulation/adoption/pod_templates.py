@@ -13,10 +13,13 @@ from k8slab.datasets.kubernetes.admission import Admission, limits_of
 from k8slab.datasets.kubernetes.columns import pod_columns
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.pods import PodReader, node_of
+from k8slab.datasets.kubernetes.requests import pod_total
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, with_recommendation, with_running_requests
+from k8slab.simulation.adoption.server_admission import admission_of
 
+_DRY_RUN: Final = "the API server's dry run"
 _PER_POD_LABELS: Final = (POD_NAME_LABEL, POD_INDEX_LABEL, "batch.kubernetes.io/job-completion-index")
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 # The fields that a webhook may add as a whole.
@@ -60,10 +63,20 @@ def next_pod(
     model_template : the template that it was created from, if that is known
     autoscaler     : the VerticalPodAutoscaler of the workload
     """
-    if model is None:
+    on_server = admission_of(template)
+    if on_server is not None and on_server.has_pod:
+        pod = on_server.applied_to(template)
+        resized = "" if pod_total(pod) == pod_total(template) else _DRY_RUN
+        pod = _in_revision_of(pod, model) if model is not None and model_template is template else pod
+        result = _admitted(NextPod(pod, resized=resized), admission)
+    elif model is None:
         result = _admitted(NextPod(template), admission)
     else:
         result = _like_model(template, model, model_template, admission)
+    if on_server is not None:
+        pod = on_server.enlarged(result.pod)
+        resized = result.resized if pod is result.pod else _DRY_RUN
+        result = result._replace(pod=pod, rejection=on_server.rejection or result.rejection, resized=resized)
     if autoscaler is None or result.rejection:
         return result
     # Webhooks run after the LimitRanger plugin has filled in the defaults.
@@ -94,11 +107,15 @@ def _like_model(
     spec = {key: [item.content for item in (*pod.spec.items(key), *injected[key])] for key in CONTAINER_LISTS}
     pod = replace(pod, content={**pod.content, "spec": {**pod.spec.content, **spec}})
     if model_template is template:
-        # Default topology spreading needs a ReplicaSet.
-        labels: dict[str, str] = {key: model.labels[key] for key in HASH_LABELS if key in model.labels}
-        owners = model.metadata.get("ownerReferences") or pod.metadata.get("ownerReferences")
-        pod = templates.with_metadata(pod, labels, ownerReferences=owners)
+        pod = _in_revision_of(pod, model)
     return _admitted(NextPod(pod, injected=names, resized=resized), admission)
+
+
+def _in_revision_of(pod: ApiObject, model: ApiObject) -> ApiObject:
+    """Give a pod the hash and the owner of an existing one. Default topology spreading needs a ReplicaSet."""
+    labels: dict[str, str] = {key: model.labels[key] for key in HASH_LABELS if key in model.labels}
+    owners = model.metadata.get("ownerReferences") or pod.metadata.get("ownerReferences")
+    return templates.with_metadata(pod, labels, ownerReferences=owners)
 
 
 def _admitted(next_one: NextPod, admission: Admission) -> NextPod:

@@ -230,7 +230,7 @@ def test_unknown_kinds_in_the_dump_and_known_companions_of_workloads_are_ok():
     database = custom("example.com/v1", "Database")
     change = [custom("monitoring.coreos.com/v1", "ServiceMonitor"), custom("v1", "ConfigMap")]
     assert what_if(database).apply(change).ok
-    assert not what_if(database).apply(database).ok
+    assert not what_if(database).apply(database | {"spec": {"size": 2}}).ok
 
 
 def test_namespace_that_the_dump_lacks_is_named():

@@ -25,6 +25,7 @@ _MERGE_KEYS: Final = {
         ("containers", "initContainers", "env", "volumes", "imagePullSecrets", "resourceClaims", "schedulingGates"),
         "name",
     ),
+    "webhooks": "name",
     "ports": "containerPort",
     "volumeMounts": "mountPath",
     "volumeDevices": "devicePath",
@@ -47,7 +48,7 @@ def merge_manifest(live: ApiObject, manifest: ApiObject, report: Report) -> Mapp
     Without a record of the last applied manifest, as with Helm, that manifest is assumed to have set every field
     except the replica count.
     """
-    last = _last_applied(live)
+    last = last_applied(live)
     if live.kind in _SHARED_KINDS:
         return {**merged(live.content, manifest.content, last), "status": live.status.content}
     if live.kind == "Pod" or not live.spec.content:
@@ -129,7 +130,8 @@ def _by_merge_key(items: Any, field: str) -> dict[Any, Any] | None:
     return dict(zip(keys, items, strict=True))
 
 
-def _last_applied(live: ApiObject) -> Mapping[str, Any] | None:
+def last_applied(live: ApiObject) -> Mapping[str, Any] | None:
+    """Return the manifest that `kubectl apply` has recorded in an object, or None."""
     annotations = live.metadata.inside("annotations")
     try:
         last = json.loads(annotations.text(LAST_APPLIED) or annotations.text(APPLIED_FIELDS))

@@ -30,6 +30,7 @@ from k8slab.operations.what_if.checks.pod_security import ENFORCE_LABEL, violati
 from k8slab.operations.what_if.outcomes import Pod
 from k8slab.simulation.adoption.inputs import Adoption
 from k8slab.simulation.adoption.pod_templates import newest
+from k8slab.simulation.adoption.server_admission import admission_of
 
 # The labels, annotations and API groups of schedulers that have queues: Volcano, KAI and Run:ai, YuniKorn,
 # Koordinator and Armada. The last alternative covers others.
@@ -123,18 +124,24 @@ class AffectedPodChecks:
         title = source.owner.title
         if queue := self._queue(source):
             self.report.add("other-queue", f"{title} ({queue})")
-        if setting := self._webhook_setting(source):
-            self.report.add("webhook-setting", f"{title} ({setting})")
-        self._check_pod_security(source)
+        on_server = admission_of(source.template)
+        if on_server is None or not on_server.has_pod:
+            self._predict_admission(source)
         self._check_existing_template(source)
-        if not (source.owner.kind == "Pod" and source.owner.is_live):  # That pod has passed admission.
-            self._critical_pods.check(source.template, self.report)
         namespace = self._dump.get("Namespace", source.owner.namespace)
         if namespace is not None and namespace.status.text("phase") == "Terminating":
             self.report.add("terminating-namespace", title)
         if source.template.spec.get("resourceClaims"):
             for resource in device_quotas(self._dump, source.owner.namespace):
                 self.report.add("unmodeled-field", f"the quota for {resource} in the namespace of {title}")
+
+    def _predict_admission(self, source: PodSource) -> None:
+        """Report what admission may do to pods that no dry run has shown."""
+        if setting := self._webhook_setting(source):
+            self.report.add("webhook-setting", f"{source.owner.title} ({setting})")
+        self._check_pod_security(source)
+        if not (source.owner.kind == "Pod" and source.owner.is_live):  # That pod has passed admission.
+            self._critical_pods.check(source.template, self.report)
 
     def _check_existing_template(self, source: PodSource) -> None:
         """Report what the reader has only warned about, because it was in the dump and not in a manifest."""

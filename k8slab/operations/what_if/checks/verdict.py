@@ -8,7 +8,10 @@ from typing import Final
 from k8slab.domain.notices import Notice
 
 # Notices that only repeat the question or the rows of the answer.
-IN_ANSWER: Final = frozenset({"scaled-down", "unchanged", "rejected", "replaced", "kueue-object", "descheduler"})
+IN_ANSWER: Final = frozenset({
+    "scaled-down", "unchanged", "rejected", "replaced", "kueue-object", "descheduler", "unchanged-object",
+    "server-validated",
+})  # fmt: skip
 # Notices that describe what the simulation does, or an assumption that the documentation states.
 _DESCRIPTIVE: Final = frozenset({
     "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "descheduler-time",
@@ -17,7 +20,7 @@ _DESCRIPTIVE: Final = frozenset({
     "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
     "resized", "scheduler-alias", "security-context", "unused-kind", "unused-weight", "vertical-autoscaler",
-    "descheduler-ignored", "tiny-request",
+    "descheduler-ignored", "tiny-request", "server-deferred", "stale-dump",
 })  # fmt: skip
 # Notices about which another check decides: `workloads.check_new_pods` about a class that is not in the dump,
 # and the reader about each object that Kueue's reader passes over.
@@ -33,7 +36,7 @@ EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE | _ABOUT_AUTOSC
 # Notices that say that the change is known to fail, so that it is unsafe rather than not evaluated.
 REFUSALS: Final = frozenset({
     "refused-manifest", "kueue-refused", "pod-security", "preset-field", "terminating-namespace",
-    "critical-priority", "tiny-limit",
+    "critical-priority", "tiny-limit", "refused-pod",
 })  # fmt: skip
 
 

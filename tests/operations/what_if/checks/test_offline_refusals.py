@@ -5,10 +5,10 @@ import pytest
 import k8slab
 from k8slab.datasets.kubernetes.pruning import prune
 from k8slab.datasets.kubernetes.report import Report
+from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.critical_pods import CriticalPods
 from k8slab.operations.what_if.checks.object_counts import count_resources
 from k8slab.operations.what_if.checks.workloads import refusal
-from k8slab.operations.what_if.manifests import apply_manifests
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, quota, running
 from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported
 
@@ -18,9 +18,7 @@ CRITICAL = "system-node-critical"
 
 
 def report_of(existing, applied):
-    dump = dump_of(*existing)
-    apply_manifests(dump, applied, None, ())
-    return dump.report
+    return Change(apply=applied).edited(dump_of(*existing), ()).report
 
 
 def answer_to(existing, applied, **options):
