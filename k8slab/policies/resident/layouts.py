@@ -6,7 +6,7 @@ A domain has a slot only while it has a node, so the counts per host do not grow
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -138,6 +138,16 @@ class Layouts:
             (value,) = _values(EACH_NODE if own_host and key == HOSTNAME else key, nodes, [index], [row])
             slots[key] = domains.join(row, value)
         self.slots[:, row] = included * [slots[rule.key] for rule in self.rules]
+        self._grow_members()
+
+    def set_hosts(self, rows: range, labels: Sequence[Mapping[str, str]], included: Mask) -> None:
+        """Give rows without domains these labels, and hostnames of their own. `included` is bool[L, n]."""
+        slots = {}
+        for key, domains in self._domains.items():
+            values = rows if key in (EACH_NODE, HOSTNAME) else [each.get(key, "") for each in labels]
+            slots[key] = list(map(domains.join, rows, values))
+        if self.rules:
+            self.slots[:, rows.start : rows.stop] = included * [slots[rule.key] for rule in self.rules]
         self._grow_members()
 
     def clear_node(self, row: int) -> None:

@@ -87,8 +87,8 @@ class ResidentTables:
         self.is_exact = True
         # The entry of the log of each added node.
         self._additions: list[int] = []
-        # By template of `add_hosts`: its columns, and in which of the layouts `_host_rules` it has a domain.
-        self._hosts: dict[NodeTemplate, tuple[NodeColumns, Mask]] = {}
+        # By template of `add_hosts`: in which of the layouts `_host_rules` it has a domain.
+        self._hosts: dict[NodeTemplate, Mask] = {}
         self._host_rules: list[LayoutRule] = []
         self._version = state.version
         self._make_room_for_pods()
@@ -294,33 +294,45 @@ class ResidentTables:
             self._hosts = {}
         rows = range(self.node_count, self.node_count + len(templates))
         self._make_room_for_nodes(rows.stop)
-        for row, template in zip(rows, templates, strict=True):
+        for template in templates:
             if template not in self._hosts:
-                columns = template_columns([template], self._state.schema)
-                self._hosts[template] = columns, layouts.included(columns)[:, 0]
-            columns, included = self._hosts[template]
-            layouts.set_node(row, columns, 0, included, own_host=True)
+                self._hosts[template] = layouts.included(template_columns([template], self._state.schema))[:, 0]
+        included = np.array([self._hosts[template] for template in templates]).T
+        layouts.set_hosts(rows, [template.labels for template in templates], included)
         self._topology.allocate()
         self._additions += range(self.log_size, self.log_size + len(rows))
-        self.make_room_in_log(len(rows))
-        arrays = self.arrays()
-        for row in rows:
-            kernels.change_node(arrays, row, 1)
+        self._change_nodes(np.array(rows), 1)
 
     def remove_node(self, row: int) -> None:
         """Remove a node with its pods."""
         self.make_room_in_log(1)
         kernels.change_node(self.arrays(), row, -1)
 
+    def remove_nodes(self, removed: Mask) -> None:
+        """Remove these nodes of the state, bool[N], with their pods."""
+        (rows,) = (removed & self._present[: len(removed)]).nonzero()
+        if len(rows):
+            self._change_nodes(rows, -1)
+
+    def _change_nodes(self, rows: Ints, sign: int) -> None:
+        """Add absent nodes (sign 1) or remove present ones (sign -1), as `change_node` does, in one kernel call."""
+        self.make_room_in_log(len(rows))
+        entries = self._log.entries[self.log_size : self.log_size + len(rows)]
+        entries[:, kernels.CLASS] = kernels.NO_CLASS
+        entries[:, kernels.NODE] = rows
+        entries[:, kernels.SIGN] = sign
+        self._log.size[0] += len(rows)
+        kernels.set_present(self.arrays(), rows, sign)
+
     def undo(self, size: int) -> None:
         """Revert the changes from this size of the log on."""
         kernels.undo(self.arrays(), size)
+        end = self.node_count
         while self._additions and self._additions[-1] >= size:
             self._additions.pop()
-            row = self.node_count
-            self._topology.layouts.clear_node(row)
-            self._allocatable[:, row] = 0.0
-            self._static.tables.allowed[:, row] = False
+            self._topology.layouts.clear_node(self.node_count)
+        self._allocatable[:, self.node_count : end] = 0.0
+        self._static.tables.allowed[:, self.node_count : end] = False
 
     def decide(self, pods: PodColumns, tie_break: TieBreak) -> Decisions | None:
         """Place pods as the scheduler does, and leave the tables unchanged. Return None if `prepare` fails."""

@@ -230,8 +230,7 @@ class CompiledSimulator:
         added = [self._templates[option] for option in inputs.nodes.upcoming.tolist()]
         first = len(tables.nodes) + len(added)
         added += domains.templates * (1 + claims)
-        for node in np.flatnonzero(marked).tolist():
-            tables.remove_node(node)
+        tables.remove_nodes(marked)
         tables.add_hosts(added)
         spare = np.arange(first, tables.node_count).reshape(1 + claims, -1)
         hosts = TopologyHosts(

@@ -36,6 +36,8 @@ class SortedNodeIndex:
         self._listed_count = self._sorted_count = 0
         self._sync_key = (-1, -1, 0)
         self._rows: Ints = np.zeros(0, dtype=np.int64)
+        self._counted_rows: Ints | None = None
+        self._live_sizes: Ints = self._rows
         self._names: list[str] = []
         self.by_name = self.position = self.start = self._rows
         self.free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
@@ -55,9 +57,11 @@ class SortedNodeIndex:
 
     def sizes(self) -> Ints:
         """Return the size of each of the provider's groups, int64[G], including upcoming nodes."""
-        groups = self._provider.group_of()[self.rows()]
-        live: Ints = np.bincount(groups[groups >= 0], minlength=len(self._provider.groups))
-        return live + self._provider.upcoming()
+        if (rows := self.rows()) is not self._counted_rows:
+            groups = self._provider.group_of()[rows]
+            self._live_sizes = np.bincount(groups[groups >= 0], minlength=len(self._provider.groups))
+            self._counted_rows = rows
+        return self._live_sizes + self._provider.upcoming()
 
     # -- incremental updates ----------------------------------------------------------------
 

@@ -59,8 +59,8 @@ class SimulationResult:
 
     @property
     def destinations(self) -> Ints:
-        """The existing nodes that receive a pod."""
-        return np.unique(self.node[self.node >= 0])
+        """The existing nodes that receive pods, once for each pod."""
+        return self.node[self.node >= 0]
 
 
 @dataclass(frozen=True, eq=False)

@@ -99,7 +99,7 @@ class NodeTerminator:
         state = self._state
         if not state.node_alive[entry.node]:
             return True
-        rows = state.pods_on(entry.node)
+        rows = np.sort(self._pods.pods_on(np.array([entry.node]))[0])
         statuses = self._pods.statuses(rows)
         # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
         remaining = rows[(statuses != STAYS) | is_terminating(state, rows)]
