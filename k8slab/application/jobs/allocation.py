@@ -283,6 +283,11 @@ class _Placing(SchedulingPass):
         """Bind pods of one node, and divide each pod's GPU request equally among its GPUs."""
         state = self._parts.state
         where = f"job {self._parts.table.name_of(job)} on node {state.node_name(placed.nodes.item(0))}"
+        if not self._parts.model.device_count:
+            raise InputError(
+                f"{where} was given GPU indexes, but single GPUs are tracked only if some pod requests a share of one. "
+                "Give the node alone."
+            )
         requests = device_requests(state.schema.names, state.pod_request[placed.pods])
         units = np.zeros((len(gpus), self._parts.model.device_count), dtype=np.int64)
         for pod, indexes in enumerate(gpus):

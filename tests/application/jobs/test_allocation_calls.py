@@ -125,6 +125,11 @@ def test_gpu_that_a_pod_cannot_use(gpu_milli, index):
         allocate(nodes(4, gpus=2), jobs, lambda jobs, capacity: {jobs[0]: [("n0", index)]})
 
 
+def test_gpu_indexes_need_a_run_that_shares_gpus():
+    with pytest.raises(PluginError, match="tracked only if some pod requests a share"):
+        allocate(nodes(4, gpus=2), trace(job("a", gpu_milli=1000)), lambda jobs, capacity: {jobs[0]: [("n0", 1)]})
+
+
 def test_rounds_resume_at_a_multiple_of_the_period():
     jobs = trace(job("a", 0, 10), job("b", 130, 10), job("c", 300, 10))
     assert allocate(nodes(4), jobs, run_all, every=60).frames.jobs["start_s"].tolist() == [0, 180, 300]

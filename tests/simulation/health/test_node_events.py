@@ -97,6 +97,13 @@ def test_taint_as_a_fault_and_as_an_action(effect, bound_s):
     assert times(run.fork(), "bound_s") == times(run, "bound_s") == bound_s
 
 
+def test_no_execute_taint_evicts_from_a_node_that_has_another_taint():
+    run = start(WEB).advance(60)
+    run.actions.taint("a", "old:NoSchedule")
+    run.actions.taint("a", "new:NoExecute")
+    assert times(run, "bound_s") == [0, 60]
+
+
 def test_taint_ends_with_its_duration_or_by_an_action():
     late = Job("late", {"cpu": 1}, at=70, spec={"nodeSelector": {"kubernetes.io/hostname": "a"}})
     listed = start(late, {"at": 60, "duration": 60, "effect": "taint", "taint": "x:NoSchedule"})
