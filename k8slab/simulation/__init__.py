@@ -12,8 +12,8 @@ A `k8slab.Simulation` is configured with these classes:
 - Speed of jobs: GpuTypeSpeed, LocalitySpeed, CpuContention
 - Pod autoscaling: HorizontalAutoscaler, ThresholdAutoscaler, VerticalAutoscaler
 - Node autoscaling: ClusterAutoscaler, Karpenter (with NodePool and NodeBudget)
-- Node types: InstanceType, InstanceCatalogue, NodeGroup, and cluster_of for the initial cluster
-- Faults: NodeFailures, ZoneFailures, PodCrashes and others
+- Node types: InstanceType, InstanceCatalogue, SpotPrices, NodeGroup, and cluster_of for the initial cluster
+- Faults: NodeFailures, ZoneFailures, SpotInterruptions, PodCrashes and others
 - Healing and disruption: Health, DisruptionBudget, Drain, Descheduler
 - Admission: Namespace, Quota, LimitRange
 - Replicated storage of decisions: Store
@@ -55,6 +55,8 @@ if TYPE_CHECKING:
     from k8slab.simulation.distributions import LogNormal as LogNormal
     from k8slab.simulation.distributions import Uniform as Uniform
     from k8slab.simulation.distributions import Weibull as Weibull
+    from k8slab.simulation.health.cloud_faults import SpotInterruptions as SpotInterruptions
+    from k8slab.simulation.health.cloud_faults import UnavailableOfferings as UnavailableOfferings
     from k8slab.simulation.health.faults import CorrelatedFailures as CorrelatedFailures
     from k8slab.simulation.health.faults import FlappingHeartbeats as FlappingHeartbeats
     from k8slab.simulation.health.faults import LateHeartbeats as LateHeartbeats
@@ -80,6 +82,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.node_autoscaling.karpenter import Karpenter as Karpenter
     from k8slab.simulation.node_autoscaling.karpenter import NodeBudget as NodeBudget
     from k8slab.simulation.node_autoscaling.karpenter import NodePool as NodePool
+    from k8slab.simulation.node_autoscaling.spot_prices import SpotPrices as SpotPrices
     from k8slab.simulation.pod_autoscaling.horizontal import AutoscalerFlags as AutoscalerFlags
     from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler as HorizontalAutoscaler
     from k8slab.simulation.pod_autoscaling.horizontal import Metric as Metric
@@ -120,6 +123,7 @@ _EXPORTS = {
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],
     "k8slab.simulation.disruption.drains": ["Drain"],
     "k8slab.simulation.distributions": ["Empirical", "Exponential", "Fixed", "LogNormal", "Uniform", "Weibull"],
+    "k8slab.simulation.health.cloud_faults": ["SpotInterruptions", "UnavailableOfferings"],
     "k8slab.simulation.health.faults": [
         "CorrelatedFailures",
         "FlappingHeartbeats",
@@ -140,6 +144,7 @@ _EXPORTS = {
     "k8slab.simulation.node_autoscaling.instance_catalogue": ["InstanceCatalogue"],
     "k8slab.simulation.node_autoscaling.instance_types": ["InstanceType", "NodeGroup", "cluster_of"],
     "k8slab.simulation.node_autoscaling.karpenter": ["Karpenter", "NodeBudget", "NodePool"],
+    "k8slab.simulation.node_autoscaling.spot_prices": ["SpotPrices"],
     "k8slab.simulation.pod_autoscaling.horizontal": [
         "AutoscalerFlags",
         "HorizontalAutoscaler",

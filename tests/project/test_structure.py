@@ -32,8 +32,8 @@ IMPORTS = {
     "jobs": "explain explorer kueue node_autoscaling readers runtime saved scheduling sweeps topology workloads",
     "kueue": "jobs readers runtime saved scheduling topology workloads",
     "node_autoscaling": (
-        "admission claims custom_controllers disruption pod_autoscaling readers runtime saved scheduling sweeps "
-        "trials workloads"
+        "admission claims custom_controllers disruption health jobs pod_autoscaling readers runtime saved scheduling "
+        "sweeps trials workloads"
     ),
     "plans": "admission adoption claims disruption node_autoscaling readers removal scheduling trials what_if",
     "pod_autoscaling": "admission disruption runtime storage workloads",

@@ -11,7 +11,7 @@ import pandas as pd
 
 from k8slab.analysis.frames import texts
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.karpenter.loops import LOOP_EVENT, MIN_REPEATS
@@ -20,6 +20,7 @@ from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.simulation.node_autoscaling.cloud import Cloud, PriceSteps
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
 
@@ -41,15 +42,17 @@ class NodeGroupReporter(Reporter):
         if cloud is None:
             return {}
         hours = [(min(lease.ended_ns, until_ns) - lease.launched_ns) / _HOUR_NS for lease in cloud.leases]
-        prices = [cloud.groups[lease.group].price_per_hour for lease in cloud.leases]
+        prices = _mean_prices(cloud, until_ns)
         events = world.sink.columns("node_scaling")
         actions = events["action"].tolist()
+        # Both an autoscaler and the garbage collector report a node that was deleted during its drain.
+        removed = len(set(events["node_row"][events["action"] == "removed"].tolist())) if actions else 0
         added = int(events["nodes"][events["action"] == "scale-up"].sum()) if actions else 0
         return {
             "node_hours": (float(sum(hours)), "node h"),
             "cost": (float(sum(hour * price for hour, price in zip(hours, prices, strict=True))), "money"),
             "nodes_launched": (added, "count"),
-            "nodes_removed": (actions.count("removed"), "count"),
+            "nodes_removed": (removed, "count"),
             "launches_failed": (
                 int(events["nodes"][events["action"] == "scale-up-failed"].sum()) if actions else 0,
                 "count",
@@ -81,6 +84,18 @@ class NodeGroupReporter(Reporter):
         return [Section("Node autoscaling", text, plots)] if len(run.frames.node_groups) else []
 
 
+def _mean_prices(cloud: Cloud, until_ns: int) -> list[float]:
+    """Return the hourly price of each lease, averaged over its time."""
+    prices = []
+    for lease in cloud.leases:
+        span_ns = np.array([lease.launched_ns, max(min(lease.ended_ns, until_ns), lease.launched_ns + 1)])
+        if (steps := cloud.price_steps.get(lease.group)) is None:
+            prices.append(cloud.groups[lease.group].price_per_hour)
+        else:
+            prices.append(np.diff(steps.cost_until(span_ns)).item() * _HOUR_NS / np.diff(span_ns).item())
+    return prices
+
+
 def node_intervals_frame(world: World, history: History) -> pd.DataFrame:
     """Return one row per node of a node group, from launch to removal (`run_node_intervals`)."""
     cloud = world.parts.cloud
@@ -92,8 +107,7 @@ def node_intervals_frame(world: World, history: History) -> pd.DataFrame:
         for name in ("launched", "joined", "ended")
     )
     ended = np.minimum(end, history.until_ns)
-    prices = np.array([node_group.price_per_hour for node_group in groups] or [0.0])
-    price = prices[group] if len(group) else np.zeros(0)
+    price = np.array([] if cloud is None else _mean_prices(cloud, history.until_ns))
     return pd.DataFrame(
         {
             "node": texts(world.state.node_name(lease.node_row) if lease.node_row >= 0 else None for lease in leases),
@@ -122,6 +136,10 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
         joined = np.array([lease.joined_ns for lease in leases], dtype=np.int64)
         ended = np.array([lease.ended_ns for lease in leases], dtype=np.int64)
         launched_count, joined_count = _mean_count(launched, ended, edges), _mean_count(joined, ended, edges)
+        if (steps := cloud.price_steps.get(number)) is None:
+            cost_per_hour = launched_count * group.price_per_hour
+        else:
+            cost_per_hour = _mean_cost(steps, launched, ended, edges)
         parts.append(
             pd.DataFrame(
                 {
@@ -132,7 +150,7 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
                     "upcoming": launched_count - joined_count,
                     "min_size": np.full(bins, group.min_size),
                     "max_size": np.full(bins, group.max_size),
-                    "cost_per_hour": launched_count * group.price_per_hour,
+                    "cost_per_hour": cost_per_hour,
                 }
             )
         )
@@ -153,7 +171,14 @@ def _mean_count(start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     )
 
 
-def _time_after(start_ns: Ints, edges: Ints) -> npt.NDArray[np.float64]:
+def _mean_cost(steps: PriceSteps, start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
+    """Return float64[B], the mean hourly cost of the leases [start, end) in each bin."""
+    # With the cumulative cost of one node as the clock, the time of the leases in a bin is their cost.
+    starts, ends, limits = (steps.cost_until(np.minimum(times, edges[-1])) for times in (start, end, edges))
+    return (_time_after(starts, limits) - _time_after(ends, limits)) * _HOUR_NS / np.maximum(np.diff(edges), 1)
+
+
+def _time_after(start_ns: Ints | Floats, edges: Ints | Floats) -> npt.NDArray[np.float64]:
     """Return float64[B], the time in each bin after each start time, summed over the start times."""
     sorted_ns = np.sort(start_ns)
     # The integral up to t is the sum of t - start over all start times before t.

@@ -47,6 +47,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.jobs.job_frames import JobReporter
     from k8slab.analysis.kueue.reporter import KueueReporter
     from k8slab.analysis.node_autoscaling.node_frames import NodeGroupReporter
+    from k8slab.analysis.node_autoscaling.spot_reporter import SpotReporter
     from k8slab.analysis.raft.store_frames import StoreReporter
     from k8slab.analysis.runtime.descheduling_frames import DeschedulingReporter
     from k8slab.analysis.runtime.health_frames import HealthReporter
@@ -58,6 +59,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         PodAutoscalingReporter(),
         HealthReporter(),
         NodeGroupReporter(),
+        SpotReporter(),
         DeschedulingReporter(),
         RolloutReporter(),
         EventReporter(),
@@ -283,6 +285,8 @@ class RunRecord(TextFromAnswer):
         - `pods_refused`: admission rejections by quotas or limit ranges. Only for runs with namespaces.
         - `unavailable_mean`: the share of desired replicas that were not serving. Only with Deployments or
           StatefulSets.
+        - `spot_pods_lost`: pods that left a node, or stopped, because it was interrupted. `spot_pods_killed` counts
+          those that were still on it at its termination, and `spot_work_lost` is the run time that their jobs repeat.
         - `NAME_told`: the number of rows in the frame NAME.
 
         A run to completion, or with gangs or a queue policy, also has the entries of `job_metrics`. Those of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 import math
 from dataclasses import dataclass
-from typing import Final, Literal, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 import numpy as np
 
@@ -119,6 +119,14 @@ class SpeedPort(Protocol):
         """Return the jobs whose speed can change if the pods on these nodes do."""
 
 
+class Loss(NamedTuple):
+    """The work that a job lost when it returned to its last checkpoint."""
+
+    job: int
+    at_ns: int
+    lost_ns: int
+
+
 class JobProgress:
     """Follows the journal to track the work of each job, and finishes its pods when their work is done.
 
@@ -160,6 +168,8 @@ class JobProgress:
         self.attained_gpu_s = self.speed = self.gpus = self.last_key = floats
         self.position = self._pod_done = self._pod_saved = self._pod_end = ints
         self.running: dict[int, Ints] = {}
+        # The parts of `lost_ns`, apart from those of preemptions in a compiled loop.
+        self.losses: list[Loss] = []
         # A heap of (end, job). An entry is stale if the job's first pod to end no longer ends then.
         self._timers: list[tuple[int, int]] = []
         # When each job last lost a node, so that the pods of a gang count as one requeue.
@@ -430,7 +440,9 @@ class JobProgress:
         pods = self._working(job)
         if saves:
             self._pod_saved[pods] = self._pod_done[pods]
-        self.lost_ns[job] += (self._pod_done[pods] - self._pod_saved[pods]).max()
+        if lost_ns := int((self._pod_done[pods] - self._pod_saved[pods]).max()):
+            self.lost_ns[job] += lost_ns
+            self.losses.append(Loss(job, now_ns, lost_ns))
         self._pod_done[pods] = self._pod_saved[pods]
         self.done_ns[job] = self._pod_done[pods].max()
         self.resume_ns[job] = NEVER

@@ -77,7 +77,7 @@ class NodeProviderPort(Protocol):
     def groups(self) -> tuple[ManagedGroup, ...]:
         """The node groups. Other methods identify a group by its index in this tuple.
 
-        The tuple is the same object until the DaemonSet overhead of a template changes.
+        The tuple is the same object until a price or the DaemonSet overhead of a template changes.
         """
 
     def group_of(self) -> Codes32:

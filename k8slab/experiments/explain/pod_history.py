@@ -18,6 +18,8 @@ from k8slab.domain.kueue.scheduler import EventKind
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.ports import EVENT_TYPES
 from k8slab.experiments.explain.result import Event
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING
+from k8slab.simulation.health.fault_times import DOWN, EFFECTS
 from k8slab.units import counted, joined
 
 _ENDINGS: Final = {
@@ -35,6 +37,7 @@ _ACTIONS: Final = {
     "restart": "restarted",
     "refuse": "a disruption budget rejected its eviction",
 }
+_NODE_FAULTS: Final = {SPOT_WARNING: "got the warning of a spot interruption", EFFECTS[DOWN]: "went down"}
 
 
 def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
@@ -45,6 +48,7 @@ def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
         for at_ns, count in np.column_stack(np.unique(arrived_ns[arrived_ns < NEVER], return_counts=True)).tolist()
     ]
     events += _kueue_events(diagnosis, pods.item(0))
+    events += _node_faults(diagnosis, stays)
     events += _controller_events(diagnosis, pods)
     events += _stay_events(diagnosis, stays)
     events += _pending_ends(diagnosis, pods)
@@ -57,6 +61,17 @@ def _pending_ends(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
     for at_ns, last in zip(waits.end_ns.tolist(), event[waits.last].tolist(), strict=True):
         if last != BOUND:
             yield at_ns, "was deleted while pending" if last == REMOVED else "failed while pending"
+
+
+def _node_faults(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:
+    """Yield the spot interruptions and the outages that began on a node while it had one of the pods."""
+    world = diagnosis.run.world
+    faults = world.sink.columns("faults")
+    for row in np.flatnonzero(np.isin(faults["node_row"], stays.node)).tolist():
+        node, at_ns, detail = faults["node_row"].item(row), faults["start_ns"].item(row), faults["detail"][row]
+        is_during = (stays.node == node) & (stays.start_ns <= at_ns) & (at_ns <= stays.end_ns)
+        if detail in _NODE_FAULTS and is_during.any():
+            yield at_ns, f"{world.state.node_name(node)} {_NODE_FAULTS[detail]}"
 
 
 def _stay_events(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:

@@ -35,6 +35,7 @@ from k8slab.simulation.distributions import DISTRIBUTIONS
 from k8slab.simulation.jobs.speed_file import load_speed
 from k8slab.simulation.kueue.settings import Kueue
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.simulation.node_autoscaling.spot_prices import SpotPrices
 from k8slab.simulation.pod_autoscaling.hpa_manifest import autoscaler_arguments
 from k8slab.simulation.raft.store import Store
 from k8slab.simulation.workloads.arrivals import ARRIVALS, Replay
@@ -59,7 +60,9 @@ AUTOSCALERS: Final[dict[str, str]] = {
 
 WORKLOADS: Final = {"deployment": Deployment, "statefulset": StatefulSet, "job": Job, "daemonset": DaemonSet}
 # Optional keys that are passed to the argument of `Simulation` with the same name, once `build_scenario` has read them.
-_ARGUMENT_KEYS: Final = ("queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "loads", "startups")
+_ARGUMENT_KEYS: Final = (
+    "queue", "tenant_weights", "load_factor", "checkpoints", "speed", "kueue", "loads", "startups", "spot_prices",
+)  # fmt: skip
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
               *_ARGUMENT_KEYS, "update")  # fmt: skip
@@ -143,6 +146,8 @@ def build_scenario(
         settings["checkpoints"] = reader.build(Checkpoints, settings["checkpoints"], "[checkpoints]")
     if isinstance(settings.get("kueue"), str | dict):
         settings["kueue"] = reader.kueue(settings["kueue"])
+    if isinstance(settings.get("spot_prices"), str | dict):
+        settings["spot_prices"] = reader.spot_prices(settings["spot_prices"])
     if "loads" in settings:
         settings["loads"] = reader.loads(settings["loads"])
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
@@ -482,6 +487,13 @@ class _Reader:
         (path,) = self.paths([table["file"]], where)
         options = {key: raw for key, raw in table.items() if key != "file"}
         return self.checked(where, RecordedLoad.from_file, path, **options)
+
+    def spot_prices(self, value: str | Table) -> Any:
+        """Read `spot_prices`: a file name, or a table with `file` and `start`."""
+        table = {"file": value} if isinstance(value, str) else value
+        self.check_keys(table, ("file", "start"), "[spot_prices]")
+        (path,) = self.paths([table.get("file")], "[spot_prices], file")
+        return self.checked("[spot_prices]", SpotPrices, path, start=table.get("start"))
 
     def loads(self, value: Any) -> dict[str, Any]:
         """Read [loads]: `file` with a series per workload, and the loads of single workloads, which prevail."""

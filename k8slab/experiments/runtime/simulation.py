@@ -28,6 +28,8 @@ from k8slab.simulation.workloads.specs import pods_by_scheduler
 from k8slab.units import counted, duration_ns, format_duration
 
 if TYPE_CHECKING:
+    import pandas as pd
+
     from k8slab.application.custom_controllers.protocol import Controller
     from k8slab.datasets import Cluster
     from k8slab.datasets.kubernetes import Source
@@ -40,6 +42,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.namespaces import Namespace
     from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
+    from k8slab.simulation.node_autoscaling.spot_prices import SpotPrices
     from k8slab.simulation.raft.store import Store
     from k8slab.simulation.runtime.world import World
     from k8slab.simulation.workloads.overrides import LoadsLike
@@ -109,6 +112,8 @@ class Simulation:
         Series by workload name, such as "shop/web". A frame or a file is read by `RecordedLoad.by_workload`.
     startups : mapping of str to str or float, optional
         The time from container start to readiness, by workload name, in place of the workloads' own.
+    spot_prices : SpotPrices, pandas.DataFrame or path, optional
+        The prices of spot nodes over time.
 
     Attributes
     ----------
@@ -141,6 +146,7 @@ class Simulation:
     updates: tuple[WorkloadUpdate, ...] = ()
     loads: Mapping[str, Load | RecordedLoad] = {}
     startups: Mapping[str, Duration] = {}
+    spot_prices: SpotPrices | None = None
     _continues_dump = False
     _actions: tuple[ManualActions, ...] = ()
 
@@ -169,6 +175,7 @@ class Simulation:
         kueue: Kueue | Source | None = None,
         loads: LoadsLike | None = None,
         startups: Mapping[str, Duration] | None = None,
+        spot_prices: SpotPrices | str | os.PathLike[str] | pd.DataFrame | None = None,
     ) -> None:
         from k8slab.datasets import Cluster as ClusterType
         from k8slab.simulation.node_autoscaling.node_labels import warn_of_missing_labels
@@ -220,6 +227,10 @@ class Simulation:
         self.updates = expect_list(updates, "updates", "WorkloadUpdates", WorkloadUpdate)
         self.loads = checked_loads(loads, self.parts)
         self.startups = checked_startups(startups, self.parts)
+        if spot_prices is not None:
+            from k8slab.simulation.node_autoscaling.spot_prices import SpotPrices
+
+            self.spot_prices = spot_prices if isinstance(spot_prices, SpotPrices) else SpotPrices(spot_prices)
 
     @classmethod
     def from_kubernetes(
@@ -431,7 +442,8 @@ class Simulation:
         Parameters
         ----------
         **changes
-            Arguments of `Simulation`. None turns `kueue`, `checkpoints` or `speed` off, and keeps any other.
+            Arguments of `Simulation`. None turns `kueue`, `checkpoints`, `speed` or `spot_prices` off, and keeps any
+            other.
 
         Returns
         -------

@@ -4,30 +4,19 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Final
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.spot import SPOT_LABELS
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.model import Problem
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision
-
-# The labels with which Karpenter, EKS, eksctl, GKE and AKS mark nodes that the provider may reclaim, in lower case.
-_SPOT_LABELS: Final = {
-    "karpenter.sh/capacity-type": "spot",
-    "eks.amazonaws.com/capacityType": "spot",
-    "node.kubernetes.io/lifecycle": "spot",
-    "node-lifecycle": "spot",
-    "cloud.google.com/gke-spot": "true",
-    "cloud.google.com/gke-preemptible": "true",
-    "kubernetes.azure.com/scalesetpriority": "spot",
-}
 
 
 def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -> list[Notice]:
@@ -76,7 +65,7 @@ def _zones_by_workload(cluster: Settled) -> defaultdict[str, set[str]]:
 
 def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask) -> list[Notice]:
     is_spot = np.zeros(len(stays), dtype=np.bool_)
-    for key, value in _SPOT_LABELS.items():
+    for key, value in SPOT_LABELS.items():
         is_spot |= np.char.lower(cluster.label(key)) == value
 
     def loses_on_demand(usable: Mask) -> bool:

@@ -15,7 +15,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names
 from k8slab.domain.streams import Streams
-from k8slab.simulation.health.fault_base import Fault
+from k8slab.simulation.health.fault_base import Fault, has_labels
 from k8slab.simulation.health.fault_times import (
     DOWN,
     NO_FAULTS,
@@ -75,9 +75,11 @@ def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:
         return lambda node: _draw_for_group(fault, initial, node)
     if isinstance(fault, ListedFailures):
         return lambda node: _draw_listed(fault, node)
-    if getattr(fault, "nodes", ()) or type(fault).draw is Fault.draw:
+    nodes = getattr(fault, "nodes", ())
+    if type(fault).draw is Fault.draw or (nodes and not isinstance(nodes, Mapping)):
         return lambda node: NO_FAULTS
-    return lambda node: _draw_independent(fault, initial, node)
+    labels = dict(nodes)
+    return lambda node: _draw_independent(fault, initial, node) if has_labels(node.labels, labels) else NO_FAULTS
 
 
 def _draw_independent(fault: Fault, initial: InitialFaults, node: AddedNode) -> FaultTimes:
@@ -109,6 +111,8 @@ def _draw_listed(fault: ListedFailures, node: AddedNode) -> FaultTimes:
     for number, event in enumerate(fault.events):
         if "label" in event and node.labels.get(event["label"]) == event["value"]:
             at, duration, effect, value = fault.event(number)
+            if "duration" not in event and at < node.at_ns:
+                continue  # A deletion or a lasting taint happens once, to the nodes that exist then.
             columns = np.array([at], dtype=np.int64), effect, np.array([node.row]), np.array([duration], dtype=np.int64)
             parts.append(fault_times(*columns, value))
     return _clip_to_node(combine_faults(parts), node)

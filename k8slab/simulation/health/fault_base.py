@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, ClassVar
@@ -40,6 +41,8 @@ class Fault:
             object.__setattr__(self, "name", self.kind)
         if not isinstance(self.enabled, bool):
             raise InputError(f"{self.where('enabled')}: {self.enabled!r}; expected true or false")
+        if isinstance(nodes := getattr(self, "nodes", None), Mapping):
+            check_labels(nodes, self.where("nodes"))
         self.check()
 
     def check(self) -> None:
@@ -104,6 +107,16 @@ def _span_ns(value: Any, where: str, least_ns: int) -> int:
 @lru_cache(maxsize=1024)
 def _cached_ns(text: str, where: str, least_ns: int) -> int:
     return duration_ns(text, where, least_ns=least_ns)
+
+
+def has_labels(labels: Mapping[str, str], wanted: Mapping[str, str]) -> bool:
+    """Return whether a node's labels include all the wanted ones."""
+    return wanted.items() <= labels.items()
+
+
+def check_labels(value: Any, where: str) -> None:
+    if not isinstance(value, Mapping) or not all(isinstance(text, str) for item in value.items() for text in item):
+        raise InputError(f'{where}: {value!r}; expected node labels and their values as text, such as {{"pool": "a"}}')
 
 
 def check_number(value: Any, where: str) -> float:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field
+from functools import reduce
 from math import gamma
 from typing import Any, Final, NamedTuple
 
@@ -28,6 +29,8 @@ PARTITION: Final = EFFECTS.index("partition")  # its pods run, but its kubelet c
 NOT_READY: Final = EFFECTS.index("not_ready")  # its kubelet reports Ready=False
 TAINT: Final = EFFECTS.index("taint")  # it has the taint of the listed event with the number `value`
 DELETE: Final = EFFECTS.index("delete")  # its Node object is deleted
+# The duration of a fault that never ends: longer than any run, and short enough to be added to a time.
+PERMANENT_NS: Final = 2**61
 
 
 class FaultTimes(NamedTuple):
@@ -79,11 +82,13 @@ class FaultTargets:
     labels: Mapping[str, Codes[str]]
     launch_labels: Mapping[str, Set[str]] = field(default_factory=dict)
 
-    def rows(self, names: Iterable[str]) -> Ints:
-        """Return the rows of the named nodes, or all rows if `names` is empty. Raises UnknownName."""
-        selected = list(names)
+    def rows(self, nodes: Iterable[str] | Mapping[str, str]) -> Ints:
+        """Return the rows of the nodes with these names or labels, or all if there are none. Raises UnknownName."""
+        selected = list(nodes)
         if not selected:
             return np.arange(len(self.names))
+        if isinstance(nodes, Mapping):
+            return reduce(np.intersect1d, (self.groups(key, [value])[0] for key, value in nodes.items()))
         rows = [self.names.row(name) for name in selected]
         for name, row in zip(selected, rows, strict=True):
             if row < 0:

@@ -20,12 +20,14 @@ from k8slab.domain.columns import Taint
 from k8slab.domain.pod_spec import ZONE
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation.distributions import Duration
+from k8slab.simulation.health.cloud_faults import SpotInterruptions, UnavailableOfferings
 from k8slab.simulation.health.fault_base import Fault, check_factor, check_probability, check_probability_below_one
 from k8slab.simulation.health.fault_times import (
     DELETE,
     DOWN,
     EFFECTS,
     LATE,
+    PERMANENT_NS,
     SILENT,
     SLOW,
     TAINT,
@@ -57,8 +59,8 @@ class NodeFailures(Fault):
         failures cluster, and above 1 they are more regular.
     repair_shape : float, default 1.0
         Weibull shape of the outage duration; 0 makes it constant.
-    nodes : sequence of str, default ()
-        Names of the affected nodes. Empty means all nodes.
+    nodes : sequence of str or mapping of str to str, default ()
+        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
     name : str, default "node"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -70,7 +72,7 @@ class NodeFailures(Fault):
     repair: Duration = "10m"
     shape: float = 1.0
     repair_shape: float = 1.0
-    nodes: Sequence[str] = ()
+    nodes: Sequence[str] | Mapping[str, str] = ()
 
     def check(self) -> None:
         self.weibull("mtbf", "shape")
@@ -238,10 +240,6 @@ class CorrelatedFailures(Fault):
         return at, nodes[rng.integers(0, len(nodes), len(at))] if len(at) else nodes[:0]
 
 
-# Longer than any run, and short enough to be added to a time.
-_PERMANENT_NS: Final = 2**61
-
-
 class ListedEvent(NamedTuple):
     """An event of `ListedFailures`. `effect` indexes EFFECTS. The `amount` of a taint is the number of its event."""
 
@@ -261,7 +259,8 @@ class ListedFailures(Fault):
         One mapping per fault, with these keys:
 
         - ``at``, ``duration``: start time and length, as durations such as "10m" or in seconds.
-        - ``node``, or ``label`` and ``value``: the affected node, or all nodes with that label value.
+        - ``node``, or ``label`` and ``value``: the affected node, or all nodes with that label value. A node
+          that joins during the event is affected too, unless the event has no duration.
         - ``effect``: one of these; by default "down".
 
           - "down": the machine is off.
@@ -334,7 +333,7 @@ class ListedFailures(Fault):
     @staticmethod
     def _duration_ns(event: Mapping[str, Any], effect: int, where: str) -> int:
         if "duration" not in event:
-            return _PERMANENT_NS
+            return PERMANENT_NS
         if effect == DELETE:
             raise InputError(f"{where}: a deleted node does not return; remove the duration")
         return duration_ns(event["duration"], f"{where}, duration", least_ns=1)
@@ -370,8 +369,8 @@ class FlappingHeartbeats(Fault):
         Mean length of each interval within an episode in which heartbeats are lost.
     heard : str or float, default "30s"
         Mean length of each interval within an episode in which heartbeats arrive.
-    nodes : sequence of str, default ()
-        Names of the affected nodes. Empty means all nodes.
+    nodes : sequence of str or mapping of str to str, default ()
+        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
     name : str, default "flapping"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -383,7 +382,7 @@ class FlappingHeartbeats(Fault):
     duration: Duration = "10m"
     lost: Duration = "60s"
     heard: Duration = "30s"
-    nodes: Sequence[str] = ()
+    nodes: Sequence[str] | Mapping[str, str] = ()
 
     def check(self) -> None:
         for key in ("mtbf", "duration", "lost", "heard"):
@@ -417,8 +416,8 @@ class SlowNodes(Fault):
         Mean length of an episode (exponential).
     factor : float or (float, float), default (2.0, 10.0)
         Slowdown factor of at least 1, or the range from which it is drawn uniformly.
-    nodes : sequence of str, default ()
-        Names of the affected nodes. Empty means all nodes.
+    nodes : sequence of str or mapping of str to str, default ()
+        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
     name : str, default "slow"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -429,7 +428,7 @@ class SlowNodes(Fault):
     mtbf: Duration
     duration: Duration = "30m"
     factor: float | Sequence[float] = (2.0, 10.0)
-    nodes: Sequence[str] = ()
+    nodes: Sequence[str] | Mapping[str, str] = ()
 
     def check(self) -> None:
         self.ns("mtbf"), self.ns("duration"), self._factors()
@@ -462,8 +461,8 @@ class LostHeartbeats(Fault):
         Probability that a heartbeat is lost; at least 0 and less than 1.
     every : str or float, default "10s"
         The heartbeat interval, as a duration or in seconds. It should equal `Health.heartbeat`.
-    nodes : sequence of str, default ()
-        Names of the affected nodes. Empty means all nodes.
+    nodes : sequence of str or mapping of str to str, default ()
+        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
     name : str, default "lost-heartbeats"
         Name of the fault in frames and of its random stream; unique within a run.
     enabled : bool, default True
@@ -478,7 +477,7 @@ class LostHeartbeats(Fault):
     kind: ClassVar[str] = "lost-heartbeats"
     probability: float
     every: Duration = "10s"
-    nodes: Sequence[str] = ()
+    nodes: Sequence[str] | Mapping[str, str] = ()
 
     def check(self) -> None:
         check_probability_below_one(self.probability, self.where("probability")), self.ns("every")
@@ -500,8 +499,8 @@ class LateHeartbeats(LostHeartbeats):
         Probability that a heartbeat is delayed; at least 0 and less than 1.
     every : str or float, default "10s"
         The heartbeat interval, as a duration or in seconds. It should equal `Health.heartbeat`.
-    nodes : sequence of str, default ()
-        Names of the affected nodes. Empty means all nodes.
+    nodes : sequence of str or mapping of str to str, default ()
+        The names of the affected nodes, or their labels, which also select nodes that join later. Empty means all.
     delay : duration or pair of durations, default ("5s", "60s")
         The delay, or the range from which it is drawn uniformly.
     name : str, default "late-heartbeats"
@@ -629,6 +628,8 @@ KINDS: Final[dict[str, type[Fault]]] = {
         PodCrashes,
         PodHangs,
         OomKills,
+        SpotInterruptions,
+        UnavailableOfferings,
     )
 }
 

@@ -101,12 +101,15 @@ class NodeTimelines:
     def inject(self, fault: ListedFailures, node_faults: NodeFaults) -> None:
         """Add listed faults during the run. None of them may start in the past."""
         world = self._world
-        drawn = fault.draw(targets_of(world), world.until_ns, np.random.default_rng(0))
-        drawn = drawn._replace(source=np.full(len(drawn.start_ns), len(self._enabled), dtype=np.int16))
         self._enabled += (fault,)
+        self.add(fault, fault.draw(targets_of(world), world.until_ns, np.random.default_rng(0)), node_faults)
+
+    def add(self, fault: Fault, drawn: FaultTimes, node_faults: NodeFaults) -> None:
+        """Add occurrences of one of the run's faults. None of them may start in the past."""
         if len(drawn.start_ns):
-            self._record(drawn, node_faults)
-            self._recompute_suspicions(np.unique(drawn.node_row), world.clock.now())
+            source = next(number for number, other in enumerate(self._enabled) if other is fault)
+            self._record(drawn._replace(source=np.full(len(drawn.start_ns), source, dtype=np.int16)), node_faults)
+            self._recompute_suspicions(np.unique(drawn.node_row), self._world.clock.now())
 
     def _record(self, drawn: FaultTimes, node_faults: NodeFaults) -> None:
         """Pass faults that were drawn during the run to the fault controller and the event sink."""

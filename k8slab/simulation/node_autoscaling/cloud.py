@@ -17,9 +17,10 @@ from k8slab.application.node_autoscaling.node_removal import remove_node_with_po
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.workloads.controller import WorkloadSpec
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER, Codes, Codes32, Names, Taints
 from k8slab.domain.devices import device_capacity
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.node_autoscaling.node_template import MEMBER_LABEL, NodeTemplate
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import is_gpu
@@ -30,6 +31,7 @@ from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns, format_amount
 
 _DRAW_BATCH: Final = 64
+_HOUR_NS: Final = 3600 * SECOND_NS
 OUT_OF_CAPACITY: Final = "the cloud has no such instance now"
 TIMED_OUT: Final = "the node did not register in time"
 
@@ -58,6 +60,19 @@ class JoiningNode(NamedTuple):
     template: NodeTemplate
 
 
+class PriceSteps(NamedTuple):
+    """A price over time: `per_hour[k]` holds from `at_ns[k]`, of which the first is 0."""
+
+    at_ns: Ints
+    per_hour: Floats
+
+    def cost_until(self, times_ns: Ints) -> Floats:
+        """Return what one node costs from time 0 until each of these times."""
+        step = np.searchsorted(self.at_ns, times_ns, side="right") - 1
+        before = np.append(0.0, np.cumsum(np.diff(self.at_ns) * self.per_hour[:-1]))
+        return np.asarray((before[step] + (times_ns - self.at_ns[step]) * self.per_hour[step]) / _HOUR_NS)
+
+
 class _LaunchSampler:
     """A group's boot times and launch failures. The k-th launch gets the same draws whatever else happens."""
 
@@ -80,7 +95,10 @@ class _LaunchSampler:
 
 
 class Cloud:
-    """The simulated `NodeProviderPort`. `leases` has every initial or launched node of the groups."""
+    """The simulated `NodeProviderPort`. `leases` has every initial or launched node of the groups.
+
+    `price_steps` has the prices that change during the run, by group.
+    """
 
     name = "cloud"
     rank: int = Rank.FAULTS
@@ -108,6 +126,8 @@ class Cloud:
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
         self._failures: list[LaunchFailure] = []
         self._order = 0
+        self._rejections_ns: list[list[range]] = [[] for _ in groups]
+        self.price_steps: dict[int, PriceSteps] = {}
         self.leases: list[Lease] = []
         self._lease_by_node: dict[int, Lease] = {}
         self._group_of = self._initial_groups()
@@ -143,7 +163,7 @@ class Cloud:
 
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:
-        """The node groups. After an update of a DaemonSet, this is a new tuple whose templates have its requests."""
+        """The node groups. After an update of a DaemonSet or of a price, this is a new tuple."""
         if self._has_daemons and not all(map(is_, current := _daemon_sets(self._world), self._daemon_sets)):
             self._daemon_sets = current
             self._groups = tuple(
@@ -167,9 +187,10 @@ class Cloud:
     def launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
         """Request nodes. Each one either boots or fails at once; cluster-autoscaler sees failures at its next scan."""
         failed, leases = 0, []
+        is_rejected = any(now_ns in period for period in self._rejections_ns[group])
         for _ in range(count):
             boot_ns, fails = self._samplers[group].take()
-            if fails:
+            if fails or is_rejected:
                 failed += 1
                 continue
             lease = Lease(group, now_ns)
@@ -214,8 +235,47 @@ class Cloud:
     def terminate(self, node_row: int, now_ns: int) -> None:
         """Remove a node with its DaemonSet pods and any other pods that remain on it."""
         remove_node_with_pods(self._state, node_row, lambda rows: is_node_bound(self._state.pod_specs(rows)))
+        self._end_lease(node_row, now_ns, "removed")
+
+    def _end_lease(self, node_row: int, now_ns: int, end: str) -> None:
         lease = self._lease_by_node[node_row]
-        lease.ended_ns, lease.end = now_ns, "removed"
+        if lease.ended_ns == NEVER:
+            lease.ended_ns, lease.end = now_ns, end
+
+    # -- the provider's own actions -----------------------------------------------------------
+
+    def reject_launches(self, group: int, start_ns: int, end_ns: int) -> None:
+        """Make the launches of a group fail during a period."""
+        self._rejections_ns[group].append(range(start_ns, end_ns))
+
+    def reclaim(self, node_row: int, now_ns: int) -> None:
+        """Stop billing for a node whose machine the provider has terminated. Its Node object remains."""
+        if node_row in self._lease_by_node:
+            self._end_lease(node_row, now_ns, "interrupted")
+
+    def replace_node(self, group: int, now_ns: int) -> None:
+        """Launch a node in place of a reclaimed one, as a group does to keep its target size."""
+        self.launch(group, 1, now_ns)
+        self._world.sink.emit(
+            "node_scaling",
+            time_ns=now_ns,
+            autoscaler=self.name,
+            action="scale-up",
+            group=self.groups[group].name,
+            nodes=1,
+            pods=0,
+            node_row=-1,
+            reason="replaces an interrupted node",
+        )
+
+    def update_prices(self, now_ns: int) -> None:
+        """Give the groups their current prices from `price_steps`."""
+        groups = [*self.groups]
+        for number, steps in self.price_steps.items():
+            price = float(steps.per_hour[np.searchsorted(steps.at_ns, now_ns, side="right") - 1])
+            if price != groups[number].price_per_hour:
+                groups[number] = replace(groups[number], price_per_hour=price)
+        self._groups = tuple(groups)
 
     # -- fast-forward support ----------------------------------------------------------------
 

@@ -24,6 +24,7 @@ from k8slab.errors import InputError
 from k8slab.policies.feasibility import effective_policy
 from k8slab.simulation.disruption.evictor import adopt_terminating_pods, ensure_evictor
 from k8slab.simulation.distributions import Duration
+from k8slab.simulation.health.cloud_faults import SpotInterruptions, UnavailableOfferings
 from k8slab.simulation.health.fault_times import DELETE
 from k8slab.simulation.health.node_events import NodeEvents, check_partitions, listed_effects
 from k8slab.simulation.health.specs import build_health, build_preemption
@@ -209,6 +210,21 @@ def _node_deletions(world: World, inputs: RunInputs) -> None:
         events.delete_node = partial(nodes.delete, controller=events.name, reason="fault")
 
 
+def _cloud_faults(world: World, inputs: RunInputs) -> None:
+    kinds = SpotInterruptions, UnavailableOfferings
+    if faults := [fault for fault in inputs.faults if isinstance(fault, kinds) and fault.enabled]:
+        from k8slab.simulation.node_autoscaling.interruptions import build_cloud_faults
+
+        build_cloud_faults(world, faults, inputs.autoscalers)
+
+
+def _spot_prices(world: World, inputs: RunInputs) -> None:
+    if inputs.spot_prices is not None and world.parts.cloud is not None:
+        from k8slab.simulation.node_autoscaling.spot_prices import PriceUpdates
+
+        world.calendar.add(PriceUpdates(inputs.spot_prices, world.parts.cloud))
+
+
 def _store(world: World, inputs: RunInputs) -> None:
     if inputs.store is not None:
         from k8slab.simulation.raft.commit_delay import build_store
@@ -228,6 +244,8 @@ COMPONENTS: Final[tuple[Component, ...]] = (
     _autoscalers,
     _custom_controllers,
     _node_deletions,
+    _cloud_faults,
+    _spot_prices,
     _store,
 )
 

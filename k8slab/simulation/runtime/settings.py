@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.health.specs import Health
     from k8slab.simulation.kueue.settings import Kueue
     from k8slab.simulation.namespaces import Namespace
+    from k8slab.simulation.node_autoscaling.spot_prices import SpotPrices
     from k8slab.simulation.raft.store import Store
     from k8slab.simulation.workloads.recorded_load import RecordedLoad
     from k8slab.simulation.workloads.specs import Part
@@ -66,6 +67,7 @@ class RunInputs(Protocol):
     kueue: Kueue | None
     loads: Mapping[str, Load | RecordedLoad]
     startups: Mapping[str, Duration]
+    spot_prices: SpotPrices | None
 
     @property
     def reporters(self) -> Sequence[object]:
@@ -324,6 +326,7 @@ SETTINGS: Final[tuple[Setting, ...]] = (
         phrase=lambda loads: f"given loads for {counted(len(loads), 'workload')}",
     ),
     Setting("startups", "startup times", phrase=lambda times: f"startup times for {counted(len(times), 'workload')}"),
+    Setting("spot_prices", "spot prices over time", none_turns_off=True, has_notices=True),
 )
 
 

@@ -226,3 +226,25 @@ def test_correlated_failures_spread_to_and_from_added_nodes():
 def _soon_after(at, others):
     gap = at - others
     return bool(((gap >= 0) & (gap < HOUR)).any())
+
+
+@pytest.mark.parametrize("event", [{"effect": "delete"}, {"effect": "taint", "taint": "old:NoExecute"}])
+def test_event_without_a_duration_spares_the_nodes_that_join_later(event):
+    fault = ListedFailures(events=[{"at": "20m", "label": "kubernetes.io/os", "value": "linux", **event}])
+    run = simulation([fault], replicas=6).run("1h", progress=False)
+    assert sorted(run.frames.faults["node"]) == ["web-0", "web-1"]
+    assert run.frames.pods.query("outcome == 'running' and workload == 'app'")["node"].nunique() == 2
+
+
+@pytest.mark.parametrize("kind", [NodeFailures, SlowNodes, FlappingHeartbeats])
+def test_fault_selects_initial_and_added_nodes_by_all_their_labels(kind):
+    groups = [
+        NodeGroup(name=f"{pool}-{zone}", instance_type=FOUR, min_size=1, max_size=2, labels={"pool": pool}, zone=zone)
+        for pool in "ab"
+        for zone in "xy"
+    ]
+    fault = kind(mtbf="10m", nodes={"pool": "a", "topology.kubernetes.io/zone": "y"})
+    web = Deployment("web", {"cpu": 3}, replicas=8)
+    autoscaler = ClusterAutoscaler(groups=groups, scale_down=False)
+    run = k8slab.Simulation(cluster_of(groups), web, autoscalers=[autoscaler], faults=[fault]).run("1h", progress=False)
+    assert set(run.frames.faults["node"]) == {"a-y-0", "a-y-1"}

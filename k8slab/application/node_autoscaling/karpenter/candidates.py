@@ -244,6 +244,11 @@ class CandidateFinder:
         nodes = np.flatnonzero(self._managed() & ~self._marked())
         return self._as_candidates(nodes[now_ns - self._joined_ns[nodes] >= spans_ns[self._pool[nodes]]])
 
+    def among(self, rows: Sequence[int]) -> Candidates:
+        """Return those of these nodes that exist and belong to a pool."""
+        nodes = np.array(rows, dtype=np.int64)
+        return self._as_candidates(nodes[self._managed()[nodes]])
+
     def least_costly(self, pool: int, count: int) -> Candidates:
         """Return the nodes to remove from a pool: first the empty ones, and last those with a blocking pod."""
         nodes = self._as_candidates(np.flatnonzero(self._managed() & ~self._marked() & (self._pool == pool)))

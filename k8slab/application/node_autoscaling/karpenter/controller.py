@@ -196,12 +196,20 @@ class Karpenter:
         self._has_draining_pods = False
         self._loop = _DisruptionState(config.poll_ns)
         self._version = state.version
+        self._groups = provider.groups
+        self._interrupted: list[int] = []
+
+    def interrupt(self, node: int, options: Sequence[int], now_ns: int) -> None:
+        """Take the warning that a spot node will be reclaimed: drain it, and avoid the options of its type and zone."""
+        self._launcher.avoid(options, now_ns)
+        self._interrupted.append(node)
 
     # -- controller interface -----------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
         self._check_pending()
-        if self._has_new_pods or any(replacement.is_settled for replacement in self._loop.replacing):
+        is_settled = any(replacement.is_settled for replacement in self._loop.replacing)
+        if self._has_new_pods or self._interrupted or is_settled:
             return now_ns
         closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns()
         return min(
@@ -263,7 +271,12 @@ class Karpenter:
             self._feasibility.apply_events(record)
             self._node_index.feasibility_version = self._version
             self._finder.apply_events(record)
+        self._read_prices()
         self._pods.end_protections(now_ns)
+        if self._interrupted:
+            interrupted, self._interrupted = self._interrupted, []
+            nodes = [node for node in interrupted if not self._termination.is_terminating(node)]
+            self._force_removal(self._finder.among(nodes), "interruption", "SpotInterrupted", now_ns)
         self._check_pending()
         if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)
@@ -277,6 +290,12 @@ class Karpenter:
             self._provisioner.provision(unschedulable, draining, now_ns)
         if self._loop.next_ns <= now_ns:
             self._disrupt(now_ns)
+
+    def _read_prices(self) -> None:
+        if self._groups is not self._provider.groups:
+            self._groups = self._provider.groups
+            self._offerings.price[:] = [group.price_per_hour for group in self._groups]
+            self._loop.until_ns = 0
 
     def _check_pending(self) -> None:
         rows = self._unschedulable()

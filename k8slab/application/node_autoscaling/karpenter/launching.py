@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
@@ -75,7 +76,7 @@ class Launcher:
             launched = self._provider.launch(option, 1, now_ns)
             if launched:
                 return option, launched[0], rejected
-            self._unavailable_until_ns[option] = now_ns + UNAVAILABLE_NS
+            self.avoid([option], now_ns)
             rejected.append(option)
         return -1, None, rejected
 
@@ -84,6 +85,11 @@ class Launcher:
         rows = np.flatnonzero(options)
         zone_rank = self._random.permutation(len(self._zones.values))[self._zones.codes[rows]]
         return rows[np.lexsort((zone_rank, self._offerings.kind[rows], self._offerings.price[rows]))]
+
+    def avoid(self, options: Sequence[int], now_ns: int) -> None:
+        """Treat options as unavailable for a while."""
+        for option in options:
+            self._unavailable_until_ns[option] = max(self._unavailable_until_ns[option], now_ns + UNAVAILABLE_NS)
 
     def abandon_timed_out(self, now_ns: int) -> Ints:
         """Abandon the nodes that did not join in time, and return the option of each."""

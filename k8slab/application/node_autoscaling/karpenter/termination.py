@@ -67,11 +67,17 @@ class NodeTerminator:
             self._state.update_node(node, taints=(*taints, TAINT))
 
     def unmark(self, node: int) -> None:
-        """Cancel the deletion of a node, and remove its taint."""
+        """Cancel the deletion of a node, and remove its taint, unless it has begun to terminate for another reason."""
+        if self.is_terminating(node):
+            return
         self._is_marked[node] = False
         if self._state.node_alive[node]:
             taints = tuple(taint for taint in self._state.node_taints(node) if taint != TAINT)
             self._state.update_node(node, taints=taints)
+
+    def is_terminating(self, node: int) -> bool:
+        """Return whether a node is being drained and terminated."""
+        return node in self._terminating
 
     def begin(self, node: int, reason: str, now_ns: int, grace_ns: int = NEVER) -> None:
         """Start to drain and terminate a node. After `grace_ns`, its remaining pods are force-deleted."""

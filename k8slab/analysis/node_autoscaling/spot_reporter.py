@@ -1,0 +1,117 @@
+"""Metrics and notices of spot nodes: their interruptions, the pods and work that these cost, and their prices."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.runtime.reporter import Metrics, Reporter
+from k8slab.application.jobs.progress import Loss
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
+from k8slab.domain.spot import is_spot
+from k8slab.simulation.disruption.evictor import node_bound_pods
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotInterruptions
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+
+class SpotReporter(Reporter):
+    """Reports the cost by capacity type, and what spot interruptions did."""
+
+    def metrics(self, run: RunRecord) -> Metrics:
+        return {**_costs(run), **(_losses(run) if _faults(run) else {})}
+
+    def notices(self, run: RunRecord) -> list[Notice]:
+        notices = _fault_notices(run)
+        if run.simulation.spot_prices is not None:
+            from k8slab.simulation.node_autoscaling.spot_prices import price_notices
+
+            notices += price_notices(run.simulation.spot_prices, run.world.parts.cloud, run.until_ns)
+        return notices
+
+
+def _faults(run: RunRecord) -> list[SpotInterruptions]:
+    return [fault for fault in run.simulation.faults if isinstance(fault, SpotInterruptions) and fault.enabled]
+
+
+def _spot_groups(run: RunRecord) -> list[str]:
+    cloud, faults = run.world.parts.cloud, _faults(run)
+    labels = {} if cloud is None else {group.name: group.node_labels() for group in cloud.node_groups}
+    return [name for name, item in labels.items() if is_spot(item) or any(fault.reclaims(item) for fault in faults)]
+
+
+def _costs(run: RunRecord) -> Metrics:
+    groups = _spot_groups(run)
+    if not (groups or (_faults(run) and run.world.parts.cloud is not None)):
+        return {}
+    nodes = run.frames.node_intervals
+    spot = nodes["group"].isin(groups)
+    return {
+        "cost_spot": (float(nodes.loc[spot, "cost"].sum()), "money"),
+        "cost_on_demand": (float(nodes.loc[~spot, "cost"].sum()), "money"),
+    }
+
+
+def interruptions(faults: pd.DataFrame) -> pd.DataFrame:
+    """Return `warned_s` and `terminated_s` by node name, given the frame of faults. A node is interrupted once."""
+    rows = faults[faults["detail"] == SPOT_WARNING].groupby("node")
+    return pd.DataFrame(
+        {"warned_s": rows["start_ns"].min() / SECOND_NS, "terminated_s": rows["end_ns"].min() / SECOND_NS}
+    )
+
+
+def _losses(run: RunRecord) -> Metrics:
+    nodes = interruptions(run.frames.faults)
+    stays = run.frames.pod_intervals.join(nodes, on="node", how="inner")
+    stays = stays[~node_bound_pods(run.world, stays["pod_row"].to_numpy())]
+    is_killed = (stays["start_s"] < stays["terminated_s"]) & (stays["terminated_s"] < stays["end_s"])
+    is_cut = (stays["end_s"] >= stays["warned_s"]) & ~stays["ended_by"].isin(["succeeded", "running"])
+    lost = stays[is_killed | is_cut]
+    return {
+        "spot_interruptions": (len(nodes), "count"),
+        "spot_pods_lost": (len(lost), "count"),
+        "spot_pods_killed": (int(is_killed.sum()), "count"),
+        "spot_work_lost": (_lost_work_s(run, lost), "s"),
+    }
+
+
+def _lost_work_s(run: RunRecord, stays: pd.DataFrame) -> float:
+    """Return the run time that jobs must repeat because they lost these stays. The pods of a gang count once."""
+    stays = stays.assign(job=run.frames.job_outcomes.table.jobs_of(stays["pod_row"].to_numpy())).query("job >= 0")
+    progress = run.world.parts.progress
+    if progress is None:
+        ran_s = (stays[["end_s", "terminated_s"]].min(axis="columns") - stays["start_s"]).clip(lower=0)
+        return float(ran_s.groupby([stays["job"], stays["start_s"]]).max().sum())
+    losses = pd.DataFrame(progress.losses, columns=Loss._fields, dtype=np.int64).merge(stays, on="job")
+    losses = losses[(losses["at_ns"] / SECOND_NS).between(losses["warned_s"], losses["end_s"])]
+    return float(losses[list(Loss._fields)].drop_duplicates()["lost_ns"].sum() / SECOND_NS)
+
+
+def _fault_notices(run: RunRecord) -> list[Notice]:
+    from k8slab.simulation.node_autoscaling.interruptions import spot_offerings
+
+    faults, cloud = _faults(run), run.world.parts.cloud
+    if not faults:
+        return []
+    notices = [
+        Notice(
+            "no-spot-nodes",
+            f"The fault {fault.name!r} interrupted nothing, because no node or node group has its labels. Give spot "
+            "nodes a label such as karpenter.sh/capacity-type=spot, or name their label in `nodes`.",
+        )
+        for fault in faults
+        if not spot_offerings(run.world, fault)
+    ]
+    rows = map(run.world.state.node_row, interruptions(run.frames.faults).index)
+    if unmanaged := sum(cloud is None or cloud.group_of()[row] < 0 for row in rows):
+        message = (
+            f"{counted(int(unmanaged), 'interrupted node')} had no node group or pool, so no machine replaced them. "
+            "Add a node autoscaler with their group."
+        )
+        notices.append(Notice("spot-not-replaced", message, int(unmanaged)))
+    return notices

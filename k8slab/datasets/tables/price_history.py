@@ -1,0 +1,145 @@
+"""Read a history of prices by instance type and zone, such as that of `aws ec2 describe-spot-price-history`."""
+
+from __future__ import annotations
+
+from os import PathLike
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.datasets.tables.column import Cells
+from k8slab.datasets.tables.files import parse_table, read_table
+from k8slab.datasets.tables.headings import PRICE, Layout
+from k8slab.datasets.tables.table import Table
+from k8slab.datasets.tables.times import MAX_SECONDS, read_times
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.files.documents import parse_documents
+from k8slab.files.text import read_bytes, read_text, source_name
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_WHAT: Final = "the price history"
+_LAYOUT: Final = Layout(
+    "instance type",
+    "instance_type",
+    ("type", "instance", "machinetype", "vmsize", "sku"),
+    {
+        "time": "timestamp|date|datetime|times",
+        "zone": "availabilityzone|az",
+        "zone_id": "availabilityzoneid|azid",
+        PRICE: "price|spotprice|hourlyprice",
+        "product": "productdescription|os",
+    },
+    ("instance_type", "time", PRICE, "zone"),
+)
+# The list in the AWS CLI's JSON and YAML. In upper case, it begins each line of its text output.
+_AWS_KEY: Final = "SpotPriceHistory"
+# That output has no header. Its fields are in alphabetical order, and older versions lack the zone's ID.
+_AWS_FIELDS: Final = ("AvailabilityZone", "AvailabilityZoneId", "InstanceType", "ProductDescription", "SpotPrice")
+_LINUX: Final = r"(?i)linux(?:/unix)?(?: \(amazon vpc\))?"
+
+
+class PriceHistory(NamedTuple):
+    """The rows of a price history, and what was skipped.
+
+    rows      : the columns instance_type, zone ("" for all zones), time_s and price_per_hour, sorted by the first three
+    are_dates : whether time_s counts from 1970
+    """
+
+    rows: pd.DataFrame
+    are_dates: bool
+    notices: list[Notice]
+
+
+def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHistory:
+    """Read a table, or the AWS CLI's JSON, YAML or text. Raises InputError for a missing column or an invalid cell."""
+    import pandas as pd
+
+    table = Table(source, _LAYOUT, _WHAT) if isinstance(source, pd.DataFrame) else _file_table(source)
+    if not len(table.frame) or not {"instance_type", "time", PRICE} <= table.headings.keys():
+        found = ", ".join([*table.headings.values(), *table.unknown])[:400]
+        raise InputError(
+            f"{table.origin} has {counted(len(table.frame), 'row')} and the columns {found or '(none)'}; expected rows "
+            "with time, instance_type and price_per_hour, and optionally zone"
+        )
+    unused = [heading for column, heading in table.headings.items() if column not in (_LAYOUT.key, *_LAYOUT.fields)]
+    table.report_columns([*unused, *table.unknown], "Prices are read by time, instance type and zone.")
+    _keep_linux(table)
+    types, times, prices = (_cells(table, column) for column in ("instance_type", "time", PRICE))
+    read = read_times([times], option="a date")
+    times.reject(~(np.abs(read.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
+    amounts = prices.numbers(lambda text: float(text.removeprefix("$")), "a price")
+    prices.reject(~(amounts >= 0), "a price of 0 or more")
+    types.reject(_texts(table, "instance_type") == "", "the name of an instance type")
+    rows = pd.DataFrame(
+        {
+            "instance_type": _texts(table, "instance_type"),
+            "zone": _texts(table, "zone" if "zone" in table.headings else "zone_id"),
+            "time_s": read.seconds[0],
+            PRICE: amounts,
+        }
+    )
+    keys = ["instance_type", "zone", "time_s"]
+    prices.reject((rows.duplicated(keys) & ~rows.duplicated()).to_numpy(), "one price for each type, zone and time")
+    rows = rows.drop_duplicates().sort_values(keys, ignore_index=True)
+    return PriceHistory(rows, read.are_dates, [*table.notices, *read.notices])
+
+
+def _file_table(source: str | PathLike[str]) -> Table:
+    import pandas as pd
+
+    name = source_name(source)
+    # Windows PowerShell writes UTF-16.
+    start = read_bytes(source, _WHAT)[:400].replace(b"\0", b"")
+    if _AWS_KEY.upper().encode() + b"\t" in start:
+        return _aws_text_table(read_text(source, _WHAT), name)
+    if _AWS_KEY.encode() not in start and not start.lstrip(b"\xef\xbb\xbf\xff\xfe \r\n").startswith((b"{", b"[")):
+        return read_table(source, _LAYOUT, _WHAT)
+    records: list[Any] = []
+    for document in parse_documents(read_text(source, _WHAT), name):
+        listed = document.get(_AWS_KEY, [document]) if isinstance(document, dict) else document
+        if not isinstance(listed, list) or not all(isinstance(record, dict) for record in listed):
+            raise InputError(f"{name}: expected the list {_AWS_KEY} of aws ec2 describe-spot-price-history")
+        records += listed
+    return Table(pd.DataFrame(records), _LAYOUT, name)
+
+
+def _aws_text_table(text: str, name: str) -> Table:
+    lines = [line.partition("\t")[2] for line in text.splitlines() if not line.startswith("NEXTTOKEN")]
+    has_zone_ids = max(line.count("\t") for line in lines) == len(_AWS_FIELDS)
+    fields = [field for field in _AWS_FIELDS if has_zone_ids or field != "AvailabilityZoneId"]
+    table = parse_table("\n".join(["\t".join([*fields, "Timestamp"]), *lines]), _LAYOUT, name)
+    table.frame.index -= 1  # The header is not in the file.
+    return table
+
+
+def _keep_linux(table: Table) -> None:
+    """Keep the prices for Linux if the table has those of several products."""
+    import pandas as pd
+
+    products = pd.Series(_texts(table, "product"))
+    if products.nunique() < 2:
+        return
+    is_linux = products.str.fullmatch(_LINUX).to_numpy()
+    others = ", ".join(products[~is_linux].unique())
+    if not is_linux.any():
+        raise InputError(f"{table.origin} has prices for {others}; expected one product, or Linux/UNIX among them")
+    if skipped := int((~is_linux).sum()):
+        message = f"{table.origin}: skipped {counted(skipped, 'price')} for {others}; those for Linux are used"
+        table.notices.append(Notice("skipped-rows", message, skipped))
+    table.frame = table.frame[is_linux]
+
+
+def _cells(table: Table, column: str) -> Cells:
+    return Cells(
+        table.frame[column], table.headings[column], lambda row: f"{table.origin}, {table.locate(row)}", table.numbers
+    )
+
+
+def _texts(table: Table, column: str) -> np.ndarray[Any, Any]:
+    if column not in table.headings:
+        return np.full(len(table.frame), "", dtype=object)
+    return np.asarray(table.frame[column].astype("string").fillna("").str.strip(), dtype=object)

@@ -1,0 +1,141 @@
+"""Faults of a cloud provider: it reclaims spot nodes, or has no capacity for some launches."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import ClassVar, Final
+
+from k8slab.domain.spot import is_spot
+from k8slab.errors import InputError
+from k8slab.simulation.distributions import Duration
+from k8slab.simulation.health.fault_base import Fault, check_labels, check_number, check_probability, has_labels
+
+# The detail of the rows in the frame of faults that last from a warning until the termination.
+SPOT_WARNING: Final = "spot interruption"
+# One interruption per node and minute.
+_MAX_RATE: Final = 60
+# The number of events is the rate divided by `together`.
+_MIN_TOGETHER: Final = 0.01
+
+
+@dataclass(frozen=True, kw_only=True)
+class SpotInterruptions(Fault):
+    """The cloud provider reclaims spot nodes at random, each after a warning.
+
+    A node is a spot node if it has the label with which Karpenter, EKS, GKE or AKS marks one, such as
+    ``karpenter.sh/capacity-type=spot``.
+
+    Parameters
+    ----------
+    per_hour : float, default 0.05
+        The mean number of interruptions per hour of one spot node.
+    rates : mapping of str to float, optional
+        Other values of `per_hour`, for "TYPE/ZONE", an instance type or a zone. They apply in this order.
+    together : float, default 0.0
+        The probability with which one event takes each node of an instance type in a zone, from 0.01 to 1. At 0, nodes
+        are interrupted independently. It does not change the rate of a node.
+    warning : str or float, default "2m"
+        The time from the warning to the termination. It is two minutes on AWS, and 30 s on Google Cloud and Azure.
+    termination_handler : bool, default False
+        Whether a node is drained at its warning, as by the AWS Node Termination Handler. Karpenter always drains its
+        own nodes.
+    unavailable : str or float, default 0
+        How long after a warning the cloud launches no spot node of that type in that zone.
+    nodes : mapping of str to str, optional
+        The labels of the nodes to reclaim, in place of the providers' labels.
+    name : str, default "spot"
+        Name of the fault in frames and of its random stream; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted without changing the draws of other faults.
+
+    Examples
+    --------
+    >>> SpotInterruptions(rates={"m5.large": 0.2, "m5.large/zone-a": 0.5}).rate_of("m5.large", "zone-b")
+    0.2
+    """
+
+    kind: ClassVar[str] = "spot"
+    per_hour: float = 0.05
+    rates: Mapping[str, float] = field(default_factory=dict)
+    together: float = 0.0
+    warning: Duration = "2m"
+    termination_handler: bool = False
+    unavailable: Duration = 0
+    nodes: Mapping[str, str] = field(default_factory=dict)
+
+    def check(self) -> None:
+        if not isinstance(self.rates, Mapping):
+            raise InputError(f'{self.where("rates")}: {self.rates!r}; expected a mapping such as {{"m5.large": 0.2}}')
+        rates = {"per_hour": self.per_hour} | {f"rates, {key}": rate for key, rate in self.rates.items()}
+        for key, rate in rates.items():
+            if not 0 <= check_number(rate, self.where(key)) <= _MAX_RATE:
+                raise InputError(f"{self.where(key)}: {rate!r}; expected 0 to {_MAX_RATE} interruptions per node hour")
+        if 0 < check_probability(self.together, self.where("together")) < _MIN_TOGETHER:
+            raise InputError(f"{self.where('together')}: {self.together!r}; expected 0, or {_MIN_TOGETHER} to 1")
+        if not isinstance(self.termination_handler, bool):
+            raise InputError(
+                f"{self.where('termination_handler')}: {self.termination_handler!r}; expected true or false"
+            )
+        self.ns("warning", least_ns=0)
+        self.ns("unavailable", least_ns=0)
+        check_labels(self.nodes, self.where("nodes"))
+
+    def reclaims(self, labels: Mapping[str, str]) -> bool:
+        """Return whether the fault applies to a node.
+
+        Parameters
+        ----------
+        labels : mapping of str to str
+            The labels of the node.
+
+        Returns
+        -------
+        bool
+            Whether they include `nodes`, or else mark the node as spot capacity.
+        """
+        return has_labels(labels, self.nodes) if self.nodes else is_spot(labels)
+
+    def rate_of(self, instance_type: str, zone: str) -> float:
+        """Return the interruptions per hour of one node.
+
+        Parameters
+        ----------
+        instance_type, zone : str
+            The type and the zone of the node.
+
+        Returns
+        -------
+        float
+            The most specific entry of `rates`, or else `per_hour`.
+        """
+        keys = (f"{instance_type}/{zone}", instance_type, zone)
+        return next((self.rates[key] for key in keys if key in self.rates), self.per_hour)
+
+
+@dataclass(frozen=True, kw_only=True)
+class UnavailableOfferings(Fault):
+    """A period in which the cloud provider rejects the launches of some nodes. Running nodes are not affected.
+
+    Parameters
+    ----------
+    at, duration : str or float
+        The start and the length of the period, as durations such as "1h" or in seconds.
+    nodes : mapping of str to str
+        The labels of the nodes that cannot be launched, such as ``{"karpenter.sh/capacity-type": "spot"}``. A node must
+        have all of them.
+    name : str, default "unavailable"
+        Name of the fault; unique within a run.
+    enabled : bool, default True
+        If False, the fault is omitted.
+    """
+
+    kind: ClassVar[str] = "unavailable"
+    at: Duration
+    duration: Duration
+    nodes: Mapping[str, str]
+
+    def check(self) -> None:
+        self.ns("at", least_ns=0)
+        self.ns("duration")
+        check_labels(self.nodes, self.where("nodes"))

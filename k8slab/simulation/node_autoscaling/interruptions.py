@@ -1,0 +1,208 @@
+"""Applies the faults of a cloud provider to a run.
+
+A spot node gets a warning, and its machine is terminated some time later. If its Node object still exists then, the
+control plane finds out as it does for any outage. Once the node is not ready, the cloud controller deletes the object,
+and the garbage collector deletes its pods.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Mapping, Sequence
+from itertools import count
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.application.custom_controllers.node_manager import NodeManager
+from k8slab.application.health.node_changes import is_deleted
+from k8slab.application.node_autoscaling.karpenter.controller import Karpenter
+from k8slab.application.node_autoscaling.node_deletion import TAINT as SCALE_DOWN_TAINT
+from k8slab.application.runtime.calendar import Rank
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.pod_spec import ZONE
+from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.custom_controllers import ensure_components
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotInterruptions, UnavailableOfferings
+from k8slab.simulation.health.fault_base import Fault, has_labels
+from k8slab.simulation.health.fault_times import DOWN, PERMANENT_NS, draw_poisson_times, fault_times
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.runtime.world import JoinWatcher, World
+
+_HOUR_NS: Final = 3600 * SECOND_NS
+# The interval at which the cloud controller looks for unready nodes without a machine.
+_MONITOR_NS: Final = 5 * SECOND_NS
+_UNREADY: Final = (NODE_STATES.index(NodeState.UNKNOWN), NODE_STATES.index(NodeState.NOT_READY))
+_HANDLER: Final = "termination-handler"
+
+
+class _Offering(NamedTuple):
+    """An instance type in a zone. Both are "" if a node lacks the label."""
+
+    instance_type: str
+    zone: str
+
+
+class _Step(NamedTuple):
+    """A step of one interruption, which is called with the node row and the time."""
+
+    at_ns: int
+    sequence: int
+    node_row: int
+    action: Callable[[int, int], None]
+
+
+def build_cloud_faults(world: World, faults: Sequence[Fault], autoscalers: Sequence[object]) -> None:
+    """Add the enabled faults of the cloud provider to a run that has its health controllers and its autoscalers."""
+    for fault in faults:
+        if isinstance(fault, UnavailableOfferings):
+            _reject_launches(world, fault)
+        elif isinstance(fault, SpotInterruptions):
+            interrupter = SpotInterrupter(world, fault, ensure_components(world, autoscalers).nodes)
+            interrupter.add_nodes(np.flatnonzero(world.state.node_alive), 0)
+            world.on_join.append(JoinWatcher(interrupter.add_nodes, interrupter.warning_ns))
+            world.calendar.add(interrupter)
+
+
+def _reject_launches(world: World, fault: UnavailableOfferings) -> None:
+    cloud = world.parts.cloud
+    if cloud is None:
+        raise InputError(f"fault {fault.name!r}: the run launches no nodes; expected a node autoscaler")
+    selected = [has_labels(group.node_labels(), fault.nodes) for group in cloud.node_groups]
+    if not any(selected):
+        raise InputError(f"{fault.where('nodes')}: no node group or pool has the labels {dict(fault.nodes)}")
+    start_ns = fault.ns("at", least_ns=0)
+    for group in np.flatnonzero(selected).tolist():
+        cloud.reject_launches(group, start_ns, start_ns + fault.ns("duration"))
+
+
+def spot_offerings(world: World, fault: SpotInterruptions) -> set[_Offering]:
+    """Return the types and zones of the nodes that the fault can reclaim, including those that may be launched."""
+    state, cloud = world.state, world.parts.cloud
+    labels = [state.node_labels(row) for row in range(len(world.cluster))]
+    labels += [group.node_labels() for group in (() if cloud is None else cloud.node_groups)]
+    return {_offering(item) for item in labels if fault.reclaims(item)}
+
+
+def _offering(labels: Mapping[str, str]) -> _Offering:
+    return _Offering(labels.get(TYPE_LABEL, ""), labels.get(ZONE, ""))
+
+
+class SpotInterrupter:
+    """Warns of the interruptions of one `SpotInterruptions`, and terminates the nodes.
+
+    Each node and each offering has its own random stream, so that two runs with the same seed are comparable.
+    """
+
+    rank: int = Rank.FAULTS
+    watches_pods = False
+    watches_nodes = False
+
+    def __init__(self, world: World, fault: SpotInterruptions, nodes: NodeManager) -> None:
+        self.name = f"spot-interruptions/{fault.name}"
+        self._world = world
+        self._fault = fault
+        self._nodes = nodes
+        self._karpenter = world.find_controller(Karpenter)
+        self._steps: list[_Step] = []
+        self._sequence = count()
+        self._events_ns: dict[_Offering, Ints] = {}
+        known = {name for item in spot_offerings(world, fault) for name in (*item, "/".join(item))}
+        for key in fault.rates.keys() - known:
+            raise UnknownName("spot instance type or zone", key, known, f"In {fault.where('rates')}.")
+
+    def add_nodes(self, node_rows: Ints, joined_ns: int) -> None:
+        """Draw the interruptions of nodes that join at this time."""
+        state = self._world.state
+        for row in node_rows.tolist():
+            at_ns = self.warning_ns(row, state.node_name(row), state.node_labels(row), joined_ns)
+            if at_ns < NEVER:
+                self._schedule(at_ns, row, self._warn)
+
+    def warning_ns(self, row: int, name: str, labels: Mapping[str, str], joined_ns: int) -> int:
+        """Return when a node that joins at this time gets its warning, or NEVER."""
+        fault, world = self._fault, self._world
+        offering = _offering(labels)
+        per_ns = fault.rate_of(*offering) / _HOUR_NS
+        if not (per_ns and fault.reclaims(labels)):
+            return NEVER
+        rng = world.streams.generator(f"faults/{fault.name}/{name}")
+        if not fault.together:
+            at_ns = joined_ns + rng.exponential(1 / per_ns)
+            return int(at_ns) if at_ns < world.until_ns else NEVER
+        if offering not in self._events_ns:
+            shared = world.streams.generator(f"faults/{fault.name}/{offering.instance_type}/{offering.zone}")
+            self._events_ns[offering] = draw_poisson_times(per_ns / fault.together, world.until_ns, shared)
+        events_ns = self._events_ns[offering]
+        survived = int(rng.geometric(fault.together)) - 1
+        event = int(np.searchsorted(events_ns, joined_ns, side="right")) + survived
+        return int(events_ns[event]) if event < len(events_ns) else NEVER
+
+    def next_ns(self, now_ns: int) -> int | None:
+        return self._steps[0].at_ns if self._steps else None
+
+    def run_once(self, now_ns: int) -> None:
+        state = self._world.state
+        while self._steps and self._steps[0].at_ns <= now_ns:
+            step = heapq.heappop(self._steps)
+            if state.node_alive[step.node_row] and not is_deleted(state, step.node_row):
+                step.action(step.node_row, now_ns)
+
+    def _schedule(self, at_ns: int, node_row: int, action: Callable[[int, int], None]) -> None:
+        heapq.heappush(self._steps, _Step(at_ns, next(self._sequence), node_row, action))
+
+    def _warn(self, node_row: int, now_ns: int) -> None:
+        fault, world = self._fault, self._world
+        end_ns = now_ns + fault.ns("warning", least_ns=0)
+        self._schedule(end_ns, node_row, self._terminate)
+        world.sink.emit(
+            "faults",
+            start_ns=now_ns,
+            end_ns=min(end_ns, world.until_ns),
+            fault=fault.name,
+            node_row=node_row,
+            pod_row=-1,
+            detail=SPOT_WARNING,
+        )
+        groups = self._groups_like(node_row)
+        if world.parts.cloud is not None and (unavailable_ns := fault.ns("unavailable", least_ns=0)):
+            for group in groups:
+                world.parts.cloud.reject_launches(group, now_ns, now_ns + unavailable_ns)
+        if self._karpenter is not None and self._nodes.group_of()[node_row] >= 0:
+            self._karpenter.interrupt(node_row, groups, now_ns)
+        elif fault.termination_handler:
+            assert world.parts.evictor is not None
+            world.parts.evictor.drain(node_row, SPOT_WARNING, now_ns, owner=_HANDLER)
+
+    def _groups_like(self, node_row: int) -> list[int]:
+        """Return the node groups that launch spot nodes of the same type in the same zone."""
+        cloud = self._world.parts.cloud
+        offering = _offering(self._world.state.node_labels(node_row))
+        labels = [group.node_labels() for group in (() if cloud is None else cloud.node_groups)]
+        return [
+            number for number, item in enumerate(labels) if _offering(item) == offering and self._fault.reclaims(item)
+        ]
+
+    def _terminate(self, node_row: int, now_ns: int) -> None:
+        parts = self._world.parts
+        assert parts.lives is not None
+        assert parts.node_faults is not None
+        outage = fault_times(np.array([now_ns]), DOWN, np.array([node_row]), np.array([PERMANENT_NS]))
+        parts.lives.add(self._fault, outage, parts.node_faults)
+        if parts.cloud is not None:
+            parts.cloud.reclaim(node_row, now_ns)
+        self._schedule(now_ns + _MONITOR_NS, node_row, self._delete_once_unready)
+
+    def _delete_once_unready(self, node_row: int, now_ns: int) -> None:
+        state, cloud = self._world.state, self._world.parts.cloud
+        if state.node_state[node_row] not in _UNREADY:
+            self._schedule(now_ns + _MONITOR_NS, node_row, self._delete_once_unready)
+            return
+        was_wanted = SCALE_DOWN_TAINT not in state.node_taints(node_row) and not self._nodes.is_removing(node_row)
+        self._nodes.delete(node_row, now_ns, "cloud", SPOT_WARNING)
+        group = int(self._nodes.group_of()[node_row])
+        if cloud is not None and self._karpenter is None and group >= 0 and was_wanted:
+            cloud.replace_node(group, now_ns)

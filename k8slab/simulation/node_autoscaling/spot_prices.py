@@ -1,0 +1,160 @@
+"""Prices of spot nodes that change during a run."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from datetime import datetime
+from os import PathLike
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab.application.runtime.calendar import Rank
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.spot import is_spot
+from k8slab.errors import InputError
+from k8slab.simulation.node_autoscaling.cloud import Cloud, PriceSteps
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, NodeGroup
+from k8slab.units import counted, format_duration
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+_NAMES_SHOWN: Final = 5
+
+
+class SpotPrices:
+    """The prices of spot nodes over time, in place of the `price_per_hour` of their instance types.
+
+    Each price holds until the next one of its type and zone. The first one also holds before its time. Nodes are billed
+    at the current price, and the autoscalers choose by it.
+
+    Parameters
+    ----------
+    source : path or pandas.DataFrame
+        The output of ``aws ec2 describe-spot-price-history`` as JSON, YAML or text, or a table with the columns `time`,
+        `instance_type` and `price_per_hour`, and optionally `zone`. Times are dates, or seconds from the start of the
+        run.
+    start : str or datetime, optional
+        The date at which the run starts, in UTC unless it has a time zone. The default is the table's first date.
+
+    Attributes
+    ----------
+    frame : pandas.DataFrame
+        The columns `instance_type`, `zone`, `time_s` and `price_per_hour`.
+    notices : tuple of Notice
+        The parts of the source that were skipped.
+
+    Raises
+    ------
+    InputError
+        If a column is missing or a cell is invalid.
+
+    Examples
+    --------
+    >>> import pandas as pd
+    >>> SpotPrices(pd.DataFrame({"time": [0, 3600], "instance_type": "m5.large", "price_per_hour": [0.03, 0.05]}))
+    <SpotPrices: 2 prices of 1 instance type over 1h, ...>
+    """
+
+    def __init__(self, source: str | PathLike[str] | pd.DataFrame, *, start: str | datetime | None = None) -> None:
+        import pandas as pd
+
+        from k8slab.datasets.tables.price_history import read_price_history
+
+        if not isinstance(source, str | PathLike | pd.DataFrame):
+            raise InputError(f"spot prices: got a {type(source).__name__}; expected a path or a pandas DataFrame")
+        history = read_price_history(source)
+        if start is None:
+            start_s = history.rows["time_s"].min() if history.are_dates else 0.0
+        elif history.are_dates:
+            start_s = _seconds_since_1970(start)
+        else:
+            raise InputError(f"spot prices: start={start!r} needs a table with dates, but its times are numbers")
+        self.frame = history.rows.assign(time_s=history.rows["time_s"] - start_s)
+        self.notices = tuple(history.notices)
+        emit_warnings(self.notices)
+
+    def __repr__(self) -> str:
+        digest = hashlib.sha256(self.frame.to_csv().encode()).hexdigest()[:12]
+        types = counted(self.frame["instance_type"].nunique(), "instance type")
+        return f"<SpotPrices: {counted(len(self.frame), 'price')} of {types} over {self._span()}, sha256 {digest}>"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, SpotPrices) and self.frame.equals(other.frame)
+
+    def __hash__(self) -> int:
+        return hash(repr(self))
+
+    def _span(self) -> str:
+        return format_duration(max(round(self.frame["time_s"].max() * SECOND_NS), 0))
+
+    def _steps(self, groups: Sequence[NodeGroup]) -> dict[int, PriceSteps]:
+        """Return the prices of the spot groups that the table has, by group number."""
+        by_offering = dict(iter(self.frame.groupby(["instance_type", "zone"])))
+        steps = {}
+        for number, group in enumerate(groups):
+            labels = group.node_labels()
+            instance_type = group.instance_type.labels.get(TYPE_LABEL, labels[TYPE_LABEL])
+            rows = by_offering.get((instance_type, labels.get(ZONE, "")), by_offering.get((instance_type, "")))
+            if rows is not None and is_spot(labels):
+                at_ns = np.rint(rows["time_s"].to_numpy() * SECOND_NS).astype(np.int64)
+                first = max(int(np.searchsorted(at_ns, 0, side="right")) - 1, 0)
+                steps[number] = PriceSteps(np.append(0, at_ns[first + 1 :]), rows["price_per_hour"].to_numpy()[first:])
+        return steps
+
+
+def _seconds_since_1970(start: str | datetime) -> float:
+    import pandas as pd
+
+    try:
+        return float(pd.Timestamp(datetime.fromisoformat(start) if isinstance(start, str) else start).timestamp())
+    except (TypeError, ValueError) as error:
+        raise InputError(f'spot prices: start={start!r}; expected a date such as "2024-01-01T08:00"') from error
+
+
+def price_notices(prices: SpotPrices, cloud: Cloud | None, until_ns: int) -> list[Notice]:
+    """Return what a run could not take from its prices: spot groups that they lack, and the time after their end."""
+    if cloud is None or not cloud.price_steps:
+        message = "The spot prices were not used: no node group or pool has spot nodes of their types and zones."
+        return [Notice("unused-spot-prices", message)]
+    notices = []
+    unpriced = [
+        group.name
+        for number, group in enumerate(cloud.node_groups)
+        if is_spot(group.node_labels()) and number not in cloud.price_steps
+    ]
+    if unpriced:
+        shown = ", ".join(unpriced[:_NAMES_SHOWN]) + (", ..." if unpriced[_NAMES_SHOWN:] else "")
+        message = f"The spot prices lack {counted(len(unpriced), 'node group')} ({shown}). Their price is constant."
+        notices.append(Notice("missing-spot-prices", message, len(unpriced)))
+    if prices.frame["time_s"].max() * SECOND_NS < until_ns:
+        message = f"The spot prices end after {prices._span()}. The last ones hold until the run ends."
+        notices.append(Notice("short-spot-prices", message))
+    return notices
+
+
+class PriceUpdates:
+    """Gives a cloud its spot prices, and tells it when one changes."""
+
+    name = "spot-prices"
+    rank: int = Rank.FAULTS
+    watches_pods = False
+    watches_nodes = False
+
+    def __init__(self, prices: SpotPrices, cloud: Cloud) -> None:
+        self._cloud = cloud
+        cloud.price_steps = prices._steps(cloud.node_groups)
+        times_ns = {at_ns for steps in cloud.price_steps.values() for at_ns in steps.at_ns.tolist()}
+        self._times_ns = sorted(times_ns, reverse=True)
+
+    def next_ns(self, now_ns: int) -> int | None:
+        return self._times_ns[-1] if self._times_ns else None
+
+    def run_once(self, now_ns: int) -> None:
+        while self._times_ns and self._times_ns[-1] <= now_ns:
+            self._times_ns.pop()
+        self._cloud.update_prices(now_ns)
