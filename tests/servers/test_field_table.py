@@ -15,7 +15,7 @@ from tests.support.kubernetes.cluster_objects import manifest, pod_spec
 pytestmark = pytest.mark.servers
 
 # Custom resources, and kinds that Kubernetes 1.34 does not serve by default.
-NOT_SERVED = {"NodePool", "VerticalPodAutoscaler", "PodGroup", "Workload", "DeviceTaintRule"}
+NOT_SERVED = {"NodePool", "NodeClaim", "VerticalPodAutoscaler", "PodGroup", "Workload", "DeviceTaintRule"}
 
 
 @pytest.fixture(scope="module")

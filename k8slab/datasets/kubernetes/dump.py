@@ -68,6 +68,7 @@ API_VERSIONS: Final = {
     "LimitRange": "v1",
     "ResourceQuota": "v1",
     "NodePool": "karpenter.sh/v1",
+    "NodeClaim": "karpenter.sh/v1",
     "PodGroup": "scheduling.k8s.io/v1beta1",
     "Workload": "scheduling.k8s.io/v1alpha1",
     "PersistentVolume": "v1",

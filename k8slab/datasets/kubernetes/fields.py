@@ -21,7 +21,7 @@ _T = TypeVar("_T")
 _CLUSTER_SCOPED: Final = (
     "Node", "NodePool", "Namespace", "PriorityClass", "RuntimeClass", "PersistentVolume", "StorageClass", "CSIDriver",
     "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceFlavor", "Cohort",
-    "ClusterQueue", "WorkloadPriorityClass", "Configuration", "Topology",
+    "ClusterQueue", "WorkloadPriorityClass", "Configuration", "Topology", "NodeClaim",
 )  # fmt: skip
 _LARGEST: Final = 2**63 - 1
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")

@@ -206,6 +206,15 @@ _MESSAGES: Final = {
         "", "The dump does not say when it was taken, so the descheduler counts ages from its latest timestamp."
     ),
     "drifted-node": ("node", "Karpenter replaces {0} that drifted from their NodePool, as its budgets allow: {1}."),
+    "no-node-claim": (
+        "node", "The dump has no initialized NodeClaim for {0}, so consolidateAfter counts from the start of the "
+        "simulation: {1}. `k8slab snapshot` saves NodeClaims."
+    ),
+    "booting-claim": ("NodeClaim", "Left out {0} whose node has not joined: {1}. Karpenter launches nodes anew."),
+    "karpenter-version": (
+        "", "Karpenter {1} follows the rules of 1.14 here. Up to 1.13, consolidation starts with the nodes that are "
+        "least costly to disrupt, whatever their price, and moves pods to nodes whose consolidateAfter has not passed."
+    ),
     "autoscaler-group": (
         "node group", "The dump's cluster-autoscaler runs with {0}: {1}. Its timers and backoffs start anew."
     ),

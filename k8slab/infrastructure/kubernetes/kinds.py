@@ -67,6 +67,7 @@ RESOURCES: Final = {
     "DeviceTaintRule": Resource("resource.k8s.io/v1", "devicetaintrules"),
     "ElasticQuota": Resource("scheduling.x-k8s.io/v1alpha1", "elasticquotas"),
     "NodePool": Resource("karpenter.sh/v1", "nodepools"),
+    "NodeClaim": Resource("karpenter.sh/v1", "nodeclaims"),
     "Workload": Resource("scheduling.k8s.io/v1alpha1", "workloads"),
     "PodGroup": Resource("scheduling.k8s.io/v1beta1", "podgroups"),
     "PodGroup.scheduling.x-k8s.io": Resource("scheduling.x-k8s.io/v1alpha1", "podgroups"),

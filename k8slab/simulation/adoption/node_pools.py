@@ -23,6 +23,12 @@ from k8slab.domain.selectors import node_value_matches
 from k8slab.domain.taints import EFFECTS, taint_text
 from k8slab.errors import InputError
 from k8slab.simulation.adoption.drift import has_drifted
+from k8slab.simulation.adoption.node_claims import (
+    drifted_by_provider,
+    pod_event_ages,
+    report_booting_nodes,
+    report_older_version,
+)
 from k8slab.simulation.adoption.node_descriptions import node_type
 from k8slab.simulation.adoption.offered_types import offered_types
 from k8slab.simulation.adoption.provider_labels import is_provider_label, lacks_label
@@ -65,7 +71,10 @@ def adopt_node_pools(
     if dump.taken_ns is None and any(pool.expire_after != "Never" for pool in pools):
         dump.report.add("node-age", count=len(ages))
     starts = DEFAULT_START if dump.taken_ns is None else datetime.fromtimestamp(dump.taken_ns / SECOND_NS, UTC)
-    karpenter = Karpenter(node_pools=pools, node_ages=ages or None, starts=starts)
+    event_ages = _pod_event_ages(dump, pools, [cluster.names[row] for row in reader.group_of_row])
+    karpenter = Karpenter(node_pools=pools, node_ages=ages or None, starts=starts, pod_event_ages=event_ages or None)
+    report_booting_nodes(dump)
+    report_older_version(dump)
     if POOL_LABEL not in cluster.labels:
         return [karpenter], cluster
     for row in np.flatnonzero(cluster.labels[POOL_LABEL].codes >= 0).tolist():
@@ -83,6 +92,16 @@ def _node_ages(dump: Dump, names: list[str]) -> dict[str, float]:
     return {name: (now_ns - at_ns) / SECOND_NS for name, at_ns in created.items()}
 
 
+def _pod_event_ages(dump: Dump, pools: list[NodePool], names: list[str]) -> dict[str, float]:
+    """Return the result of `pod_event_ages`, and report the other nodes if their pool has a delay."""
+    ages = pod_event_ages(dump, names)
+    delayed = {pool.name for pool in pools if pool.delays_consolidation}
+    for name in names:
+        if name not in ages and (node := dump.get("Node", name)) and node.labels.get(POOL_LABEL) in delayed:
+            dump.report.add("no-node-claim", name)
+    return ages
+
+
 class _PoolReader:
     """Converts NodePools. `group_of_row` has the node group of each node that a converted pool manages."""
 
@@ -90,6 +109,7 @@ class _PoolReader:
         self, dump: Dump, cluster: Cluster, parts: Sequence[Part], catalogue: InstanceCatalogue | None
     ) -> None:
         self._cluster, self._report = cluster, dump.report
+        self._drifted_by_provider = drifted_by_provider(dump)
         self._has_catalogue = catalogue is not None
         self._nodes = {node.name: node for node in dump.of("Node")}
         running = [] if cluster.bound is None else [cluster.bound]
@@ -148,7 +168,8 @@ class _PoolReader:
         drifted = {}
         for row in rows:
             node = self._nodes[self._cluster.names[row]]
-            if TYPE_LABEL not in node.labels or not has_drifted(node, pool, requirements):
+            is_drifted = node.name in self._drifted_by_provider or has_drifted(node, pool, requirements)
+            if TYPE_LABEL not in node.labels or not is_drifted:
                 continue
             if listed := offered.get(_type_key(node.labels)):
                 drifted[row] = listed

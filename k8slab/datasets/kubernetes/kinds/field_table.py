@@ -254,7 +254,7 @@ _NODE_POOL: Final = classify(
             not_modeled="kubelet",
             reported="startupTaints",
             taints=_TAINT,
-            requirements=_RULE | classify(reported="minValues"),
+            requirements=_RULE | classify("minValues"),
         ),
     ),
 )
@@ -397,6 +397,13 @@ SCHEMAS: Final = {
         classify("hard scopes", scopeSelector=classify(matchExpressions=classify("scopeName operator values")))
     ),
     "NodePool": _object(_NODE_POOL),
+    # Only the status is read. The spec is a copy of the pool's template, narrowed for the launch.
+    "NodeClaim": _object(
+        classify(
+            irrelevant="expireAfter kubelet nodeClassRef requirements resources startupTaints taints "
+            "terminationGracePeriod"
+        )
+    ),
     "PodGroup": _object(
         classify(
             "minMember schedulingPolicy schedulingConstraints",

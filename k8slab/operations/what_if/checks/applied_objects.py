@@ -72,6 +72,7 @@ _DEFAULTS: Final[Mapping[str, object]] = {
 # What follows from an object of these kinds, for messages.
 _CONSEQUENCES: Final = {
     "NodePool": "Karpenter may launch nodes, and replaces those that have drifted; --with-autoscalers simulates it",
+    "NodeClaim": "Karpenter launches a node for it",
     "VerticalPodAutoscaler": "it may evict pods and change their requests",
     "HorizontalPodAutoscaler": "the replica count then depends on the load",
     "Namespace": "admission may then change or reject its pods",
@@ -127,7 +128,7 @@ def check_update(new: ApiObject, before: Dump, report: Report) -> None:
 
 def _unsimulated_creation(obj: ApiObject) -> str:
     """Return what a new object does that is not simulated, or ""."""
-    if obj.kind == "NodePool" or (obj.kind == "VerticalPodAutoscaler" and not only_recommends(obj)):
+    if obj.kind in ("NodePool", "NodeClaim") or (obj.kind == "VerticalPodAutoscaler" and not only_recommends(obj)):
         return _CONSEQUENCES[obj.kind]
     if obj.kind == "PriorityClass" and obj.root.flag("globalDefault"):
         return "a new global default changes the priority of replacement pods"

@@ -30,6 +30,7 @@ _ABOUT_AUTOSCALER: Final = frozenset({
     "assumed-sizes", "autoscaler-group", "autoscaler-off", "autoscaler-version", "booting-node", "default-flags",
     "drifted-node", "estimated-price", "group-price", "group-size", "group-without-nodes", "guessed-group",
     "mixed-group", "no-priorities", "node-age", "node-pool-setting", "static-node", "unmanaged-node",
+    "booting-claim", "karpenter-version", "no-node-claim",
     "assumed-node",
 })  # fmt: skip
 EVALUATED: Final = IN_ANSWER | _DESCRIPTIVE | _DECIDED_ELSEWHERE | _ABOUT_AUTOSCALER
