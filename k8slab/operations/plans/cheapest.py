@@ -21,11 +21,12 @@ from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
-from k8slab.operations.plans.migration import Migration, NewNode
+from k8slab.operations.plans.migration import Migration
 from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.node_caveats import node_caveats, type_caveats
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
+from k8slab.operations.plans.spare_nodes import NodeKind
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
@@ -375,7 +376,12 @@ class CheapestNodes:
         kinds = np.append(chosen, others)
         names = [*plan.nodes["node"], *(f"spare-kind-{kind}" for kind in others.tolist())]
         new_nodes = {
-            name: NewNode(offers.model_name(kind), int(self._type[kind]), int(allowance[self._type[kind]]))
+            name: NodeKind(
+                offers.model_name(kind),
+                int(self._type[kind]),
+                float(self._price[kind]),
+                int(allowance[self._type[kind]]),
+            )
             for name, kind in zip(names, kinds.tolist(), strict=True)
         }
         table = self._node_frame(kinds, names)

@@ -68,7 +68,8 @@ class DrainEstimate:
 
     def fails(self, nodes: Ints, orders: Orders) -> bool:
         """Return whether a drain has any blame. This stops at the first pod that fails."""
-        return kernels.estimate(self._model, self._packing, self._scoring, orders, self._drain(nodes, nodes), 0.0) > 0
+        drain = self._drain(nodes, nodes)
+        return bool(kernels.estimate(self._model, self._packing, self._scoring, orders, drain, 0.0))
 
     def walk(
         self, nodes: Ints, optional: Ints, cost: Floats, limits: tuple[float, float], orders: Orders, effort: int

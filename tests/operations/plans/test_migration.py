@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from k8slab.operations.plans import spare_nodes
 from k8slab.operations.plans.migration import Migration
 from k8slab.operations.plans.steps import DRAIN
 from k8slab.simulation import InstanceCatalogue
@@ -21,9 +22,11 @@ def cheapest(case, *more, limit=None):
     return what_if(case, *more).cheapest_nodes(InstanceCatalogue([replace(MEDIUM, limit=limit)]), effort=0.1)
 
 
-@pytest.mark.parametrize("estimates", [True, False])
-def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(estimates, monkeypatch):
-    if not estimates:
+@pytest.mark.parametrize("finder", ["trial of each kind", "blamed nodes", "simulation"])
+def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(finder, monkeypatch):
+    if finder == "blamed nodes":
+        monkeypatch.setattr(spare_nodes, "_FEW_PODS", 2)
+    elif finder == "simulation":
         monkeypatch.setattr(Migration, "_estimated_spare", lambda *_: [])
     plan = cheapest(UNEVEN)
     assert (plan.ok, plan.orders, plan.spare["node"].tolist()) == (True, 7, ["new-node-2"])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -27,7 +28,7 @@ def money(per_hour: float) -> str:
     return f"{per_hour:,.3f} per hour ({per_hour * _HOURS_PER_MONTH:,.0f} per month)"
 
 
-def some(names: list[str]) -> str:
+def some(names: Sequence[str]) -> str:
     """Return the first few names, and the number of the others."""
     rest = [f"{len(names) - _MAX_NAMED:,} more"] if len(names) > _MAX_NAMED else []
     return joined([*names[:_MAX_NAMED], *rest])
