@@ -31,12 +31,14 @@ THUMBNAIL_PIXELS = (560, 360)
 API_MODULES = (
     "k8slab", "k8slab.datasets", "k8slab.simulation", "k8slab.envs", "k8slab.raft", "k8slab.analysis",
     "k8slab.policies.plugins", "k8slab.application", "k8slab.infrastructure", "k8slab.domain.ports", "k8slab.errors",
+    "k8slab.simulation.changes",
 )  # fmt: skip
 # Public classes that users receive from functions, and that no module above exports.
 RESULT_CLASSES = (
     "k8slab.experiments.runtime.run.Run",
     "k8slab.experiments.runtime.stepping.SteppedRun",
     "k8slab.experiments.runtime.counterfactual.Counterfactual",
+    "k8slab.experiments.explain.remedies.result.Remedies",
     "k8slab.analysis.explorer.view.Explorer",
     "k8slab.experiments.scheduling.explanation.Explanation",
     "k8slab.experiments.explain.result.RunExplanation",
@@ -107,7 +109,9 @@ def write_reference(title: str, page: str, paths: list[str], seen: set[int]) -> 
         if not (inspect.isclass(value) or inspect.isfunction(inspect.unwrap(value))) or id(value) in seen:
             continue
         seen.add(id(value))
-        members = "\n   :members:\n   :inherited-members: BaseException, tuple, str, int, dict, Env, VectorEnv"
+        members = (
+            "\n   :members:\n   :inherited-members: BaseException, tuple, str, int, dict, Env, VectorEnv, DataFrame"
+        )
         directive = f"autoclass:: {path}{members}" if inspect.isclass(value) else f"autofunction:: {path}"
         # Names that differ only in case would be one file on Windows and macOS.
         children.append(f"{path}-class" if inspect.isclass(value) else path)

@@ -24,7 +24,8 @@ IMPORTS = {
     "disruption": "health node_autoscaling readers runtime scheduling storage",
     "environments": "custom_controllers jobs pod_autoscaling runtime scheduling workloads",
     "explain": (
-        "claims custom_controllers health jobs kueue node_autoscaling pod_autoscaling runtime scheduling topology"
+        "claims custom_controllers health jobs kueue node_autoscaling pod_autoscaling runtime scheduling sweeps "
+        "topology workloads"
     ),
     "explorer": "explain runtime saved scheduling",
     "fgd": "saved scheduling sweeps",

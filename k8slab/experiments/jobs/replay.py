@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.explorer.view import Explorer
     from k8slab.analysis.jobs.report import ReplayPlots
+    from k8slab.experiments.explain.remedies.result import Remedies
     from k8slab.experiments.runtime.run import Metrics, Run
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
@@ -465,6 +466,45 @@ class QueueComparison(TrialResult):
         """Return `Run.longest_waits` of the first seed's runs, with the first column `queue`."""
         return _stacked({name: run.longest_waits() for name, run in self.runs.items()})
 
+    def remedies(
+        self,
+        name: str | None = None,
+        *,
+        max_runs: int = 12,
+        workers: int | None = None,
+        progress: bool = True,
+    ) -> Remedies:
+        """Return `Run.remedies` of the first seed's runs, with the first column `queue`. It includes the warm-up.
+
+        For a single queue, use ``result.runs[queue].remedies()``.
+
+        Parameters
+        ----------
+        name : str, optional
+            The job whose wait to shorten. By default, the total wait of all jobs.
+        max_runs : int, default 12
+            The most runs to make for each queue.
+        workers : int, optional
+            The number of processes. By default, one per core once the runs take a few seconds.
+        progress : bool, default True
+            Whether to show one progress bar for all runs.
+
+        Returns
+        -------
+        Remedies
+            A frame with one row per queue and remedy, best first within each queue.
+
+        Raises
+        ------
+        InputError
+            If an argument is invalid, or the result was loaded from a folder.
+        Interrupted
+            After Ctrl-C. Its `partial` attribute holds the remedies that were tested.
+        """
+        from k8slab.experiments.explain.remedies.experiment import find_remedies
+
+        return find_remedies(dict(self.runs.items()), name, "job", max_runs, workers, progress)
+
     def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
         """Return an interactive view of the first seed's runs, one above the other on one time axis.
 
@@ -576,15 +616,26 @@ class QueueComparison(TrialResult):
             "inputs": input_rows([item.simulation for item in self.runs.values()]),
         }
 
-    def report(self) -> str:
-        """Return the report as self-contained HTML."""
+    def report(self, remedies: Remedies | None = None) -> str:
+        """Return the report as self-contained HTML.
+
+        Parameters
+        ----------
+        remedies : Remedies, optional
+            A result of `remedies`, which gets a section for each queue.
+
+        Returns
+        -------
+        str
+        """
         from k8slab.analysis.jobs.report import render
 
-        return render(self, self._about)
+        return render(self, self._about, [] if remedies is None else remedies.sections())
 
     def _repr_html_(self) -> str:
         steps = "<code>.wait_causes()</code>, <code>.runs[queue].explain()</code> and <code>.explore()</code>"
-        return f"{super()._repr_html_()}<p>To see why jobs waited, use {steps}.</p>"
+        remedies = "To test what shortens the waits, use <code>.remedies()</code>."
+        return f"{super()._repr_html_()}<p>To see why jobs waited, use {steps}. {remedies}</p>"
 
     def __repr__(self) -> str:
         return f"<QueueComparison of {', '.join(self.runs)}: {self.answer()}>"

@@ -32,11 +32,22 @@ if TYPE_CHECKING:
     from k8slab.analysis.explorer.view import Explorer
     from k8slab.experiments.runtime.run import Metrics, Run
     from k8slab.experiments.runtime.simulation import Simulation
+    from k8slab.experiments.runtime.supervision import Progress
 
 Pair = tuple["Metrics", "Metrics"]
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
 # Among equally certain changes, these come first.
 _LEADING: Final = ("jobs_unfinished", "jct_mean", "cost", "pending_p95", "pods_never_placed", "unavailable_mean")
+
+
+def span_of(run: Run) -> str:
+    """Return the argument `until` that repeats a run."""
+    return "completion" if run.to_completion else f"{run.until_ns}ns"
+
+
+def repeat(simulation: Simulation, span: str, progress: Progress = False) -> Run:
+    """Run a simulation with its own copies of the user's objects."""
+    return copy_for_run(simulation).run(span, progress=progress)
 
 
 def run_counterfactual(
@@ -48,7 +59,7 @@ def run_counterfactual(
     if chosen[0] != first:
         raise InputError(f"seeds starts with {chosen[0]}; expected the run's own seed, {first}, or a number of seeds")
     until_ns, runs, queues_differ = base.until_ns, 2 * len(chosen) - 1, base.simulation.queue != alternative.queue
-    span = "completion" if base.to_completion else f"{until_ns}ns"
+    span = span_of(base)
     label = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
     tasks = [(side, side.seed + seed - first) for seed in chosen[1:] for side in (base.simulation, alternative)]
 
@@ -57,10 +68,10 @@ def run_counterfactual(
 
     def run_task(task: tuple[Simulation, int]) -> Metrics:
         simulation, seed = task
-        return measure(copy_for_run(simulation.replaced(seed=seed)).run(span, progress=False))
+        return measure(repeat(simulation.replaced(seed=seed), span))
 
     with progress_bar(f"{label} {format_duration(until_ns)}", runs * until_ns, show=progress, percent=True) as bar:
-        other = copy_for_run(alternative).run(span, progress=bar.set_completed)
+        other = repeat(alternative, span, bar.set_completed)
         results: dict[int, Metrics] = {}
 
         def collect() -> Counterfactual:

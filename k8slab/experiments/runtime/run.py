@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.explorer.view import Explorer
     from k8slab.analysis.runtime.run_plots import RunPlots
     from k8slab.domain.models import SelfHealingEvent
+    from k8slab.experiments.explain.remedies.result import Remedies
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.policies.incremental.service import PathUse
@@ -219,6 +220,61 @@ class Run(RunRecord, RunExplanations):
 
         return run_counterfactual(self, self.simulation.replaced(policy=policy, **changes), seeds, workers, progress)
 
+    def remedies(
+        self,
+        name: str | None = None,
+        *,
+        kind: str | None = None,
+        max_runs: int = 12,
+        workers: int | None = None,
+        progress: bool = True,
+    ) -> Remedies:
+        """Repeat the run with one change at a time, and measure how much of the wait each removes.
+
+        The changes follow from the causes of waiting, such as more nodes for a full cluster, or a packing policy for a
+        fragmented one. If a change removes too little, a stronger form of it is tested too.
+        docs/reference/remedies.md lists them.
+
+        Parameters
+        ----------
+        name : str, optional
+            The pod, job or workload whose wait to shorten. By default, the total wait of all.
+        kind : {"pod", "job", "workload"}, optional
+            What the name refers to, or without one, whose waits to add up, as in `wait_causes`.
+        max_runs : int, default 12
+            The most runs to make. Each takes about as long as this one. The result names the remedies left untested.
+        workers : int, optional
+            The number of processes. By default, one per core once the runs take a few seconds.
+        progress : bool, default True
+            Whether to show one progress bar for all runs.
+
+        Returns
+        -------
+        Remedies
+            A frame with one row per remedy, best first. It also has `text` and `plot()`.
+
+        Raises
+        ------
+        UnknownName
+            If nothing has that name.
+        InputError
+            If an argument is invalid, or the run was interrupted or loaded from a folder.
+        Interrupted
+            After Ctrl-C. Its `partial` attribute holds the remedies that were tested.
+
+        Examples
+        --------
+        >>> import k8slab
+        >>> cluster = k8slab.Cluster.from_frame({"node": ["n"], "cpu": [4], "memory": ["8Gi"]})
+        >>> pods = k8slab.Workload.from_frame({"pod": ["a", "b"], "cpu": 3, "memory": "1Gi", "duration_s": 600})
+        >>> remedies = k8slab.Simulation(cluster, pods).run("1h").remedies()
+        >>> remedies[["remedy", "wait_removed_percent", "cost_change_percent"]].to_numpy().tolist()
+        [['1 more node', 100.0, 100.0]]
+        """
+        from k8slab.experiments.explain.remedies.experiment import find_remedies
+
+        return find_remedies({None: self}, name, kind, max_runs, workers, progress)
+
     # -- Presentation and output -----------------------------------------------------------
 
     @property
@@ -329,7 +385,9 @@ class Run(RunRecord, RunExplanations):
 
         return latex_table(self.table(), path, caption, label)
 
-    def to_html(self, path: str | Path, *, against: Counterfactual | None = None) -> Path:
+    def to_html(
+        self, path: str | Path, *, against: Counterfactual | None = None, remedies: Remedies | None = None
+    ) -> Path:
         """Write the report as a self-contained HTML file.
 
         Parameters
@@ -338,6 +396,8 @@ class Run(RunRecord, RunExplanations):
             The output file.
         against : Counterfactual, optional
             A result of `counterfactual`, whose metrics are shown next to this run's.
+        remedies : Remedies, optional
+            A result of `remedies`, which gets a section.
 
         Returns
         -------
@@ -349,12 +409,12 @@ class Run(RunRecord, RunExplanations):
         OutputError
             If the file cannot be written.
         """
-        return write_text(Path(path), self._report(against))
+        return write_text(Path(path), self._report(against, remedies))
 
-    def _report(self, against: Counterfactual | None = None) -> str:
+    def _report(self, against: Counterfactual | None = None, remedies: Remedies | None = None) -> str:
         from k8slab.analysis.runtime.report import render
 
-        return render(self, against)
+        return render(self, against, [] if remedies is None else remedies.sections())
 
     def save(self, folder: str | Path, *, suffix: str = ".csv") -> dict[str, Path]:
         """Write every frame, the summary, manifest.json and result.json to a folder that `k8slab.load` opens.
@@ -451,6 +511,7 @@ class Run(RunRecord, RunExplanations):
         if self._metrics["pending_max"][0] > 0:
             steps[".explain()"] = "The cause of the longest wait"
             steps[".wait_causes(), .longest_waits()"] = "The causes of all waiting, and of the ten longest waits"
+            steps[".remedies()"] = "The changes that shorten the waiting, each tested in a further run"
         cell = "<td style='text-align:left'>"
         rows = "".join(f"<tr>{cell}<code>{code}</code></td>{cell}{text}</td></tr>" for code, text in steps.items())
         return f"<table>{rows}</table>"

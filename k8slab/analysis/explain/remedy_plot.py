@@ -1,0 +1,59 @@
+"""The plot of tested remedies."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from matplotlib.axes import Axes
+from matplotlib.patches import Patch
+
+from k8slab.analysis import style
+
+# A remedy can multiply the wait, and its full bar would leave no room for the others.
+_LOWEST_PERCENT: Final = -100.0
+_LABEL_CHARACTERS: Final = 38
+_COST_LABELS: Final = ("no added cost", "adds cost or capacity")
+
+
+class Bar(NamedTuple):
+    """One remedy. `note` is written beside its bar."""
+
+    label: str
+    removed_percent: float
+    note: str
+    adds_cost: bool
+
+
+def plot_height(bars: int) -> float:
+    """Return the height of the figure in inches."""
+    return 1.5 + 0.4 * bars
+
+
+def remedy_bars(bars: Sequence[Bar], subject: str, ax: Axes | None = None) -> Axes:
+    """Draw the share of the wait of a subject, such as "all pods", that each remedy removes."""
+    ax = style.new_axes(ax, 9.0, plot_height(len(bars)))
+    widths = [max(bar.removed_percent, _LOWEST_PERCENT) for bar in bars]
+    ax.barh(range(len(bars)), widths, height=0.6, color=[style.color(bar.adds_cost) for bar in bars])
+    for position, (bar, width) in enumerate(zip(bars, widths, strict=True)):
+        is_inside = width > 50
+        ax.annotate(
+            bar.note,
+            (max(width, 0), position),
+            (-5 if is_inside else 5, 0),
+            textcoords="offset points",
+            ha="right" if is_inside else "left",
+            va="center",
+            fontsize=9,
+            color="white" if is_inside else style.theme().ink,
+        )
+    ax.axvline(0, color=style.theme().spine, linewidth=0.8)
+    ax.set_yticks(range(len(bars)), [textwrap.fill(bar.label, _LABEL_CHARACTERS) for bar in bars])
+    ax.set(xlim=(min(0, *widths), 100), ylim=(len(bars) - 0.5, -0.5))
+    kinds = sorted({bar.adds_cost for bar in bars})
+    style.legend(ax, handles=[Patch(color=style.color(kind), label=_COST_LABELS[kind]) for kind in kinds])
+    note = f"The total wait of {subject}, with one change at a time."
+    style.finish(ax, "Wait removed by each remedy", "Wait removed (%)", "", note=note, grid="x")
+    style.names_on_y(ax)
+    return ax

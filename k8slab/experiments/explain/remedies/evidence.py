@@ -1,0 +1,123 @@
+"""What the moments of one cause show about the waiting pods, and about the nodes that they could use."""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.causes import Cause
+from k8slab.analysis.explain.fit import Demand, Fit
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import PodColumns
+from k8slab.domain.job_columns import TOPOLOGY_KEY
+from k8slab.domain.resources import is_gpu
+from k8slab.domain.taints import any_untolerated
+from k8slab.simulation.changes.constraints import Constraint, relaxed_spec
+from k8slab.simulation.changes.nodes import STATE_TAINTS
+
+if TYPE_CHECKING:
+    from k8slab.analysis.explain.diagnosis import Diagnosis
+
+_EXAMPLES: Final = 20
+# A set of nodes, a setting or a queue gets a remedy if it accounts for this much of its cause.
+_MIN_FRACTION: Final = 0.2
+
+
+class Example(NamedTuple):
+    """A waiting pod at one time. The masks cover the N nodes with which the run started.
+
+    matching     : bool[N]  the nodes that its selectors and tolerations allow
+    large_enough : bool[N]  the nodes that could hold it if they were empty
+    """
+
+    row: int
+    pod: PodColumns
+    matching: Mask
+    large_enough: Mask
+
+
+class Evidence:
+    """The checked moments at which a cause holds."""
+
+    def __init__(self, diagnosis: Diagnosis, cause: Cause, moments: pd.DataFrame) -> None:
+        self.run = diagnosis.run
+        self.simulation = diagnosis.run.simulation
+        self._diagnosis = diagnosis
+        self._cause = cause
+        self._moments = moments
+
+    def frequent(self, column: str) -> list[str]:
+        """Return the values of `subject` or `setting` that account for much of the cause, largest first."""
+        own = self._moments[self._moments["cause"] == self._cause.value]
+        wait_ns = own.groupby(column)["weight_ns"].sum().sort_values(ascending=False, kind="stable")
+        return [str(value) for value in wait_ns.index[wait_ns >= _MIN_FRACTION * wait_ns.sum()] if value]
+
+    @cached_property
+    def examples(self) -> list[Example]:
+        """Moments that each stand for an equal part of the wait, in order of time."""
+        passed = self._moments["weight_ns"].cumsum().to_numpy()
+        chosen = passed.searchsorted((np.arange(_EXAMPLES) + 0.5) * passed[-1] / _EXAMPLES)
+        return [self._example(*moment) for moment in self._moments[["pod", "at_ns"]].to_numpy()[chosen].tolist()]
+
+    def _example(self, row: int, at_ns: int) -> Example:
+        state, count = self._diagnosis.state, len(self.simulation.cluster)
+        state.seek(at_ns)
+        rows = np.array([row])
+        pod = state.pod_columns(rows)
+        matching = Fit(self._diagnosis.filters, Demand(rows), all_available=True).matching
+        large_enough = (state.allocatable >= pod.requests[0][:, None]).all(axis=0)
+        return Example(row, pod, matching[:count], large_enough[:count])
+
+    @cached_property
+    def scarce_nodes(self) -> list[Ints]:
+        """The sets of nodes that the waiting pods could use, apart from those of an autoscaler."""
+        is_fixed = np.ones(len(self.simulation.cluster), dtype=np.bool_)
+        if (cloud := self.run.world.parts.cloud) is not None:
+            is_fixed[[lease.node_row for lease in cloud.leases if 0 <= lease.node_row < len(is_fixed)]] = False
+        usable = (np.flatnonzero(item.matching & item.large_enough & is_fixed) for item in self.examples)
+        counts = Counter(tuple(rows.tolist()) for rows in usable if len(rows))
+        ranked = enumerate(counts.most_common())
+        return [np.array(rows) for rank, (rows, count) in ranked if not rank or count >= _MIN_FRACTION * _EXAMPLES]
+
+    @property
+    def workloads(self) -> list[str]:
+        """The workloads of the waiting pods, or none if one of them is a bare pod."""
+        world = self.run.world
+        owners = np.unique(world.state.pod_owner[[item.row for item in self.examples]]).tolist()
+        if owners[0] < 0 or any(world.workloads.spec(owner).kind == "DaemonSet" for owner in owners):
+            return []
+        return [world.workloads.names[owner] for owner in owners]
+
+    @property
+    def gpu_resources(self) -> list[str]:
+        """The kinds of GPU that the waiting pods request."""
+        requested = np.any([item.pod.requests[0] for item in self.examples], axis=0)
+        return [
+            name
+            for name, used in zip(self.run.world.state.schema.names, requested, strict=True)
+            if used and is_gpu(name)
+        ]
+
+    @property
+    def untolerated_taints(self) -> list[str]:
+        """The keys of the taints that keep the waiting pods off nodes or node groups, most frequent first."""
+        column, cloud = self.simulation.cluster.taints, self.run.world.parts.cloud
+        of_groups = [] if cloud is None else [group.node_taints() for group in cloud.node_groups]
+        keys: Counter[str] = Counter()
+        for item in self.examples:
+            of_nodes = [column.values[code] for code in column.codes[item.large_enough].tolist()]
+            for taints, nodes in Counter([*of_nodes, *of_groups]).items():
+                for taint in taints:
+                    if taint.hard and any_untolerated([taint], item.pod.tolerations[0] or ()):
+                        keys[taint.key] += nodes
+        return [key for key, _ in keys.most_common() if key not in STATE_TAINTS]
+
+    def has(self, constraint: Constraint) -> bool:
+        """Return whether one of the waiting pods has a constraint."""
+        if constraint is Constraint.GANG_TOPOLOGY:
+            return any(item.pod.labels_of(0).get(TOPOLOGY_KEY) for item in self.examples)
+        return any(relaxed_spec(item.pod.spec(0), constraint) != item.pod.spec(0) for item in self.examples)

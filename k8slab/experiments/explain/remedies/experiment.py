@@ -1,0 +1,134 @@
+"""Test the remedies of a run, each in one further run with the same seed."""
+
+from __future__ import annotations
+
+import math
+import warnings
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+from k8slab.analysis.explain import waits
+from k8slab.errors import InputError, InputWarning, Interrupted, PluginError
+from k8slab.experiments.execution.executor import check_workers, execute
+from k8slab.experiments.explain.remedies import candidates
+from k8slab.experiments.explain.remedies.candidates import Candidate
+from k8slab.experiments.explain.remedies.change import Change
+from k8slab.experiments.explain.remedies.findings import Findings, RunRemedies
+from k8slab.experiments.explain.remedies.result import Remedies
+from k8slab.experiments.explain.remedies.subject import find_subject, measure, waits_of_subject
+from k8slab.experiments.progress import ProgressBar, progress_bar
+from k8slab.experiments.runtime.counterfactual import repeat, span_of
+from k8slab.units import counted
+from k8slab.validation import check_integer
+
+if TYPE_CHECKING:
+    from k8slab.experiments.explain.remedies.subject import Outcome
+    from k8slab.experiments.runtime.run import Run
+
+# A stronger form of a remedy is tested if it removed less than this part of the share of its cause.
+_ENOUGH: Final = 0.8
+# The first round leaves the rest of the runs for stronger forms.
+_FIRST_ROUND: Final = 2 / 3
+
+
+def find_remedies(
+    runs: Mapping[str | None, Run],
+    name: str | None,
+    kind: str | None,
+    max_runs: int,
+    workers: int | None,
+    progress: bool,
+) -> Remedies:
+    """See `Run.remedies`. The key of a run is the name of its queue in a replay, and otherwise None."""
+    check_integer(max_runs, "max_runs", 1)
+    check_workers(workers)
+    experiments = [_Experiment(run, queue, name, kind, max_runs) for queue, run in runs.items()]
+    planned = sum(experiment.most_runs for experiment in experiments)
+    with progress_bar("testing remedies", planned, show=progress) as bar:
+        try:
+            for experiment in experiments:
+                experiment.run(workers, bar)
+        except KeyboardInterrupt:
+            partial = Remedies.of([experiment.findings("interrupted") for experiment in experiments])
+            raise Interrupted(f"interrupted after {counted(len(partial), 'run')}", partial=partial) from None
+    reason = f"over the limit of {max_runs:,} on runs"
+    return Remedies.of([experiment.findings(reason) for experiment in experiments])
+
+
+class _Experiment:
+    """The remedies of one run, which are tested in rounds."""
+
+    def __init__(self, run: Run, queue: str | None, name: str | None, kind: str | None, max_runs: int) -> None:
+        self._subject = find_subject(run, name, kind)
+        if run.interrupted:
+            raise InputError(
+                "the run was interrupted, so it cannot be repeated. Run it to its end, or to an earlier one"
+            )
+        self._run = run
+        self._findings = Findings(run, queue, self._subject, measure(run, self._subject, run.until_ns))
+        self._candidates = self._choose()
+        self._tested: set[str] = set()
+        self.most_runs = min(max_runs, sum(len(candidate.steps) for candidate in self._candidates))
+        self._first_round = math.ceil(_FIRST_ROUND * max_runs)
+
+    def _choose(self) -> list[Candidate]:
+        diagnosis, subject = self._run.diagnosis, self._subject
+        if not self._findings.base.wait_ns:
+            return []
+        if subject.name is None:
+            checked = waits.default_checks(diagnosis, subject.unit)
+        else:
+            chosen = waits.moments(diagnosis, waits_of_subject(diagnosis, subject), waits.default_samples(diagnosis))
+            checked = waits.with_causes(diagnosis, chosen)
+        found = []
+        for cause, share_percent in candidates.shares_by_cause(checked).items():
+            own = candidates.candidates_of(diagnosis, checked, cause, share_percent)
+            if not own:
+                self._findings.add_cause_without_remedy(cause, share_percent)
+            found += own
+        return candidates.distinct(found)
+
+    def _untested(self) -> list[Candidate]:
+        return [item for item in candidates.distinct(self._candidates) if item.steps[0].label not in self._tested]
+
+    def run(self, workers: int | None, bar: ProgressBar) -> None:
+        """Test the candidates in order of weight, until none is left or the limit is reached."""
+        left = self.most_runs
+        size = min(left, self._first_round)
+        while batch := self._untested()[:size]:
+            self._test(batch, workers, bar)
+            left -= len(batch)
+            size = left
+        bar.advance(left)
+
+    def _test(self, batch: Sequence[Candidate], workers: int | None, bar: ProgressBar) -> None:
+        simulation, subject = self._run.simulation, self._subject
+        span, horizon_ns = span_of(self._run), self._run.until_ns
+
+        def outcome_of(change: Change) -> Outcome | str:
+            """Return the outcome, or why the changed simulation does not run."""
+            with warnings.catch_warnings():
+                warnings.simplefilter("ignore", InputWarning)  # the result lists those that are new
+                try:
+                    changed = simulation.replaced(**change.arguments(simulation))
+                    return measure(repeat(changed, span), subject, horizon_ns)
+                except (InputError, PluginError) as error:
+                    return str(error)
+
+        for index, outcome in execute(outcome_of, [candidate.steps[0] for candidate in batch], workers, bar.tick):
+            self._record(batch[index], outcome)
+            bar.advance()
+
+    def _record(self, candidate: Candidate, outcome: Outcome | str) -> None:
+        change, *stronger = candidate.steps
+        self._tested.add(change.label)
+        if isinstance(outcome, str):
+            self._findings.add_failure(change, outcome)
+            return
+        removed_percent = self._findings.add(change, candidate.cause, outcome)
+        if stronger and removed_percent < _ENOUGH * candidate.share_percent:
+            self._candidates.append(candidate._replace(steps=tuple(stronger)))
+
+    def findings(self, reason: str) -> RunRemedies:
+        """Return the results so far. `reason` says why the other remedies were not tested."""
+        return self._findings.summary([item.steps[0] for item in self._untested()], reason)

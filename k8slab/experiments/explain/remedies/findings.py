@@ -1,0 +1,150 @@
+"""Compare each changed run with the original: the wait removed, the cost, and the pods or jobs that wait longer."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from k8slab.analysis.explain.causes import Cause
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import PODS
+from k8slab.experiments.explain.remedies.change import Change
+from k8slab.experiments.explain.remedies.subject import Outcome, Subject
+from k8slab.simulation.health.faults import ListedFailures
+from k8slab.units import counted, format_duration, joined
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+    from k8slab.experiments.runtime.run import Run
+    from k8slab.simulation.runtime.settings import RunInputs
+
+# A smaller increase does not count as a longer wait.
+_NOTICEABLE_NS: Final = SECOND_NS
+
+
+class Row(NamedTuple):
+    """One tested remedy. The fields are the columns of `Remedies`."""
+
+    remedy: str
+    wait_removed_percent: float
+    cost_change_percent: float
+    cost_change: float
+    waiting_longer: int
+    who_waits_longer: str
+    wait_s: float
+    still_waiting: int
+    cause: str
+    code: str
+
+
+class RunRemedies(NamedTuple):
+    """The remedies of one run, best first, and the waiting without them.
+
+    queue : the name of the run in a replay, or None
+    """
+
+    queue: str | None
+    subject: Subject
+    wait_s: float
+    still_waiting: int
+    rows: list[Row]
+    notices: list[str]
+
+
+class Findings:
+    """Collects the results for one run. `base` is its own outcome."""
+
+    def __init__(self, run: Run, queue: str | None, subject: Subject, base: Outcome) -> None:
+        self.base = base
+        self._queue = queue
+        self._subject = subject
+        self._rows: list[Row] = []
+        self._notices: list[str] = []
+        # What is doubtful about the runs of some remedies, and the names of those.
+        self._doubts: dict[str, list[str]] = {}
+        simulation: RunInputs = run.simulation
+        faults = simulation.faults
+        self._has_random_faults = any(fault.enabled and not isinstance(fault, ListedFailures) for fault in faults)
+        self._has_claims = bool(simulation.cluster.objects.claims)
+        if simulation.namespaces and (rejected := int(run.metrics["pods_refused"][0])):
+            self._notices.append(f"Admission rejected {counted(rejected, 'pod creation')}, which count as no wait.")
+
+    def add(self, change: Change, cause: Cause, outcome: Outcome) -> float:
+        """Record a tested remedy, and return the percentage of the wait that it removed."""
+        longer = outcome.by_name_ns.sub(self.base.by_name_ns, fill_value=0)
+        longer = longer[longer >= _NOTICEABLE_NS]
+        cost_change, cost_change_percent = self._cost_change(outcome)
+        row = Row(
+            remedy=change.label,
+            wait_removed_percent=100 * (1 - outcome.wait_ns / self.base.wait_ns),
+            cost_change_percent=cost_change_percent,
+            cost_change=cost_change,
+            waiting_longer=len(longer),
+            who_waits_longer=self._who(longer),
+            wait_s=outcome.wait_ns / SECOND_NS,
+            still_waiting=outcome.still_waiting,
+            cause=cause.value,
+            code=change.code("run" if self._queue is None else f"result.runs[{self._queue!r}]"),
+        )
+        self._rows.append(row)
+        for doubt in self._doubts_about(outcome):
+            self._doubts.setdefault(doubt, []).append(change.label)
+        return row.wait_removed_percent
+
+    def _who(self, longer_ns: pd.Series[float]) -> str:
+        if not len(longer_ns):
+            return ""
+        unit = self._subject.unit
+        most = f"{unit} {longer_ns.idxmax()} by {format_duration(round(longer_ns.max()))}"
+        return most if len(longer_ns) == 1 else f"{counted(len(longer_ns), unit)}, most of all {most}"
+
+    def _growth(self, outcome: Outcome) -> float:
+        """Return the largest relative increase of a resource of the initial nodes."""
+        before = self.base.capacity[self.base.capacity > 0].drop(PODS, errors="ignore")
+        return float((outcome.capacity[before.index] / before).max() - 1) if len(before) else 0.0
+
+    def _cost_change(self, outcome: Outcome) -> tuple[float, float]:
+        """Return the change in money and in percent. Nodes without a price count by their size, and only in percent."""
+        if (growth := self._growth(outcome)) or math.isnan(self.base.cost):
+            return math.nan, 100 * growth
+        change = outcome.cost - self.base.cost
+        if not self.base.cost:
+            return change, math.inf if change else 0.0
+        return change, 100 * change / self.base.cost
+
+    def _doubts_about(self, outcome: Outcome) -> list[str]:
+        known = {notice.code for notice in self.base.notices}
+        doubts = [str(notice) for notice in outcome.notices if notice.code not in known]
+        if outcome.arrived_ns is None:
+            doubts.append(f"The {self._subject} was never created.")
+        elif outcome.arrived_ns != self.base.arrived_ns:
+            doubts.append(f"The name {self._subject.name} went to a pod of another time. Ask about its workload.")
+        if self._growth(outcome) and self._has_random_faults:
+            doubts.append("Random faults depend on the nodes, so a part of the effect can be chance.")
+        if self._growth(outcome) and self._has_claims:
+            doubts.append("No local volumes or devices of resource claims were added.")
+        return doubts
+
+    def add_failure(self, change: Change, error: str) -> None:
+        """Record that the changed simulation does not run."""
+        self._notices.append(f'"{change.label}" could not be tested: {error}')
+
+    def add_cause_without_remedy(self, cause: Cause, share_percent: float) -> None:
+        """Record that no change was found for a cause."""
+        self._notices.append(f'No remedy is known for the cause "{cause}", with {share_percent:.0f} % of the wait.')
+
+    def summary(self, untested: Sequence[Change], reason: str) -> RunRemedies:
+        """Return the results, which do not depend on the order in which the runs finished."""
+        notices = sorted(self._notices)
+        notices += sorted(f"With {_quoted(sorted(labels))}: {doubt}" for doubt, labels in self._doubts.items())
+        if untested:
+            notices.append(f"Not tested ({reason}): {_quoted([change.label for change in untested])}.")
+        rows = sorted(self._rows, key=lambda row: (row.wait_s, row.cost_change_percent, row.waiting_longer, row.remedy))
+        base = self.base
+        return RunRemedies(self._queue, self._subject, base.wait_ns / SECOND_NS, base.still_waiting, rows, notices)
+
+
+def _quoted(labels: Sequence[str]) -> str:
+    return joined(f'"{label}"' for label in labels)

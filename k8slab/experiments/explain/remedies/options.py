@@ -1,0 +1,291 @@
+"""The remedies. Each function returns those of one kind that apply to a run, which can be none."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.analysis.explain.fit import listed
+from k8slab.datasets import Cluster
+from k8slab.domain.arrays import Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.pod_spec import HOSTNAME
+from k8slab.experiments.explain.remedies.change import Change
+from k8slab.experiments.explain.remedies.evidence import Evidence
+from k8slab.experiments.kueue.replay_inputs import QUOTA_POOL_SOURCE
+from k8slab.simulation import changes
+from k8slab.simulation.changes.autoscalers import node_autoscalers
+from k8slab.simulation.changes.constraints import Constraint
+from k8slab.simulation.changes.nodes import has_unready_nodes
+from k8slab.simulation.changes.schedulers import PACKING_POLICIES
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.units import counted, duration_ns, format_duration
+
+# A change, followed by the stronger forms that are tested if it removes too little.
+Steps = tuple[Change, ...]
+
+_CAPACITY_FACTORS: Final = (1.25, 2, 4)
+_LIMIT_FACTORS: Final = (2, 4, 16)
+_BOOT_DIVISOR: Final = 5
+_MAX_MODELS: Final = 12
+_MAX_TAINTS: Final = 2
+_LOWEST_PRIORITY: Final = -(2**31)
+_SHORT_DELAYS: Final[dict[str, dict[str, Any]]] = {
+    "new_pod_delay": {"new_pod_delay": 0},
+    "scan_interval": {"scan_interval": "1s"},
+    "batch_max": {"batch_idle": "100ms", "batch_max": "1s"},
+}
+_TIMEOUTS: Final = ("max_node_provision_time", "registration")
+_TIMEOUT_FACTOR: Final = 4
+
+# -- Capacity ---------------------------------------------------------------------------
+
+
+def more_capacity(evidence: Evidence) -> list[Steps]:
+    """Add nodes of the kind that the waiting pods can use, or enlarge the pool of a replay."""
+    cluster = evidence.simulation.cluster
+    if _is_pool(cluster):
+        return [
+            tuple(
+                Change(f"a pool that is {100 * (factor - 1):g} % larger", changes.larger_nodes, (factor,))
+                for factor in _CAPACITY_FACTORS
+            )
+        ]
+    if not evidence.scarce_nodes:
+        return higher_maximum(evidence)
+    return [_more_nodes(cluster, rows) for rows in evidence.scarce_nodes]
+
+
+def _is_pool(cluster: Cluster) -> bool:
+    return len(cluster) == 1 and cluster.names[0] == "pool"
+
+
+def _more_nodes(cluster: Cluster, rows: Ints) -> Steps:
+    steps = []
+    for count in sorted({math.ceil(len(rows) * (factor - 1)) for factor in _CAPACITY_FACTORS}):
+        like = [str(cluster.names[row]) for row in _models(cluster, rows, count)]
+        label = counted(count, "more node") + ("" if len(rows) == len(cluster) else f" like {like[0]}")
+        steps.append(Change(label, changes.more_nodes, (count,), {"like": like}))
+    return tuple(steps)
+
+
+def _models(cluster: Cluster, rows: Ints, count: int) -> list[int]:
+    """Choose a few of some nodes that have about their mix of sizes, taints and labels."""
+    labels = [column.codes for key, column in cluster.labels.items() if key != HOSTNAME]
+    features = np.vstack([cluster.allocatable, cluster.taints.codes, *labels])[:, rows]
+    _, first, kinds = np.unique(features, axis=1, return_index=True, return_inverse=True)
+    size = min(count, _MAX_MODELS)
+    chosen = np.sort(kinds.ravel())[(2 * np.arange(size) + 1) * len(rows) // (2 * size)]
+    models: list[int] = rows[first[chosen]].tolist()
+    return models[:1] if len(set(models)) == 1 else models
+
+
+def larger_nodes(evidence: Evidence) -> list[Steps]:
+    """Enlarge the nodes, if a waiting pod is too large for each of them."""
+    fits_a_node = all((item.matching & item.large_enough).any() for item in evidence.examples)
+    if fits_a_node or _is_pool(evidence.simulation.cluster) or node_autoscalers(evidence.simulation):
+        return []
+    return [tuple(Change(f"nodes {n} times as large", changes.larger_nodes, (n,)) for n in _LIMIT_FACTORS)]
+
+
+def packing(evidence: Evidence) -> list[Steps]:
+    """Score nodes like a packing policy, by GPUs if the waiting pods request any."""
+    simulation, gpus = evidence.simulation, evidence.gpu_resources
+    if evidence.run.world.state.node_count < 2:
+        return []
+    keywords = {"resources": gpus} if gpus else {}
+    steps = [
+        Change(f"pack {'GPUs' if gpus else 'pods'} like {name}", changes.packing, (name,), keywords)
+        for name in PACKING_POLICIES
+        if gpus or name != simulation.policy.name
+    ]
+    return [tuple(steps)]
+
+
+# -- Constraints ------------------------------------------------------------------------
+
+
+def more_eligible_nodes(evidence: Evidence) -> list[Steps]:
+    """Tolerate a taint, or drop a node selector or node affinity."""
+    keys = list(dict.fromkeys([*evidence.frequent("setting"), *evidence.untolerated_taints]))[:_MAX_TAINTS]
+    tolerations = [(_for_workloads(evidence, f"tolerate the taint {key}", changes.tolerate, key),) for key in keys]
+    return [*tolerations, *_without(evidence, Constraint.NODE_SELECTOR, Constraint.NODE_AFFINITY)]
+
+
+def fewer_constraints(evidence: Evidence) -> list[Steps]:
+    """Drop one of the constraints between pods."""
+    kinds = Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY, Constraint.SPREAD, Constraint.HOST_PORTS
+    own = _without(evidence, *kinds)
+    # The anti-affinity of a running pod also rejects pods that have none.
+    specs = evidence.run.world.state.pod_columns(np.arange(evidence.run.world.state.pod_count)).specs.values
+    if evidence.has(Constraint.POD_ANTI_AFFINITY) or not any(spec.anti_affinity for spec in specs):
+        return own
+    kind = Constraint.POD_ANTI_AFFINITY.value
+    return [*own, (Change(f"no {kind}", changes.without_constraint, (kind,)),)]
+
+
+def no_topology(evidence: Evidence) -> list[Steps]:
+    """Let gangs span several domains."""
+    return _without(evidence, Constraint.GANG_TOPOLOGY)
+
+
+def no_gates(evidence: Evidence) -> list[Steps]:
+    """Remove scheduling gates."""
+    return _without(evidence, Constraint.GATES)
+
+
+def _without(evidence: Evidence, *kinds: Constraint) -> list[Steps]:
+    present = filter(evidence.has, kinds)
+    return [(_for_workloads(evidence, f"no {kind}", changes.without_constraint, kind.value),) for kind in present]
+
+
+def _for_workloads(evidence: Evidence, label: str, function: Any, argument: str) -> Change:
+    if names := evidence.workloads:
+        return Change(f"{label} for {listed(names)}", function, (argument,), {"workloads": names})
+    return Change(label, function, (argument,))
+
+
+# -- Availability -----------------------------------------------------------------------
+
+
+def no_outages(evidence: Evidence) -> list[Steps]:
+    """Leave out the faults, the drains, or the cordons and failures with which the run starts."""
+    simulation = evidence.simulation
+    found = []
+    if any(fault.enabled for fault in simulation.faults):
+        found.append(Change("no faults", keywords={"faults": []}))
+    if simulation.health is not None and simulation.health.drains:
+        found.append(Change("no drains", changes.no_drains))
+    if has_unready_nodes(simulation.cluster):
+        found.append(Change("all nodes ready at the start", changes.ready_nodes))
+    return [(change,) for change in found]
+
+
+def no_grace_period(evidence: Evidence) -> list[Steps]:
+    """Stop the victims of preemption at once."""
+    return [(Change("no default grace period", changes.no_grace_period),)]
+
+
+# -- Node autoscalers -------------------------------------------------------------------
+
+
+def higher_maximum(evidence: Evidence) -> list[Steps]:
+    """Raise the limits of the node autoscaler."""
+    if not node_autoscalers(evidence.simulation):
+        return []
+    return [
+        tuple(Change(f"an autoscaler maximum {n} times as high", changes.higher_maximum, (n,)) for n in _LIMIT_FACTORS)
+    ]
+
+
+def faster_boot(evidence: Evidence) -> list[Steps]:
+    """Boot nodes in a fraction of their median time, and then at once."""
+    cloud = evidence.run.world.parts.cloud
+    if cloud is None or not node_autoscalers(evidence.simulation):
+        return []
+    launched = [lease for lease in cloud.leases if lease.joined_ns > 0]
+    boots_ns = [min(lease.joined_ns, lease.ended_ns, evidence.run.until_ns) - lease.launched_ns for lease in launched]
+    seconds = max(int(np.median(boots_ns or [0]) / SECOND_NS / _BOOT_DIVISOR), 1)
+    return [
+        tuple(
+            Change(f"a boot time of {format_duration(n * SECOND_NS)}", changes.instance_settings, (), {"boot": f"{n}s"})
+            for n in dict.fromkeys([seconds, 1])
+        )
+    ]
+
+
+def shorter_delay(evidence: Evidence) -> list[Steps]:
+    """Shorten the delay that holds back the scale-up."""
+    settings = [_SHORT_DELAYS[name] for name in evidence.frequent("setting") if name in _SHORT_DELAYS]
+    return [(_autoscaler_change(values),) for values in settings]
+
+
+def reliable_launches(evidence: Evidence) -> list[Steps]:
+    """Let no launch fail, or give slow nodes more time."""
+    autoscalers = node_autoscalers(evidence.simulation)
+    found: list[Steps] = []
+    if any(group.instance_type.launch_failure for item in autoscalers for group in item.groups):  # type: ignore[union-attr]
+        found.append((Change("no failed launches", changes.instance_settings, (), {"launch_failure": 0}),))
+    for name in evidence.frequent("setting"):
+        if name in _TIMEOUTS:
+            seconds = _TIMEOUT_FACTOR * duration_ns(getattr(autoscalers[0], name)) // SECOND_NS
+            found += [*faster_boot(evidence), (_autoscaler_change({name: f"{seconds}s"}),)]
+    return found
+
+
+def no_cutoff(evidence: Evidence) -> list[Steps]:
+    """Let pods of any priority cause a scale-up."""
+    settings = {"expendable_pods_priority_cutoff": _LOWEST_PRIORITY}
+    return [(Change("no priority cutoff", changes.autoscaler_settings, (), settings),)]
+
+
+def no_scale_down(evidence: Evidence) -> list[Steps]:
+    """Keep the nodes that cluster-autoscaler removed, so that they need not be launched again."""
+    is_kept = not any(isinstance(item, ClusterAutoscaler) for item in evidence.simulation.autoscalers)
+    if is_kept or not evidence.run.metrics["nodes_removed"][0]:
+        return []
+    return [(Change("no scale-down", changes.autoscaler_settings, (), {"scale_down": False}),)]
+
+
+def _autoscaler_change(settings: dict[str, Any]) -> Change:
+    label = ", ".join(f"{name}={value}" for name, value in settings.items())
+    return Change(label, changes.autoscaler_settings, (), settings)
+
+
+# -- Queues -----------------------------------------------------------------------------
+
+
+def more_quota(evidence: Evidence) -> list[Steps]:
+    """Raise the quota of the ClusterQueues that lack it. The pool of a replay has the size of all quotas."""
+    kueue = evidence.simulation.kueue
+    assert kueue is not None
+    # A queue without a quota of its own borrows all that it uses.
+    owners = kueue.config.cluster_queues
+    queues = [name for name in evidence.frequent("subject") if any(quota.nominal for quota in owners[name].quotas)]
+    keywords: dict[str, Any] = {"queues": queues} if queues else {}
+    scope = f" for {listed(queues)}" if queues else ""
+    if evidence.simulation.cluster.source == QUOTA_POOL_SOURCE:
+        keywords["with_nodes"] = True
+    return [tuple(Change(f"{n} times the quota{scope}", changes.more_quota, (n,), keywords) for n in _LIMIT_FACTORS)]
+
+
+def overtaking(evidence: Evidence) -> list[Steps]:
+    """Let a job that fits overtake one that does not."""
+    settings = evidence.frequent("setting")
+    found: list[Steps] = []
+    if "queueingStrategy" in settings:
+        found.append((Change("BestEffortFIFO", changes.best_effort_fifo),))
+    if settings != ["queueingStrategy"]:
+        found += _queues(evidence, "easy", "kubernetes")
+    return found
+
+
+def no_reservations(evidence: Evidence) -> list[Steps]:
+    """Start every job that fits."""
+    return _queues(evidence, "kubernetes", "easy-sjbf") if evidence.run.waiting_kind == "job" else []
+
+
+def shortest_first(evidence: Evidence) -> list[Steps]:
+    """Start short jobs first, if the run has a queue policy. That shortens the mean wait in a full cluster."""
+    queue = evidence.simulation.queue
+    if queue.name == "kubernetes":
+        return []
+    return _queues(evidence, "easy-sjbf" if queue.when_blocked == "backfill" else "sjf")
+
+
+def arrival_order(evidence: Evidence) -> list[Steps]:
+    """Start jobs in the order of their arrival."""
+    found = _queues(evidence, "fcfs")
+    if "priority" in evidence.frequent("setting"):
+        found.insert(0, (Change("equal priorities", changes.equal_priorities),))
+    return found
+
+
+def _queues(evidence: Evidence, *names: str) -> list[Steps]:
+    queue = evidence.simulation.queue
+    others = [name for name in names if name != queue.name]
+    if queue.topology is None:
+        return [(Change(f"the queue {name}", keywords={"queue": name}),) for name in others]
+    return [(Change(f"the queue {name}", changes.queue_order, (name,)),) for name in others]

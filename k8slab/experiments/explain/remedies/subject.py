@@ -1,0 +1,148 @@
+"""Whose waiting a remedy should shorten, and what one run measures about it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.explain.waits import Waits, waits_of
+from k8slab.domain.arrays import Ints
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError, UnknownName
+
+if TYPE_CHECKING:
+    import numpy.typing as npt
+
+    from k8slab.analysis.explain.diagnosis import Diagnosis
+    from k8slab.experiments.runtime.run import Run
+
+_KINDS: Final = ("pod", "job", "workload")
+_MAX_SUGGESTED: Final = 20_000
+
+
+class Subject(NamedTuple):
+    """The pod, job or workload of a name, or without one, all pods or jobs."""
+
+    kind: str
+    name: str | None = None
+
+    @property
+    def unit(self) -> str:
+        """What waits: "pod" or "job"."""
+        return "job" if self.kind == "job" else "pod"
+
+    def __str__(self) -> str:
+        return f"all {self.unit}s" if self.name is None else f"{self.kind} {self.name}"
+
+
+class Outcome(NamedTuple):
+    """The waits and the cost of one run.
+
+    wait_ns       : the subject's total
+    still_waiting : how many of the subject's pods or jobs waited when the run ended
+    arrived_ns    : when a pod with the subject's name was first created by a workload; -1 for any other subject, and
+                    None if the run has nothing of that name
+    by_name_ns    : the total of each pod or job that waited, whether or not it belongs to the subject
+    cost          : NaN without prices
+    capacity      : the allocatable amounts of the initial nodes, by resource
+    """
+
+    wait_ns: float
+    still_waiting: int
+    arrived_ns: int | None
+    by_name_ns: pd.Series[float]
+    cost: float
+    capacity: pd.Series[float]
+    notices: tuple[Notice, ...]
+
+
+def find_subject(run: Run, name: str | None, kind: str | None) -> Subject:
+    """Check the arguments of `Run.remedies`."""
+    diagnosis = run.diagnosis
+    if kind not in (None, *_KINDS):
+        raise UnknownName("kind", str(kind), _KINDS)
+    if name is None:
+        if kind == "workload":
+            raise InputError("pass the name of the workload")
+        return Subject(kind or run.waiting_kind)
+    known: list[str] = []
+    # A pod that belongs to no gang is also a job of its name, so the kind of the run's waits comes first.
+    for one in [kind] if kind else dict.fromkeys([run.waiting_kind, *_KINDS]):
+        names = _all_names(diagnosis, one)
+        if (names == str(name)).any():
+            return Subject(one, str(name))
+        known += names[:_MAX_SUGGESTED].tolist()
+    raise UnknownName(kind or "pod, job or workload", str(name), dict.fromkeys(known))
+
+
+def waits_of_subject(diagnosis: Diagnosis, subject: Subject) -> Waits:
+    """Return the intervals in which the subject waited."""
+    waits = waits_of(diagnosis, subject.unit)
+    return waits if subject.name is None else waits.take(_names(diagnosis, subject.kind, waits.pod) == subject.name)
+
+
+def measure(run: Run, subject: Subject, horizon_ns: int) -> Outcome:
+    """Return the outcome of a run. A wait that outlasts the run counts until `horizon_ns`.
+
+    Runs to completion end at different times, and an earlier end must not shorten the wait of a job that never starts.
+    """
+    diagnosis = run.diagnosis
+    everyone, own = waits_of(diagnosis, subject.unit), waits_of_subject(diagnosis, subject)
+
+    def is_open(waits: Waits) -> npt.NDArray[np.bool_]:
+        return np.asarray((waits.end_ns == run.until_ns) & _is_waiting(run, subject.unit, waits.pod))
+
+    def lengths_ns(waits: Waits) -> npt.NDArray[np.float64]:
+        end_ns = np.where(is_open(waits), horizon_ns, waits.end_ns)
+        return np.asarray(np.maximum(end_ns - waits.start_ns, 0), dtype=np.float64)
+
+    cluster = run.simulation.cluster
+    return Outcome(
+        wait_ns=float(lengths_ns(own).sum()),
+        still_waiting=int(is_open(own).sum()),
+        arrived_ns=_arrival_ns(run, subject),
+        by_name_ns=pd.Series(lengths_ns(everyone)).groupby(_names(diagnosis, subject.unit, everyone.pod)).sum(),
+        cost=run.metrics["cost"][0] if run.world.parts.cloud is not None else np.nan,
+        capacity=pd.Series(cluster.allocatable.sum(axis=1, dtype=np.float64), index=list(cluster.schema.names)),
+        notices=run.end_notices,
+    )
+
+
+def _is_waiting(run: Run, unit: str, pods: Ints) -> npt.NDArray[np.bool_]:
+    """Return whether these pods, or their jobs, had neither a node nor an end when the run ended."""
+    if unit == "pod":
+        return np.isin(pods, run.world.state.pending_rows())
+    outcomes = run.frames.job_outcomes
+    has_node = outcomes.table.per_job(np.logical_or, run.world.state.pod_node >= 0)
+    return np.asarray((~has_node & (outcomes.end_ns > run.until_ns))[outcomes.table.jobs_of(pods)])
+
+
+def _arrival_ns(run: Run, subject: Subject) -> int | None:
+    if subject.name is None:
+        return -1
+    (rows,) = (_all_names(run.diagnosis, subject.kind) == subject.name).nonzero()
+    if not len(rows):
+        return None
+    if subject.kind == "workload":
+        return -1
+    pods = rows[:1] if subject.kind == "pod" else run.frames.job_outcomes.table.leaders(rows[:1])
+    return run.history.arrived_ns[pods].item() if run.world.state.pod_owner[pods].item() >= 0 else -1
+
+
+def _all_names(diagnosis: Diagnosis, kind: str) -> npt.NDArray[np.object_]:
+    world, jobs = diagnosis.run.world, diagnosis.run.frames.job_outcomes
+    if kind == "job":
+        return jobs.names(np.arange(jobs.table.count))
+    return np.array(world.workloads.names, dtype=object) if kind == "workload" else world.state.pod_names.to_array()
+
+
+def _names(diagnosis: Diagnosis, kind: str, pods: Ints) -> npt.NDArray[np.object_]:
+    """Return the name of each pod, of its job or of its workload."""
+    world, jobs = diagnosis.run.world, diagnosis.run.frames.job_outcomes
+    if kind == "job":
+        return jobs.names(jobs.table.jobs_of(pods))
+    if kind == "workload":
+        return np.array([*world.workloads.names, None], dtype=object)[world.state.pod_owner[pods]]
+    return world.state.pod_names.take(pods).to_array()

@@ -1,0 +1,28 @@
+"""Changes to a simulation, such as more nodes or a faster boot. `Run.remedies` tests them.
+
+Each function takes a `Simulation` and returns the arguments that differ. Pass them on with
+``run.counterfactual(**arguments)`` or ``simulation.replaced(**arguments)``.
+"""
+
+from k8slab.simulation.changes.autoscalers import autoscaler_settings, higher_maximum, instance_settings
+from k8slab.simulation.changes.constraints import equal_priorities, tolerate, without_constraint
+from k8slab.simulation.changes.nodes import larger_nodes, more_nodes, no_drains, no_grace_period, ready_nodes
+from k8slab.simulation.changes.schedulers import best_effort_fifo, more_quota, packing, queue_order
+
+__all__ = [
+    "autoscaler_settings",
+    "best_effort_fifo",
+    "equal_priorities",
+    "higher_maximum",
+    "instance_settings",
+    "larger_nodes",
+    "more_nodes",
+    "more_quota",
+    "no_drains",
+    "no_grace_period",
+    "packing",
+    "queue_order",
+    "ready_nodes",
+    "tolerate",
+    "without_constraint",
+]

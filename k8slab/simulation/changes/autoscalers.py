@@ -1,0 +1,167 @@
+"""Changes to the node autoscalers of a simulation."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from dataclasses import fields, replace
+from typing import TYPE_CHECKING, Any
+
+from k8slab.domain.resources import CPU, GPU
+from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
+from k8slab.simulation.node_autoscaling.instance_types import InstanceType, NodeGroup
+from k8slab.simulation.node_autoscaling.karpenter import Karpenter, NodePool
+from k8slab.units import Quantity, amount
+from k8slab.validation import check_number
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.settings import RunInputs
+
+NodeAutoscaler = ClusterAutoscaler | Karpenter
+
+
+def higher_maximum(simulation: RunInputs, factor: float) -> dict[str, Any]:
+    """Multiply the limits on the number and the total size of autoscaled nodes.
+
+    These are the `max_size` of groups that do not scale atomically, `max_nodes_total`, `cores_total`, `memory_total`,
+    the `limits` of node pools and the `limit` of instance types.
+
+    Parameters
+    ----------
+    simulation : Simulation
+        The simulation to change.
+    factor : float
+        At least 1. The new limits are rounded up.
+
+    Returns
+    -------
+    dict
+        The argument `autoscalers`.
+    """
+    check_number(factor, "factor", 1)
+
+    def change_type(kind: InstanceType) -> InstanceType:
+        return kind if kind.limit is None else replace(kind, limit=math.ceil(kind.limit * factor))
+
+    return _changed(simulation, lambda item: _with_higher_limits(_with_types(item, change_type), factor))
+
+
+def instance_settings(simulation: RunInputs, **settings: Any) -> dict[str, Any]:
+    """Replace arguments of every instance type of the node autoscalers.
+
+    Parameters
+    ----------
+    simulation : Simulation
+        The simulation to change.
+    **settings
+        Arguments of `InstanceType`, such as ``boot="30s"`` or ``launch_failure=0``.
+
+    Returns
+    -------
+    dict
+        The argument `autoscalers`.
+    """
+    _check_names(settings, InstanceType)
+    return _changed(simulation, lambda item: _with_types(item, lambda kind: replace(kind, **settings)))
+
+
+def autoscaler_settings(simulation: RunInputs, **settings: Any) -> dict[str, Any]:
+    """Replace arguments of the node autoscaler.
+
+    Parameters
+    ----------
+    simulation : Simulation
+        The simulation to change.
+    **settings
+        Arguments of `ClusterAutoscaler` or `Karpenter`, such as ``new_pod_delay=0``.
+
+    Returns
+    -------
+    dict
+        The argument `autoscalers`.
+    """
+    for item in node_autoscalers(simulation):
+        _check_names(settings, type(item))
+    return _changed(simulation, lambda item: replace(item, **settings))
+
+
+def node_autoscalers(simulation: RunInputs) -> list[NodeAutoscaler]:
+    """Return the autoscalers that launch nodes."""
+    return [item for item in simulation.autoscalers if isinstance(item, NodeAutoscaler)]
+
+
+def _check_names(settings: dict[str, Any], kind: Any) -> None:
+    known = [item.name for item in fields(kind)]
+    for name in settings:
+        if name not in known:
+            raise UnknownName(f"argument of {kind.__name__}", name, known)
+
+
+def _changed(simulation: RunInputs, change: Callable[[NodeAutoscaler], NodeAutoscaler]) -> dict[str, Any]:
+    if not node_autoscalers(simulation):
+        raise InputError("the simulation has no ClusterAutoscaler or Karpenter to change")
+    items = simulation.autoscalers
+    return {"autoscalers": [change(item) if isinstance(item, NodeAutoscaler) else item for item in items]}
+
+
+def _groups(autoscaler: ClusterAutoscaler) -> list[NodeGroup]:
+    return [group for group in autoscaler.groups if isinstance(group, NodeGroup)]
+
+
+def _pools(autoscaler: Karpenter) -> list[NodePool]:
+    return [pool for pool in autoscaler.node_pools if isinstance(pool, NodePool)]
+
+
+def _with_types(autoscaler: NodeAutoscaler, change: Callable[[InstanceType], InstanceType]) -> NodeAutoscaler:
+    if isinstance(autoscaler, ClusterAutoscaler):
+        groups = [replace(group, instance_type=change(group.instance_type)) for group in _groups(autoscaler)]
+        return replace(autoscaler, groups=groups)
+
+    def changed(entries: Sequence[InstanceType | str]) -> list[InstanceType | str]:
+        return [entry if isinstance(entry, str) else change(entry) for entry in entries]
+
+    catalogue = as_catalogue(autoscaler.catalogue, f"{autoscaler}")
+    pools = [
+        replace(
+            pool,
+            instance_types=changed(pool.instance_types),
+            drifted_types=pool.drifted_types and changed(pool.drifted_types),
+        )
+        for pool in _pools(autoscaler)
+    ]
+    types = InstanceCatalogue([change(kind) for kind in catalogue.values()], catalogue.source)
+    return replace(autoscaler, node_pools=pools, catalogue=types)
+
+
+def _with_higher_limits(autoscaler: NodeAutoscaler, factor: float) -> NodeAutoscaler:
+    if isinstance(autoscaler, Karpenter):
+        pools = [
+            replace(pool, limits={name: _scaled_quantity(name, limit, factor) for name, limit in pool.limits.items()})
+            for pool in _pools(autoscaler)
+        ]
+        return replace(autoscaler, node_pools=pools)
+    groups = [
+        group if group.all_or_nothing else replace(group, max_size=math.ceil(group.max_size * factor))
+        for group in _groups(autoscaler)
+    ]
+    return replace(
+        autoscaler,
+        groups=groups,
+        max_nodes_total=math.ceil(autoscaler.max_nodes_total * factor),
+        cores_total=_scaled_range(autoscaler.cores_total, factor),
+        memory_total=_scaled_range(autoscaler.memory_total, factor),
+    )
+
+
+def _scaled_quantity(resource: str, quantity: Quantity, factor: float) -> Quantity:
+    scaled = math.ceil(amount(resource, quantity) * factor)
+    return f"{scaled}m" if resource in (CPU, GPU) else scaled
+
+
+def _scaled_range(limits: str | Sequence[int] | None, factor: float) -> tuple[int, int] | None:
+    if limits is None:
+        return None
+    minimum, maximum = map(int, limits.split(":")) if isinstance(limits, str) else limits
+    return minimum, math.ceil(maximum * factor)
