@@ -19,6 +19,14 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
+from k8slab.cli.remedies import (
+    MaxRunsOption,
+    RemediesOption,
+    print_remedies,
+    remedies_document,
+    remedy_files,
+    write_remedies,
+)
 from k8slab.cli.results import REPLAY_FILES, REPORT, explorer_files, result_folder, saved_on_interrupt, write_explorer
 from k8slab.cli.simulate import parse_time
 from k8slab.errors import InputError, Interrupted
@@ -244,6 +252,8 @@ def replay_command(
         ),
     ] = None,
     explore: ExploreOption = False,
+    remedies: RemediesOption = False,
+    max_runs: MaxRunsOption = None,
 ) -> None:
     """Replay a job trace, and compare queue policies by wait and completion time.
 
@@ -256,6 +266,7 @@ def replay_command(
       k8slab replay
       k8slab replay log.swf.gz --queue easy --queue fcfs --out results
       k8slab replay log.swf --cluster nodes.csv --policy best-fit -q easy
+      k8slab replay log.swf -q fcfs --remedies
       k8slab replay log.swf -q drf --weight user-3=2 --load-factor 1.5
       k8slab replay sacct.txt --gpus 64 --resample 20 --block 7d
       k8slab replay jobs.csv --kueue today.yaml --kueue lending.yaml
@@ -270,6 +281,7 @@ def replay_command(
       runs.csv          one row of metrics per queue and seed
       summary.csv       the means of each queue
       differences.csv   paired differences from the first queue
+      remedies.csv      tested changes and the wait they remove, with --remedies
       kueue_*.csv       with --kueue: queues, jobs, events and quota usage
       manifest.json     versions, inputs and settings
       result.json       format version and checksums, for k8slab.load()
@@ -290,6 +302,7 @@ def replay_command(
 
     if resample and seeds > 1:
         raise InputError("each sample of --resample has its own seed; leave out --seeds")
+    optional_files = remedy_files(remedies, max_runs)
     chosen = seed_range(seed, resample or seeds, workers)
     placer = load_policy(policy)
     queues = list(dict.fromkeys(map(load_queue, queue or (() if kueue else DEFAULT_QUEUES))))
@@ -312,7 +325,7 @@ def replay_command(
     )
     nodes = read_cluster(cluster) if cluster else None
     kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if kueue else []
-    with result_folder(out, [*REPLAY_FILES, *kueue_files, *explorer_files(explore)]) as output:
+    with result_folder(out, [*REPLAY_FILES, *kueue_files, *optional_files, *explorer_files(explore)]) as output:
         try:
             comparison = replay(
                 jobs.cleaned() if clean else jobs,
@@ -341,10 +354,12 @@ def replay_command(
                 print_message(f"the tables of the finished queues are saved in {out}")
             raise
         files = comparison.write_tables(output)
-        with saved_on_interrupt(output, f"the tables are saved in {out}, without {REPORT}"), report_spinner():
-            files["report"] = output.write_text(REPORT, comparison.report())
-            if explore:
-                files["explorer"] = write_explorer(output, comparison.explore())
+        with saved_on_interrupt(output, f"the tables are saved in {out}, without {REPORT}"):
+            tested = write_remedies(comparison, output, files, max_runs, workers) if remedies else None
+            with report_spinner():
+                files["report"] = output.write_text(REPORT, comparison.report(tested))
+                if explore:
+                    files["explorer"] = write_explorer(output, comparison.explore())
     by_queue = comparison.kueue_frames.get("kueue_queues")
     explanations = [
         f"{name}: {run.explain_job(job, parse_time(at) if at else None)}"
@@ -356,7 +371,9 @@ def replay_command(
         tables = {"summary": comparison.summary, "differences": comparison.differences()}
         of_kueue = {} if by_queue is None else {"kueue_queues": by_queue, "explanations": explanations}
         explained = {"explanations": explanations} if explanations else {}
-        print_json(answer=comparison.answer(), **tables, **(of_kueue | explained), files=files)
+        print_json(
+            answer=comparison.answer(), **tables, **(of_kueue | explained), **remedies_document(tested), files=files
+        )
     else:
         Console().print(plain(f"{jobs.card.credit}\n"))
         used = [name for name in comparison.main_metrics if name.endswith("_utilization")]
@@ -373,6 +390,7 @@ def replay_command(
             Console().print(plain("95 % confidence intervals are in parentheses. The report has paired differences."))
         for text in explanations:
             Console().print(plain(f"\n{text}"))
+        print_remedies(tested)
         show_answer(comparison.answer(), files["report"], files.get("explorer"))
 
 

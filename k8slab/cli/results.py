@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 REPORT: Final = "report.html"
 EXPLORER: Final = "explorer.html"
+REMEDIES: Final = "remedies.csv"
 PARTIAL_RUNS: Final = "runs.partial.csv"
 COMPARISON_FILES: Final = (
     REPORT, "runs.csv", "curves.csv", "summary.csv", "differences.csv", "manifest.json", PARTIAL_RUNS,
@@ -129,9 +130,9 @@ def _earlier_files(folder: Path) -> Sequence[str]:
     if manifest.get("kind") in ("sweep", "backtest", "counterfactual") or "ties" in manifest:  # a placement
         return [*indexed, REPORT]
     if manifest.get("kind") == "replay":
-        return [*indexed, *REPLAY_FILES, EXPLORER]
+        return [*indexed, *REPLAY_FILES, EXPLORER, REMEDIES]
     suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]
     store = "store" in manifest
     jobs = [f"jobs{suffix}" for suffix in suffixes if "queue" in manifest]
     tables = [name for suffix in suffixes for name in simulation_files(suffix, store=store, differences=True)]
-    return [*indexed, *jobs, *tables, EXPLORER]
+    return [*indexed, *jobs, *tables, EXPLORER, REMEDIES]

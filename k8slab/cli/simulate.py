@@ -21,6 +21,14 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
+from k8slab.cli.remedies import (
+    MaxRunsOption,
+    RemediesOption,
+    print_remedies,
+    remedies_document,
+    remedy_files,
+    write_remedies,
+)
 from k8slab.cli.results import (
     REPORT,
     explorer_files,
@@ -34,6 +42,7 @@ from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
 
 if TYPE_CHECKING:
+    from k8slab.experiments.explain.remedies.result import Remedies
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.runtime.run import Run
 
@@ -69,6 +78,8 @@ def simulate_command(
     as_json: JsonOption = False,
     example: Annotated[bool, typer.Option("--example", help="Print a commented example scenario and exit.")] = False,
     explore: ExploreOption = False,
+    remedies: RemediesOption = False,
+    max_runs: MaxRunsOption = None,
 ) -> None:
     """Simulate a cluster over time, with autoscalers and failures.
 
@@ -102,6 +113,7 @@ def simulate_command(
 
       k8slab simulate --example > scenario.toml
       k8slab simulate scenario.toml --explore
+      k8slab simulate scenario.toml --remedies
       k8slab simulate --example | k8slab simulate - --until 6h
       k8slab simulate scenario.toml --against most-allocated --seeds 10
       k8slab simulate scenario.toml --json | jq .summary
@@ -115,6 +127,7 @@ def simulate_command(
       pods.csv ...      tables of pods, nodes, events and time series
       summary.csv       one row per metric
       differences.csv   paired differences, with --against
+      remedies.csv      tested changes and the wait they remove, with --remedies
       manifest.json     versions, inputs and seed
       result.json       format version and checksums, for k8slab.load()
 
@@ -139,6 +152,7 @@ def simulate_command(
     seed_range(0, seeds, workers)
     if seeds > 1 and against is None:
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")
+    optional_files = remedy_files(remedies, max_runs)
     changes: dict[str, Any] = {"until": parse_time(until), "policy": policy, "seed": seed}
     second = None if against is None else load_policy(against)
     if second is not None:
@@ -149,7 +163,7 @@ def simulate_command(
     check_table_format(suffix)
     names = simulation_files(suffix, store=loaded.simulation.store is not None, differences=against is not None)
     names += [f"jobs{suffix}"] if "queue" in loaded.simulation.manifest() else []
-    with result_folder(out, [*names, *explorer_files(explore)]) as output:
+    with result_folder(out, [*names, *optional_files, *explorer_files(explore)]) as output:
         try:
             run = loaded.simulation.run(loaded.until)
         except Interrupted as error:
@@ -165,14 +179,16 @@ def simulate_command(
             other = run.counterfactual(policy=second, seeds=seeds, workers=workers) if against else None
             if other is not None:
                 files["differences"] = output.write_text("differences.csv", csv_text(other.frame))
+            tested = write_remedies(run, output, files, max_runs, workers) if remedies else None
             with report_spinner():
-                files["report"] = output.write_text(REPORT, render(run, other))
+                sections = [] if tested is None else tested.sections()
+                files["report"] = output.write_text(REPORT, render(run, other, sections))
                 if explore:
                     files["explorer"] = write_explorer(output, (other or run).explore())
     if as_json:
-        print_json(**_as_json(run, other, files))
+        print_json(**_as_json(run, other, files), **remedies_document(tested))
     else:
-        _print_summary(run, other, files)
+        _print_summary(run, other, tested, files)
 
 
 def parse_time(text: str | None) -> str | float | None:
@@ -197,7 +213,7 @@ def _as_json(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> 
     return document
 
 
-def _print_summary(run: Run, other: Counterfactual | None, files: dict[str, Path]) -> None:
+def _print_summary(run: Run, other: Counterfactual | None, remedies: Remedies | None, files: dict[str, Path]) -> None:
     if other is None:
         print_table(run.table())
     else:
@@ -208,4 +224,5 @@ def _print_summary(run: Run, other: Counterfactual | None, files: dict[str, Path
             f"\nValues are means over {len(other.pairs)} seeds; the report has confidence intervals. "
             f"The summary below, the plots and the event tables show only seed {run.simulation.seed}."
         )
+    print_remedies(remedies)
     show_answer(run.answer(), files["report"], files.get("explorer"))
