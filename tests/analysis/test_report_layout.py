@@ -7,6 +7,7 @@ import pytest
 from matplotlib.colors import to_hex
 from matplotlib.figure import Figure
 
+import k8slab
 from k8slab.analysis import style
 from k8slab.analysis.count_plot import plot_counts
 from k8slab.analysis.table_layout import column_groups, has_long_word, is_long
@@ -67,6 +68,17 @@ def test_removal_counts_the_nodes_by_obstacle(counted):
     nodes = {"removable": [True, False, False], "held_by": ["", "budget", "budget"]}
     counts = {("removable", "removable"): 1, ("not removable", "held by budget"): 2}
     assert counted(nodes=nodes, moves={}) == (counts, ["not removable"])
+
+
+def test_zone_plot_counts_a_node_until_the_change_cordons_it():
+    status = {"allocatable": {"cpu": 4, "memory": "8Gi", "pods": 10}}
+    nodes = [
+        {"kind": "Node", "metadata": {"name": name}, "spec": {"unschedulable": name == "c"}, "status": status}
+        for name in "abc"
+    ]
+    ax = k8slab.ClusterWhatIf({"kind": "List", "items": nodes}).cordon("a").plot(Figure().subplots())
+    allocatable_before, _, allocatable_after, _ = (bars[0].get_width() for bars in ax.containers)
+    assert (allocatable_before, allocatable_after) == (8, 4)
 
 
 @pytest.mark.long

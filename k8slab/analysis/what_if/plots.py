@@ -36,6 +36,13 @@ def plot_height(nodes: pd.DataFrame) -> float:
     return 1.7 + 0.55 * int(nodes["zone"].nunique())
 
 
+def _is_schedulable(nodes: pd.DataFrame, side: _Side) -> pd.Series[bool]:
+    # An answer that release 0.3.0 pickled lacks the column.
+    if side.name == "before" and "was_schedulable" in nodes:
+        return nodes["was_schedulable"]
+    return nodes["status"].isin(side.statuses)
+
+
 def plot_zones(nodes: pd.DataFrame, resource: str, ax: Axes | None = None) -> Axes:
     """Draw two bars per zone from the `nodes` frame of a change. Only schedulable nodes count."""
     if resource not in _COLUMNS:
@@ -45,7 +52,7 @@ def plot_zones(nodes: pd.DataFrame, resource: str, ax: Axes | None = None) -> Ax
     divisor, _ = style.for_people(resource)
     zones = sorted(set(nodes["zone"]))
     for side in _SIDES:
-        usable = nodes[nodes["status"].isin(side.statuses)]
+        usable = nodes[_is_schedulable(nodes, side)]
         by_zone = usable.groupby("zone")[[f"allocatable_{column}", f"{side.name}_{column}"]].sum()
         capacity, requested = (by_zone.reindex(zones, fill_value=0) / divisor).to_numpy().T
         positions = np.arange(len(zones)) + side.offset

@@ -15,6 +15,7 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.what_if.findings.readiness import Readiness
 from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod
 from k8slab.operations.what_if.steady_state import SteadyState
+from k8slab.state.columns import READY
 
 
 class WorkloadRow(NamedTuple):
@@ -98,4 +99,5 @@ def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
         columns[f"allocatable_{column}"] = new.allocatable[new.schema.index(resource)].copy()
         columns[f"before_{column}"] = np.where(old_rows >= 0, requested_before, 0)
         columns[f"after_{column}"] = np.where(status == "lost", 0, new.requested[new.schema.index(resource)])
+    columns["was_schedulable"] = (old_rows >= 0) & old.node_alive[old_rows] & (old.node_state[old_rows] == READY)
     return pd.DataFrame(columns)
