@@ -63,7 +63,7 @@ def screenshot(image: Path) -> bytes:
     newest = max(Path.cwd().glob("*.html"), key=lambda file: file.stat().st_mtime_ns)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=CHROMIUM_FLAGS)
-        page = browser.new_page(viewport={"width": 1200, "height": 760})
+        page = browser.new_page(viewport={"width": 1200, "height": 800})
         page.goto(newest.as_uri())
         page.wait_for_selector("#status:empty", state="attached", timeout=120_000)
         page.evaluate("new Promise(requestAnimationFrame).then(() => new Promise(requestAnimationFrame))")
@@ -74,7 +74,9 @@ def save_small(content: bytes, path: Path) -> None:
     """Save a picture with a palette of 256 colors, which makes the file several times smaller."""
     picture = Image.open(io.BytesIO(content)).convert("RGB")
     path.parent.mkdir(exist_ok=True)
-    picture.quantize(method=Image.Quantize.MAXCOVERAGE, dither=Image.Dither.NONE).save(path, optimize=True)
+    # Without k-means, a pale background gets the tint of a rare color.
+    small = picture.quantize(method=Image.Quantize.MAXCOVERAGE, kmeans=2000, dither=Image.Dither.NONE)
+    small.save(path, optimize=True)
 
 
 if __name__ == "__main__":

@@ -20,5 +20,5 @@ class ProseTable(pd.DataFrame):
 
     def _repr_html_(self) -> str | None:
         with pd.option_context("display.max_colwidth", None, "display.colheader_justify", "left"):
-            html: str | None = super()._repr_html_()  # type: ignore[misc]
+            html: str | None = super()._repr_html_()
         return html and f"{_OPENING}{html.replace('<td>', _CELL)}</div>"

@@ -246,23 +246,16 @@ class RunRecord(TextFromAnswer):
         from k8slab.analysis.explain import waits
         from k8slab.analysis.explain.reporter import WaitTables
 
-        causes = waits.totals_frame(self._checked_waits)
-        return WaitTables(causes, waits.longest_frame(self.diagnosis, self.waiting_kind))
+        kind = self.waiting_kind
+        return WaitTables(waits.causes_frame(self.diagnosis, kind), waits.longest_frame(self.diagnosis, kind))
 
     @cached_property
     def wait_checks(self) -> WaitChecks | None:
         """The moments behind the default `wait_causes`. It is internal. A run saved before release 0.4.0 has none."""
         from k8slab.analysis.explain.checks import wait_checks
+        from k8slab.analysis.explain.waits import default_checks
 
-        return wait_checks(self._checked_waits, self.history.arrived_ns)
-
-    @cached_property
-    def _checked_waits(self) -> pd.DataFrame:
-        from k8slab.analysis.explain import waits
-
-        diagnosis = self.diagnosis
-        all_waits = waits.waits_of(diagnosis, self.waiting_kind)
-        return waits.with_causes(diagnosis, waits.moments(diagnosis, all_waits, waits.default_samples(diagnosis)))
+        return wait_checks(default_checks(self.diagnosis, self.waiting_kind), self.history.arrived_ns)
 
     @cached_property
     def frames(self) -> RunFrames:
