@@ -55,7 +55,7 @@ function totalsInView(view, variant) {
       ["Cost", totals.cost === null ? "" : formatNumber(totals.cost)],
       [`${view.resources[resource].name} requested`, share],
       ["Pod hours", exact(hours(totals.podTime))],
-      ["Total wait of pods", exact(briefDuration(totals.wait))],
+      ["Total wait of pods", exact(briefDuration(totals.wait)) || (shares.length > 0 ? "by cause:" : "")],
       ...shareFacts(variant, shares),
     ]),
   ];
