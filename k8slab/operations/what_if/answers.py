@@ -249,7 +249,7 @@ class ChangeAnswer(Answer):
         number of ready replicas on the way), ready_after, and outage (whether a service has no ready pod at some time).
     nodes : pandas.DataFrame
         One row per node: node, zone, status, and the CPU and memory that is allocatable, and requested before and
-        after the change.
+        after the change. The last column, was_schedulable, says whether it was ready and not cordoned before.
     settled_s : float
         The most seconds from the start of a drain or an outage to the last binding. Containers start instantly.
     stopped_at : str, default ""
