@@ -26,6 +26,12 @@ class PastCluster(Cluster):
     """The `Cluster` that `Run.at` returns. It can also be drawn."""
 
     @property
+    def text(self) -> str:
+        """The numbers of nodes and bound pods, and the time."""
+        pods = counted(len(self.bound_node), "bound pod")
+        return f"The cluster of {self.source} has {counted(len(self), 'node')} and {pods}."
+
+    @property
     def plot(self) -> PlacementPlots:
         """The plots `packing`, `heatmap`, `utilization` and `stranding` of the bound pods, as for a placement."""
         return bound_placement(self).plot
