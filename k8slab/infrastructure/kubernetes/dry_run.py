@@ -31,6 +31,7 @@ class Problem(Enum):
     """Why a request has not returned an object."""
 
     INVALID = auto()
+    UNKNOWN_FIELD = auto()
     NO_KIND = auto()
     NOT_FOUND = auto()
     EXISTS = auto()
@@ -46,6 +47,7 @@ class Problem(Enum):
 # Admission and RBAC share a few statuses, so only the message tells them apart. The first match counts.
 _PROBLEMS_BY_TEXT: Final = {
     r"denied the request|denied request": Problem.DENIED,
+    r"strict decoding error: unknown field": Problem.UNKNOWN_FIELD,
     r"does not support dry run|failed calling webhook|status unknown for quota": Problem.UNAVAILABLE,
     r'forbidden: User ".*" cannot \w+ |attempting to grant RBAC permissions': Problem.NO_RIGHTS,
     r"forbidden: exceeded quota: ": Problem.QUOTA_EXCEEDED,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
@@ -60,6 +60,9 @@ _DEFAULTS: Final[Mapping[str, Mapping[str, object]]] = {
     "ConfigMap": {"data": {}},
     "Secret": {"data": {}, "type": "Opaque"},
 }
+# Each release of a chart changes these labels. An operator may copy them to pods, but not for these kinds.
+_VERSION_LABELS: Final = ("app.kubernetes.io/version", "chart", "helm.sh/chart")
+_KINDS_WITH_INERT_LABELS: Final = (*ADMISSION_KINDS, "ScaledObject")
 _BUILT_IN_GROUPS: Final = ("", "apps", "batch", "admissionregistration.k8s.io")
 
 
@@ -79,7 +82,8 @@ def leave_out(entries: Sequence[Manifest], equal: set[Manifest]) -> tuple[Manife
 def is_same(entry: Manifest, live: Body, result: Body) -> bool:
     """Return whether two versions of a manifest's object differ at most in status, defaults and bookkeeping."""
     kind = entry.kind if entry.group in _BUILT_IN_GROUPS else ""
-    return _form(kind, live) == _form(kind, result)
+    ignored = _VERSION_LABELS if entry.kind in _KINDS_WITH_INERT_LABELS else ()
+    return _form(kind, live, ignored) == _form(kind, result, ignored)
 
 
 def _identity(entry: Manifest) -> tuple[str, ...]:
@@ -115,7 +119,7 @@ def _equals_dump(entry: Manifest, dump: Dump) -> bool:
     return is_same(entry, live.content, result)
 
 
-def _form(kind: str, content: Body) -> dict[str, Any]:
+def _form(kind: str, content: Body, ignored_labels: Collection[str]) -> dict[str, Any]:
     """Return an object in a form that can be compared. `kind` is "" if its defaults are unknown."""
     obj = ApiObject(kind, content)
     body = {key: value for key, value in content.items() if key not in ("apiVersion", "kind", "metadata", "status")}
@@ -124,7 +128,8 @@ def _form(kind: str, content: Body) -> dict[str, Any]:
         encoded = {key: b64encode(str(text).encode()).decode() for key, text in texts.items()}
         body |= {"data": {**obj.root.inside("data").content, **encoded}, "stringData": None}
     form: dict[str, Any] = _without_defaults(kind, body)
-    form["metadata"] = [without_bookkeeping(obj.metadata.inside(key).content) for key in ("labels", "annotations")]
+    labels = {key: value for key, value in obj.metadata.inside("labels").content.items() if key not in ignored_labels}
+    form["metadata"] = [without_bookkeeping(labels), without_bookkeeping(obj.metadata.inside("annotations").content)]
     return form
 
 

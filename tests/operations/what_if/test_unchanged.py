@@ -63,6 +63,12 @@ def managed(**fields_by_manager):
     return {"metadata": {"managedFields": entries}}
 
 
+def with_bundle(bundle):
+    return WEBHOOK | {"webhooks": [merged(HOOK, {"clientConfig": {"caBundle": bundle}})]}
+
+
+VERSION = {"metadata": {"labels": {"helm.sh/chart": "web-2"}}}
+GATEWAY = named("gateway.networking.k8s.io/v1", "Gateway", spec={})
 BY_HELM = {"f:scaleTargetRef": {".": {}, "f:name": {}}, "f:maxReplicaCount": {}}
 COOLING = with_spec(SCALER, cooldownPeriod=300)
 CASES = {
@@ -85,6 +91,10 @@ CASES = {
     "webhook with defaults": (stored(WEBHOOK, {"webhooks": [STORED_HOOK]}), WEBHOOK, True),
     "webhook with a namespace": (stored(WEBHOOK), merged(WEBHOOK, {"metadata": {"namespace": "shop"}}), True),
     "webhook that failed open": (stored(WEBHOOK, {"webhooks": [HOOK | {"failurePolicy": "Ignore"}]}), WEBHOOK, False),
+    "empty bundle": (stored(WEBHOOK, {"webhooks": [STORED_HOOK]}, with_bundle("")), with_bundle(""), True),
+    "other bundle": (stored(with_bundle("YQ==")), with_bundle("Yg=="), False),
+    "version label": (stored(SCALER), merged(SCALER, VERSION), True),
+    "version label that pods may get": (stored(GATEWAY), merged(GATEWAY, VERSION), False),
     "secret as text": (STORED_SECRET, SECRET, True),
     "other secret": (STORED_SECRET, SECRET | {"stringData": {"key": "b"}}, False),
     "deployment with defaults": (STORED_WEB, with_spec(WEB, template={"spec": {"dnsPolicy": "ClusterFirst"}}), True),

@@ -6,7 +6,7 @@ That record tells a field that the manifest no longer sets, and which is removed
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, is_object
@@ -27,8 +27,10 @@ BOOKKEEPING_KEYS: Final = (
     "meta.helm.sh/",
     "scaledobject.keda.sh/name",
 )
-# The fields that manifests usually leave to an autoscaler, a certificate injector and kubectl.
-_LEFT_TO_OTHERS: Final = ("replicas", "caBundle", RESTARTED_AT)
+# The fields that manifests usually leave to an autoscaler and to kubectl.
+_LEFT_TO_OTHERS: Final = ("replicas", RESTARTED_AT)
+# A manifest that omits this field, or leaves it empty, relies on a controller to keep it filled in.
+_INJECTED: Final = "caBundle"
 
 
 def reapplied(live: ApiObject, manifest: ApiObject) -> dict[str, Any]:
@@ -37,17 +39,19 @@ def reapplied(live: ApiObject, manifest: ApiObject) -> dict[str, Any]:
     The record is the annotation of `kubectl apply`, or else the managed fields. Without either, the previous manifest
     is assumed to have set every field that is not usually left to others.
     """
-    last = last_applied(live) or _managed_part(live, manifest) or _without_shared_fields(live.content)
+    last = last_applied(live) or _managed_part(live, manifest) or _without(live.content, _is_left_to_others)
+    last = _without(last, lambda key, value: key == _INJECTED)
+    given = _without(_body(manifest.content), lambda key, value: key == _INJECTED and not value)
     last_metadata = ApiObject(live.kind, last).metadata
     metadata = dict(live.metadata.content)
     for key in ("labels", "annotations"):
         removable = without_bookkeeping(last_metadata.inside(key).content)
         metadata[key] = merged(live.metadata.inside(key).content, manifest.metadata.inside(key).content, removable)
     for key in ("finalizers", "ownerReferences"):
-        given = [item for item in manifest.metadata.get(key) or () if item not in (metadata.get(key) or ())]
-        if given:
-            metadata[key] = [*(metadata.get(key) or ()), *given]
-    return {**merged(_body(live.content), _body(manifest.content), last), "metadata": metadata}
+        added = [item for item in manifest.metadata.get(key) or () if item not in (metadata.get(key) or ())]
+        if added:
+            metadata[key] = [*(metadata.get(key) or ()), *added]
+    return {**merged(_body(live.content), given, last), "metadata": metadata}
 
 
 def without_bookkeeping(entries: Mapping[str, Any]) -> dict[str, Any]:
@@ -59,11 +63,16 @@ def _body(content: Body) -> dict[str, Any]:
     return {key: value for key, value in content.items() if key not in ("metadata", "status")}
 
 
-def _without_shared_fields(value: Any) -> Any:
+def _is_left_to_others(key: str, value: Any) -> bool:
+    return key in _LEFT_TO_OTHERS
+
+
+def _without(value: Any, is_dropped: Callable[[str, Any], bool]) -> Any:
+    """Return a value without some of its fields, at any depth."""
     if isinstance(value, list):
-        return [_without_shared_fields(item) for item in value]
+        return [_without(item, is_dropped) for item in value]
     if is_object(value):
-        return {key: _without_shared_fields(child) for key, child in value.items() if key not in _LEFT_TO_OTHERS}
+        return {key: _without(child, is_dropped) for key, child in value.items() if not is_dropped(key, child)}
     return value
 
 

@@ -68,6 +68,8 @@ class Dependencies:
             return Decision.ACCEPTED
         if reply.problem in (Problem.NO_RIGHTS, Problem.UNAVAILABLE, Problem.EXISTS):
             return Decision.UNCHECKED
+        if reply.problem is Problem.INVALID:  # A new schema may or may not allow the value.
+            return Decision.UNCHECKED if self._defines(api_version, key.kind) else Decision.REFUSED
         is_explained = self._explains(reply.problem, api_version, key, ApiObject(key.kind, body))
         return Decision.DEFERRED if is_explained else Decision.REFUSED
 
@@ -91,7 +93,7 @@ class Dependencies:
     ) -> tuple[Decision, Reply]:
         """Validate an object in a namespace that exists. The quotas and limits of that one do not count."""
         reply = api.create(api_version, key._replace(namespace=_OTHER_NAMESPACE), body)
-        if reply.problem is Problem.INVALID:
+        if reply.problem in (Problem.INVALID, Problem.UNKNOWN_FIELD):
             return self.decide(api_version, key, body, reply), reply
         if reply.problem is Problem.DENIED:  # The policy may apply to every namespace.
             return Decision.UNCHECKED, _explained(reply, f"in namespace {_OTHER_NAMESPACE} instead of its new one")
@@ -101,7 +103,7 @@ class Dependencies:
         if problem in _RULE_KINDS:
             name = key.namespace if problem is Problem.POD_SECURITY else None
             return any(self._find(kind, name, key.namespace) for kind in _RULE_KINDS[problem])
-        if problem in (Problem.NO_KIND, Problem.INVALID):
+        if problem in (Problem.NO_KIND, Problem.UNKNOWN_FIELD):
             return self._defines(api_version, key.kind)
         if problem is Problem.NOT_FOUND:  # RBAC looks up the role of a binding.
             role = obj.root.inside("roleRef")

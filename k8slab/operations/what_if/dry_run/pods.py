@@ -107,7 +107,7 @@ def _beyond_quota(controller: ApiObject, reply: Reply, dump: Dump) -> PodResult:
 def _reconsidered(controller: ApiObject, reply: Reply, changed_rule: str) -> Decision:
     """Return whether a refusal of the pod that was sent also holds for the real pods."""
     if controller.metadata.inside("annotations").get(EXPANDED_FROM):  # An operator completes its template.
-        return Decision.DEFERRED if reply.problem is Problem.INVALID else Decision.UNCHECKED
+        return Decision.DEFERRED if reply.problem in (Problem.INVALID, Problem.UNKNOWN_FIELD) else Decision.UNCHECKED
     if changed_rule and reply.problem in (Problem.INVALID, Problem.DENIED):
         return Decision.UNCHECKED
     return Decision.REFUSED

@@ -1,0 +1,241 @@
+"""The rules of a dry run, with given replies. tests/servers/test_dry_run.py checks them with a real API server."""
+
+import pytest
+
+import k8slab
+from k8slab.datasets.kubernetes.kinds.merging import merged
+from k8slab.datasets.kubernetes.pruning import prune
+from k8slab.errors import InputError
+from k8slab.infrastructure.kubernetes.dry_run import Problem, Reply
+from k8slab.operations.what_if import change
+from k8slab.operations.what_if.dry_run.pods import creating_controllers
+from k8slab.operations.what_if.dry_run.validation import validate
+from k8slab.operations.what_if.manifest_files import read_manifests
+from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec, quota, running
+from tests.support.kubernetes.parsed import dump_of
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+
+class Server:
+    """Has some objects, and gives `answer(namespace, body)` for a write: a problem, a reply or None to accept it."""
+
+    server = "https://lab"
+
+    def __init__(self, stored=(), answer=lambda namespace, body: None):
+        self.stored = {(item["kind"], item["metadata"]["name"]): item for item in stored}
+        self.answer = answer
+        self.sent = []
+
+    def get(self, api_version, key):
+        found = self.stored.get((key.kind, key.name))
+        return Reply(found) if found else Reply(problem=Problem.NOT_FOUND)
+
+    def create(self, api_version, key, body):
+        self.sent.append(body)
+        result = self.answer(key.namespace, body)
+        return Reply(problem=result, message="no") if isinstance(result, Problem) else result or Reply(body)
+
+    def update(self, api_version, key, stored, body):
+        return self.create(api_version, key, body)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *error):
+        pass
+
+
+def named(kind, name, api_version="v1", **fields):
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **fields}
+
+
+def refusing(kind, result):
+    return lambda namespace, body: result if body["kind"] == kind else None
+
+
+def codes(server, *applied, dump=()):
+    """Return the notice codes about the first manifest and about the pods."""
+    manifests = validate(server, read_manifests(dump_of(*dump), list(applied), None), (), progress=False)
+    remarks = [*manifests.entries[0].remarks, *(item for pod in manifests.pods.values() for item in pod.remarks)]
+    return [remark.code.removeprefix("server-") for remark in remarks]
+
+
+def definition(version):
+    spec = {"group": "example.com", "names": {"kind": "Cache"}, "versions": [{"name": version, "served": True}]}
+    return named("CustomResourceDefinition", "caches.example.com", "apiextensions.k8s.io/v1", spec=spec)
+
+
+def labeled(item):
+    return merged(item, {"metadata": {"labels": {"a": "b"}}})
+
+
+WEB = manifest("Deployment", "web")
+CACHE = named("Cache", "a", "example.com/v1")
+CLAIM = named("PersistentVolumeClaim", "data", spec={"storageClassName": "disks"})
+BINDING = named("RoleBinding", "a", "rbac.authorization.k8s.io/v1", roleRef={"kind": "Role", "name": "reader"})
+LIMITS = named("LimitRange", "small")
+NAMESPACE = named("Namespace", "default")
+SETTINGS = named("ConfigMap", "settings")
+
+
+@pytest.mark.parametrize(
+    ("item", "problem", "other", "expected"),
+    [
+        (CACHE, Problem.NO_KIND, definition("v1"), "deferred"),
+        (CACHE, Problem.NO_KIND, definition("v2"), "refused-manifest"),
+        (named("Queue", "a", "example.com/v1"), Problem.NO_KIND, definition("v1"), "refused-manifest"),
+        (CACHE, Problem.UNKNOWN_FIELD, definition("v1"), "deferred"),
+        (CACHE, Problem.INVALID, definition("v1"), "unchecked"),
+        (CACHE, Problem.INVALID, SETTINGS, "refused-manifest"),
+        (CACHE, Problem.DENIED, definition("v1"), "refused-manifest"),
+        (CACHE, Problem.NO_RIGHTS, SETTINGS, "unchecked"),
+        (CACHE, Problem.UNAVAILABLE, SETTINGS, "unchecked"),
+        (CLAIM, Problem.DENIED, named("StorageClass", "disks", "storage.k8s.io/v1"), "deferred"),
+        (CLAIM, Problem.DENIED, named("StorageClass", "other", "storage.k8s.io/v1"), "refused-manifest"),
+        (CLAIM, Problem.QUOTA_EXCEEDED, quota({}), "deferred"),
+        (CLAIM, Problem.LIMIT_RANGE, LIMITS, "deferred"),
+        (CLAIM, Problem.LIMIT_RANGE, merged(LIMITS, {"metadata": {"namespace": "other"}}), "refused-manifest"),
+        (BINDING, Problem.NOT_FOUND, named("Role", "reader", "rbac.authorization.k8s.io/v1"), "deferred"),
+        (BINDING, Problem.NOT_FOUND, SETTINGS, "refused-manifest"),
+    ],
+)
+def test_refusal_counts_unless_another_manifest_explains_it(item, problem, other, expected):
+    assert codes(Server(answer=refusing(item["kind"], problem)), item, other) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("in_default", "expected"),
+    [
+        (None, "deferred"),
+        (Problem.QUOTA_EXCEEDED, "deferred"),
+        (Problem.DENIED, "unchecked"),
+        (Problem.INVALID, "refused-manifest"),
+        (Problem.UNKNOWN_FIELD, "refused-manifest"),
+    ],
+)
+def test_object_of_a_new_namespace_is_validated_in_another(in_default, expected):
+    server = Server(answer=lambda namespace, body: Problem.NOT_FOUND if namespace == "fresh" else in_default)
+    item = merged(SETTINGS, {"metadata": {"namespace": "fresh"}})
+    assert codes(server, item, named("Namespace", "fresh")) == [expected]
+
+
+def test_pod_is_sent_without_what_the_change_creates():
+    fields = {"serviceAccountName": "own", "priorityClassName": "high", "priority": 1, "runtimeClassName": "old"}
+    applied = [manifest("Deployment", "web", pod_spec(**fields)), named("ServiceAccount", "own")]
+    applied.append(named("PriorityClass", "high", "scheduling.k8s.io/v1", value=1))
+    server = Server(answer=refusing("Pod", Problem.DENIED))
+    assert codes(server, *applied) == ["validated", "unchecked"]
+    assert list(server.sent[-1]["spec"]) == ["containers", "runtimeClassName"]
+
+
+@pytest.mark.parametrize(
+    ("problem", "stored", "other", "expected"),
+    [
+        (None, [], LIMITS, "validated"),
+        (None, [LIMITS], LIMITS, "validated"),
+        (None, [LIMITS], labeled(LIMITS), "deferred"),
+        (Problem.DENIED, [], SETTINGS, "refused-pod"),
+        (Problem.DENIED, [NAMESPACE], labeled(NAMESPACE), "unchecked"),
+        (Problem.POD_SECURITY, [NAMESPACE], labeled(NAMESPACE), "deferred"),
+        (Problem.POD_SECURITY, [], named("Namespace", "other"), "refused-pod"),
+        (Problem.QUOTA_EXCEEDED, [], SETTINGS, "unchecked"),
+    ],
+)
+def test_pod_counts_unless_the_change_edits_its_admission(problem, stored, other, expected):
+    assert codes(Server(stored, refusing("Pod", problem)), WEB, other) == ["validated", expected]
+
+
+@pytest.mark.parametrize("added", [{"schedulerName": "volcano"}, {"schedulingGates": [{"name": "queue"}]}])
+def test_queue_from_admission_is_reported(added):
+    server = Server(answer=lambda namespace, body: body["kind"] == "Pod" and Reply(merged(body, {"spec": added})))
+    assert codes(server, WEB) == ["validated", "validated", "other-queue"]
+
+
+def test_server_decides_what_is_unchanged():
+    larger = manifest("Deployment", "web", pod_spec("2"))
+    assert codes(Server([WEB]), WEB, dump=[WEB]) == ["unchanged-object"]
+    assert codes(Server([WEB]), WEB, dump=[larger]) == ["unchanged-object", "stale-dump"]
+    assert codes(Server([larger]), WEB, dump=[WEB]) == ["validated", "stale-template"]
+    with_default = CACHE | {"spec": {"mode": "fast"}}
+    assert codes(Server([with_default], refusing("Cache", Reply(with_default))), CACHE) == ["unchanged-object"]
+
+
+def test_hook_is_sent_under_a_new_name_and_settings_are_not_sent():
+    hook = merged(manifest("Job", "migrate"), {"metadata": {"annotations": {"helm.sh/hook": "pre-upgrade"}}})
+    server = Server([hook])
+    codes(server, hook, {"apiVersion": "descheduler/v1alpha2", "kind": "DeschedulerPolicy"})
+    assert [(body["kind"], body["metadata"].get("name")) for body in server.sent] == [("Job", None), ("Pod", None)]
+
+
+def test_pruned_manifest_is_not_sent():
+    item = manifest("Deployment", "web", pod_spec(imagePullSecrets=[{"name": "login"}]))
+    with pytest.raises(InputError, match="needs the whole manifest"):
+        codes(Server(), prune(item))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ({}, {"replicas": 2}, True),
+        ({"replicas": 2}, {}, False),
+        ({"paused": True}, {}, True),
+        ({}, {"paused": True}, False),
+    ],
+)
+def test_pod_is_sent_only_if_the_workload_creates_some(old, new, expected):
+    before, after = (dump_of(manifest("Deployment", "web", **spec)) for spec in (old, new))
+    assert bool(list(creating_controllers(before, after))) is expected
+
+
+@pytest.fixture
+def ask(monkeypatch):
+    def apply(objects, server, item):
+        monkeypatch.setattr(change, "DryRunApi", lambda kubeconfig, context: server)
+        return k8slab.ClusterWhatIf([node("a"), *objects]).apply(item, server_dry_run=True)
+
+    return apply
+
+
+@pytest.mark.parametrize(("cpu", "verdict"), [("3", "safe"), ("3001m", "unsafe")])
+def test_simulation_uses_the_returned_pod(ask, cpu, verdict):
+    sidecar = {"spec": {"containers": [{"name": "proxy", "resources": {"requests": {"cpu": cpu}}}]}}
+    server = Server(answer=lambda namespace, body: body["kind"] == "Pod" and Reply(merged(body, sidecar)))
+    injected = merged(WEB, {"spec": {"template": {"metadata": {"labels": {"inject": "true"}}}}})
+    assert ask([], server, injected).verdict == verdict
+
+
+@pytest.mark.parametrize("resource", ["requests.cpu", "limits.cpu"])
+@pytest.mark.parametrize(("amount", "verdict"), [("2", "safe"), ("2001m", "unsafe")])
+def test_full_quota_is_simulated_with_the_requested_amount(ask, resource, amount, verdict):
+    full = Reply(problem=Problem.QUOTA_EXCEEDED, quota="compute", requested={resource: amount, "pods": "1"})
+    objects = [quota({resource: "2"}), *running("Deployment", "web", ["a"], pod_spec("2", limits={"cpu": "2"}))]
+    item = manifest("Deployment", "web", pod_spec(limits={"cpu": "1"}), strategy={"type": "Recreate"})
+    assert ask(objects, Server(answer=refusing("Pod", full)), item).verdict == verdict
+
+
+def test_refused_object_is_left_out_and_a_refused_pod_is_a_finding(ask):
+    answer = ask([], Server(answer=refusing("Deployment", Problem.INVALID)), WEB)
+    assert (answer.verdict, len(answer.pods)) == ("unsafe", 0)
+    answer = ask([], Server(answer=refusing("Pod", Problem.DENIED)), WEB)
+    assert answer.pods[["outcome", "reason"]].to_numpy().tolist() == [["not created", "no"]]
+
+
+@pytest.mark.parametrize(("uid", "verdict"), [("1", "safe"), ("2", "not evaluated")])
+def test_dump_must_be_of_the_same_cluster(ask, uid, verdict):
+    system = named("Namespace", "kube-system")
+    in_dump, on_server = (merged(system, {"metadata": {"uid": text}}) for text in ("1", uid))
+    assert ask([in_dump], Server([on_server]), SETTINGS).verdict == verdict
+
+
+def test_server_is_contacted_only_on_request(ask):
+    line = "The API server's validation did not run"
+    cluster = k8slab.ClusterWhatIf([node("a")])
+    answers = [cluster.apply(SETTINGS), cluster.cordon("a"), ask([], Server(), SETTINGS)]
+    assert [line in answer.text for answer in answers] == [True, False, False]
+    with pytest.raises(InputError, match="also set server_dry_run"):
+        cluster.apply(SETTINGS, context="lab")
+    with pytest.raises(InputError, match="expected True or False"):
+        cluster.apply(SETTINGS, server_dry_run="no")
+    with pytest.raises(InputError, match="also give the manifests"):
+        cluster.change(cordon="a", server_dry_run=True)
