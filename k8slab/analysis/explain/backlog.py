@@ -54,7 +54,7 @@ class Backlog(NamedTuple):
 
     def up_to(self, amounts: Ints) -> Backlog:
         """Return the own pods, and the others that request at most these amounts, int64[R]."""
-        kept = (self.requests <= amounts).all(axis=1)
+        kept = np.asarray((self.requests <= amounts).all(axis=1))
         kept[: self.own] = True
         return self._replace(pods=self.pods[kept], requests=self.requests[kept], duration_ns=self.duration_ns[kept])
 

@@ -54,7 +54,7 @@ class Exclusion(NamedTuple):
 
     plugin: str
     reason: str
-    count: int
+    nodes: int
     taint_key: str
 
 
@@ -153,7 +153,7 @@ class PastFilters:
                 is_taint = rejection.kind is RejectionKind.TAINT
                 taint_key = self._untolerated_key(pods, position, rejected.item(0)) if is_taint else ""
                 found.append(Exclusion(names[index], rejection.reason, len(rejected), taint_key))
-        return sorted(found, key=lambda item: -item.count)
+        return sorted(found, key=lambda item: -item.nodes)
 
     def _untolerated_key(self, pods: PodColumns, position: int, node: int) -> str:
         tolerations = pods.tolerations[position] or ()

@@ -43,6 +43,7 @@ class Fit:
 
     all_available   : assume that no node is down, cordoned or being removed, and that their terminating pods are gone
     with_nominated  : whether nominated pods reserve capacity
+    drained         : a node to leave out along with its pods, or -1
     pods            : the columns of the pods, if these are to differ from those in the state
     """
 
@@ -53,6 +54,7 @@ class Fit:
         *,
         all_available: bool = False,
         with_nominated: bool = True,
+        drained: int = -1,
         pods: PodColumns | None = None,
     ) -> None:
         self.demand = demand
@@ -60,14 +62,19 @@ class Fit:
         self._state = filters.state
         self._all_available = all_available
         self._with_nominated = with_nominated
+        self._drained = drained
         self._edited = pods
         self._pods = self._state.pod_columns(demand.pods) if pods is None else pods
         self._kinds = filters.kinds(self._pods) if pods is None else _edited_kinds(filters, pods)
         self._profile = filters.policy.for_pod(self._pods, 0)
         self._domain = self._domains()
+        if drained >= 0:
+            self._domain[drained] = -1
         self.matching = self._matching(all_available=all_available)
         self.free = filters.free(self._pods)
         self._gone = filters.stuck_pods() if all_available else np.zeros(0, dtype=np.int64)
+        if drained >= 0:
+            self._gone = np.flatnonzero(self._state.pod_node == drained)
         if len(self._gone):
             np.add.at(self.free.T, self._state.pod_node[self._gone], self._state.pod_request[self._gone])
         requests = self._pods.requests * filters.is_checked
@@ -92,6 +99,8 @@ class Fit:
     @cached_property
     def _nodes(self) -> NodeColumns:
         nodes = self._filters.nodes(all_available=self._all_available)
+        if self._drained >= 0:
+            nodes = replace(nodes, alive=nodes.alive & (np.arange(len(nodes)) != self._drained))
         return nodes if self._with_nominated else replace(nodes, nominated=None)
 
     def _snapshot(self) -> SchedulingSnapshot:

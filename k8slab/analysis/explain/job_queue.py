@@ -90,9 +90,9 @@ class PastQueue:
         """Return those of some bound pods whose jobs precede a job in the order; all if that is unknown."""
         pods = pods[(self.job_of[pods] >= 0) & (self.job_of[pods] != job)]
         if not len(pods) or self._decides_freely:
-            return pods
+            return np.asarray(pods)
         jobs = self._in_order(self._table.by_submission(np.unique(np.append(self.job_of[pods], job))))
-        return pods if jobs is None else pods[np.isin(self.job_of[pods], jobs[: np.argmax(jobs == job)])]
+        return np.asarray(pods if jobs is None else pods[np.isin(self.job_of[pods], jobs[: np.argmax(jobs == job)])])
 
     def jobs_before(self, job: int) -> Ints | None:
         """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""

@@ -221,7 +221,7 @@ class Obstacles:
         reasons = fit.exclusions(excluded)
         if not reasons:
             return None
-        counts = ", ".join(f"{item.count:,} {item.reason}" for item in reasons)
+        counts = ", ".join(f"{item.nodes:,} {item.reason}" for item in reasons)
         detail = f"{counted(int(excluded.sum()), 'other node')} had room for it: {counts}."
         return _Restriction(Finding(Cause.EXCLUDED, detail, reasons[0].plugin, reasons[0].taint_key), nodes)
 

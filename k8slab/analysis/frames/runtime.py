@@ -159,20 +159,20 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
     "run_utilization": (
         Column("start_ns", "int64", "ns", "start of the bin"),
         Column("end_ns", "int64", "ns", "end of the bin"),
-        Column("pods_running", "float64", "pods", "pods bound to a node"),
+        Column("pods_running", "float64", "pods", "pods bound to a node whose machine is up"),
         Column("pods_pending", "float64", "pods", "pending pods"),
         Column("nodes_ready", "float64", "nodes", "nodes that are ready and not cordoned"),
         Column(
             "<resource>_requested_percent",
             "float64",
             "percent",
-            "requests as a share of the allocatable capacity of ready nodes",
+            "requests on the ready nodes, as a share of their allocatable capacity",
         ),
         Column(
             "<resource>_used_percent",
             "float64",
             "percent",
-            "usage as a share of the allocatable capacity of ready nodes",
+            "usage on the ready nodes, as a share of their allocatable capacity",
         ),
     ),
     # Run.frames.events: one row per event that no other table records.

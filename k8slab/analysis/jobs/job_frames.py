@@ -14,6 +14,7 @@ from k8slab.analysis.jobs.contention import contention_notices, slowdown_notices
 from k8slab.analysis.jobs.order_inputs import order_notices
 from k8slab.analysis.jobs.outcomes import COMPLETED, FAILED, RUNNING, SEGMENT_ENDS, STATUSES, WAITING, JobOutcomes
 from k8slab.analysis.jobs.topology_notices import topology_notices
+from k8slab.analysis.runtime import node_load
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Floats, Ints
@@ -257,7 +258,8 @@ def _utilization(outcomes: JobOutcomes, window_ns: Ints) -> Metrics:
     for resource, name in enumerate(outcomes.table.resources):
         if name == CPU or (name != PODS and outcomes.world.state.pod_request[:, resource].any()):
             capacity = history.usable(resource).means(window_ns).item()
-            percent = 100 * history.requested(resource).means(window_ns).item() / capacity if capacity > 0 else np.nan
+            requested = node_load.requested(history, resource).means(window_ns).item()
+            percent = 100 * requested / capacity if capacity > 0 else np.nan
             metrics[f"{stem_of(name)}_utilization"] = (percent, "percent")
     return metrics
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab.analysis.runtime.node_load import NodeChanges
 from k8slab.application.jobs.scheduler import SCALE_UP_TIMEOUT_NS, JobScheduler
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
@@ -216,7 +217,7 @@ class JobOutcomes:
         return bool(is_whole and is_bare and not ((event_types == _UNBOUND) | (event_types == _REMOVED)).any())
 
     def tenant_usage(self, edges_ns: Ints) -> Floats:
-        """Return float64[T, B, R]: the mean requests of each tenant's running pods in each bin between the edges."""
+        """Return float64[T, B, R]: the mean requests of each tenant's pods on ready nodes in each bin."""
         state, table = self.world.state, self.table
         event_type, pod, node, time_ns = state.record(0)
         (entries,) = (np.isin(event_type, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
@@ -233,6 +234,15 @@ class JobOutcomes:
             level = np.bincount(cell, change, tenants * bins).reshape(tenants, bins).cumsum(axis=1)
             absent = np.bincount(cell, change * fraction_before, tenants * bins).reshape(tenants, bins)
             usage[:, :, resource] = np.maximum(level - absent, 0.0)
+        # This is slower, so it is left to the tenants that had a pod on a node with an outage.
+        tenant, node = table.tenant[table.job_of[pod[entries]]], node[entries]
+        outages = self.history.outages
+        for number in np.unique(tenant[np.isin(node, outages.node)]).tolist():
+            own = tenant == number
+            for resource in range(len(state.schema)):
+                change = sign[own] * state.pod_request[pod[entries[own]], resource]
+                changes = NodeChanges(time_ns[entries[own]], node[own], change).outside(outages)
+                usage[number, :, resource] = np.maximum(changes.total().means(edges_ns), 0.0)
         return usage
 
     def notices(self, *, to_completion: bool) -> list[Notice]:

@@ -11,6 +11,7 @@ import pandas as pd
 
 from k8slab.analysis.descriptions import ALLOCATABLE, NODE_GROUP_LABELS, capacity_columns, first_label, job_columns
 from k8slab.analysis.frames import percent_column
+from k8slab.analysis.runtime import node_load
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
@@ -64,7 +65,7 @@ class ClusterReporter(Reporter):
         waits = {"mean": wait_s.mean(), **{f"p{q}": np.percentile(wait_s, q) for q in (50, 95, 99)}}
         metrics |= {f"pending_{name}": (float(value), "s") for name, value in {**waits, "max": wait_s.max()}.items()}
         edges = np.array([0, max(run.until_ns, 1)])
-        metrics["running_mean"] = (float(history.running.means(edges)[0]), "pods")
+        metrics["running_mean"] = (float(node_load.running(world, history).means(edges)[0]), "pods")
         metrics["waiting_mean"] = (float(history.pending.means(edges)[0]), "pods")
         metrics["nodes_ready_mean"] = (float(history.ready_nodes.means(edges)[0]), "nodes")
         metrics["pods_requeued"] = (int(history.evictions.sum()), "count")
@@ -85,7 +86,7 @@ class ClusterReporter(Reporter):
         else:
             text = (
                 "Pod requests and usage, as a share of the allocatable capacity of the nodes that are ready and not "
-                "cordoned. Pods on the other nodes count too, so the share can exceed 100 %."
+                "cordoned. Pods on the other nodes do not count, and those on a machine that is down use nothing."
             )
             sections.append(Section("Utilization", text, {"Utilization over time": partial(utilization, run)}))
         if run.metrics["pending_max"][0] > 0:
@@ -187,7 +188,7 @@ def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.Da
     frame: dict[str, Any] = {
         "start_ns": edges[:-1],
         "end_ns": edges[1:],
-        "pods_running": history.running.means(edges),
+        "pods_running": node_load.running(world, history).means(edges),
         "pods_pending": history.pending.means(edges),
         "nodes_ready": history.ready_nodes.means(edges),
     }
@@ -195,21 +196,10 @@ def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.Da
         row = state.schema.index(resource)
         if resource != PODS:
             capacity = history.usable(row).means(edges)
-            requested = history.requested(row).means(edges)
+            requested = node_load.requested(history, row).means(edges)
             frame[percent_column(resource, "requested")] = _percent(requested, capacity)
-            frame[percent_column(resource, "used")] = _percent(_used(world, history, row, edges), capacity)
+            frame[percent_column(resource, "used")] = _percent(node_load.used(world, history, row, edges), capacity)
     return pd.DataFrame(frame)
-
-
-def _used(world: World, history: History, resource: int, edges: Ints) -> npt.NDArray[np.float64]:
-    """Return float64[B], the mean usage per bin. The shared CPU loads of deployments are sampled at bin centers."""
-    used = history.bound_total(world.usage.steady(resource)).means(edges)
-    if world.state.schema.names[resource] == CPU:
-        centers = (edges[:-1] + edges[1:]) // 2
-        for owner, load in world.usage.loads_by_owner.items():
-            served = history.pods_of(owner).value_at(centers) > 0
-            used += np.where(served, load.at(centers), 0)
-    return used
 
 
 def node_usage_frame(world: World, history: History, step_ns: int) -> pd.DataFrame:
@@ -231,8 +221,8 @@ def node_usage_frame(world: World, history: History, step_ns: int) -> pd.DataFra
         if resource == PODS:
             continue
         requested = node_integrals(*history.request_changes(row), edges, state.node_count)
-        at_ns, nodes, pods, sign = history.bindings()
-        used = node_integrals(at_ns, nodes, sign * world.usage.steady(row)[pods], edges, state.node_count)
+        steady = node_load.bound(history, world.usage.steady(row)).outside(node_load.downtimes(world))
+        used = node_integrals(*steady, edges, state.node_count)
         if resource == CPU:
             _add_shared_loads(used, world, history, edges)
         frame[column] = state.allocatable[row][node]
@@ -243,19 +233,20 @@ def node_usage_frame(world: World, history: History, step_ns: int) -> pd.DataFra
 
 
 def _add_shared_loads(used: Floats, world: World, history: History, edges: Ints) -> None:
-    """Add each Deployment's load, which its bound pods share equally, to the integrals float64[N, B]."""
+    """Add each Deployment's load, which its running pods share equally, to the integrals float64[N, B]."""
     at_ns, nodes, pods, sign = history.bindings()
     samples = np.union1d(edges, np.linspace(0, history.until_ns, _LOAD_SAMPLES).astype(np.int64))
-    owners = world.state.pod_owner[pods]
+    owners, downtimes = world.state.pod_owner[pods], node_load.downtimes(world)
     for owner, load in world.usage.loads_by_owner.items():
-        own = np.flatnonzero(owners == owner)
-        grid = np.union1d(samples, at_ns[own])
-        replicas = np.maximum(history.pods_of(owner).value_at(grid[:-1]), 1)
+        is_own = owners == owner
+        own = node_load.NodeChanges(at_ns[is_own], nodes[is_own], sign[is_own]).outside(downtimes)
+        grid = np.union1d(samples, own.at_ns)
+        replicas = np.maximum(own.total().value_at(grid[:-1]), 1)
         # On a time axis that counts the CPU time of one replica, each pod has a constant usage of 1.
         cpu_time = np.append(0, np.cumsum(load.at((grid[:-1] + grid[1:]) // 2) / replicas * np.diff(grid)))
-        hosts, host = np.unique(nodes[own], return_inverse=True)
-        at, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (at_ns[own], edges))
-        used[hosts] += node_integrals(at, host, sign[own], bounds, len(hosts))
+        hosts, host = np.unique(own.node, return_inverse=True)
+        at, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (own.at_ns, edges))
+        used[hosts] += node_integrals(at, host, own.change, bounds, len(hosts))
 
 
 def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:

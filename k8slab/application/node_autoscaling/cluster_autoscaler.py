@@ -15,7 +15,7 @@ import numpy as np
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.cluster_snapshot import ClusterSnapshot, PendingPlacement
-from k8slab.application.node_autoscaling.decision_log import Backoff, DecisionLog
+from k8slab.application.node_autoscaling.decision_log import Backoff, Cooldown, DecisionLog, Trigger
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_deletion import DeletionTimes, NodeDeletion
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
@@ -146,6 +146,7 @@ class ClusterAutoscaler:
             config.rules,
             totals,
             self._deletion.deleting_nodes,
+            self.decisions,
         )
         managed = np.flatnonzero(provider.group_of() >= 0).tolist()
         self._tainter = SoftTainter(state, config.soft_taint_count if config.scale_down else 0, managed)
@@ -340,7 +341,7 @@ class ClusterAutoscaler:
         if not plan.increases:
             return
         self._is_unneeded_current = False  # A group may now be above its minimum.
-        self._start_cooldown(self._config.delay_after_add_ns, now_ns)
+        self._start_cooldown(Trigger.SCALE_UP, self._config.delay_after_add_ns, now_ns)
         pods = len(plan.helped)
         reason = f"{counted(pods, 'waiting pod')}; the best of {counted(plan.options, 'group')}"
         if len(plan.increases) > 1:
@@ -386,7 +387,7 @@ class ClusterAutoscaler:
                     self._deletion.begin(node, reason, now_ns, drained=drained)
                     action = "scale-down" if drained else "scale-down-empty"
                     self._record(action, group.group, 1, 0, reason, now_ns, node)
-                    self._start_cooldown(self._config.delay_after_delete_ns, now_ns)
+                    self._start_cooldown(Trigger.DELETION, self._config.delay_after_delete_ns, now_ns)
 
     def _finish_deletions(self, now_ns: int) -> None:
         for ended in self._deletion.proceed(now_ns):
@@ -395,10 +396,12 @@ class ClusterAutoscaler:
                 self._record("removed", group, 1, 0, ended.reason, now_ns, ended.node)
             else:
                 self._record("scale-down-failed", group, 1, 0, "pods remain on the node", now_ns, ended.node)
-                self._start_cooldown(self._config.delay_after_failure_ns, now_ns)
+                self._start_cooldown(Trigger.FAILED_DELETION, self._config.delay_after_failure_ns, now_ns)
 
-    def _start_cooldown(self, span_ns: int, now_ns: int) -> None:
+    def _start_cooldown(self, trigger: Trigger, span_ns: int, now_ns: int) -> None:
         """Block scale-down for `span_ns`."""
+        if span_ns:
+            self.decisions.cooldowns.append(Cooldown(trigger, now_ns, now_ns + span_ns))
         self._cooldown_until_ns = max(self._cooldown_until_ns, now_ns + span_ns)
 
     def _record(

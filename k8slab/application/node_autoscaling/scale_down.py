@@ -18,6 +18,7 @@ from k8slab.application.node_autoscaling.cluster_snapshot import (
     PendingPlacement,
     Reservations,
 )
+from k8slab.application.node_autoscaling.decision_log import DecisionLog, FailedDrains, Unneeded
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import ManagedGroup, NodeProviderPort
 from k8slab.application.node_autoscaling.resource_totals import ResourceTotals
@@ -85,7 +86,9 @@ class ScaleDownPlanner:
         rules: ScaleDownRules,
         totals: ResourceTotals,
         deleting_nodes: Callable[[], list[int]],
+        decisions: DecisionLog,
     ) -> None:
+        self._decisions = decisions
         self._state = state
         self._provider = provider
         self._feasibility = feasibility
@@ -181,10 +184,18 @@ class ScaleDownPlanner:
             self._recheck_at_ns = {node: until for node, until in self._recheck_at_ns.items() if until > now_ns}
         candidates = self._candidates(pending.reserved, sizes)
         removable = self._find_removable(candidates, pending, now_ns) if len(candidates) else candidates
+        since_ns = np.minimum(self._since_ns[removable], now_ns)
+        self._log_unneeded(removable, since_ns, now_ns)
         if len(removable) or len(self._unneeded):
-            since_ns = np.minimum(self._since_ns[removable], now_ns)
             self.reset()
             self._unneeded, self._since_ns[removable] = removable, since_ns
+
+    def _log_unneeded(self, nodes: Ints, since_ns: Ints, now_ns: int) -> None:
+        """Log the unneeded nodes if they have changed. New ones come last."""
+        log = self._decisions.unneeded
+        has_new = len(nodes) > 0 and since_ns.item(-1) == now_ns
+        if has_new or len(nodes) != (len(log[-1].nodes) if log else 0):
+            log.append(Unneeded(now_ns, nodes, since_ns))
 
     def next_recheck_ns(self) -> int:
         """Return when the next unremovable node is due for a recheck."""
@@ -247,8 +258,28 @@ class ScaleDownPlanner:
         # An empty node is always removable, and a node with a pod that cannot move never is.
         if np.count_nonzero(statuses > STAYS) < len(rows):
             removable = self._simulate_drains(candidates, offsets, rows, statuses, pending, now_ns)
-        self._recheck_at_ns.update(dict.fromkeys(candidates[~removable].tolist(), now_ns + self._rules.recheck_ns))
+        if not removable.all():
+            self._recheck_at_ns.update(dict.fromkeys(candidates[~removable].tolist(), now_ns + self._rules.recheck_ns))
+            self._log_unremovable(candidates, offsets, rows, statuses, removable, now_ns)
         return np.asarray(candidates[removable])
+
+    def _log_unremovable(
+        self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, removable: Mask, now_ns: int
+    ) -> None:
+        """Log why drains failed. The pods of each removable node use up their budgets for the later candidates."""
+        candidate_of = np.arange(len(candidates)).repeat(np.diff(offsets))
+        is_blocked = np.bincount(candidate_of[statuses > STAYS], minlength=len(candidates)) > 0
+        exhausted: dict[int, str] = {}
+        by_budget = {} if (removable | is_blocked).all() else self._budgets.group_by_budget(rows)
+        for number, places in by_budget.items():
+            moving = np.array(places)[statuses[places] == MOVES]
+            evicted = np.bincount(candidate_of[moving], minlength=len(candidates)) * removable
+            allowed = self._budgets.status(number, now_ns).disruptions_allowed - np.cumsum(evicted)
+            protected = candidate_of[moving[~self._classifier.is_safe_to_evict(rows[moving])]]
+            nodes = candidates[protected[allowed[protected] < 1]]
+            exhausted |= dict.fromkeys(nodes.tolist(), self._budgets.budgets[number].name)
+        failed = FailedDrains(now_ns, candidates[~removable], is_blocked[~removable], exhausted)
+        self._decisions.failed_drains.append(failed)
 
     def _simulate_drains(
         self,

@@ -13,6 +13,7 @@ import numpy as np
 from k8slab.application.runtime.calendar import Rank
 from k8slab.application.runtime.labels import REVISION, WORKLOAD
 from k8slab.application.workloads import rollouts
+from k8slab.application.workloads.conditions import Condition
 from k8slab.application.workloads.create_backoff import CreateBackoff
 from k8slab.application.workloads.daemon_sets import DaemonSets
 from k8slab.application.workloads.deployments import Deployments
@@ -279,10 +280,12 @@ class WorkloadController(WorkloadPods):
         if updated is not rollout:
             self.set_rollout(owner, updated)
         if updated.finished_ns != NEVER:
-            self.emit(owner, "RolloutComplete", f"revision {spec.revision or 1} is available", now_ns)
+            self.emit(owner, Condition.ROLLOUT_COMPLETE, f"revision {spec.revision or 1} is available", now_ns)
             return NEVER
         if updated.deadline_exceeded and not rollout.deadline_exceeded:
-            self.emit(owner, "ProgressDeadlineExceeded", f"revision {spec.revision or 1} makes no progress", now_ns)
+            self.emit(owner, Condition.DEADLINE_EXCEEDED, f"revision {spec.revision or 1} makes no progress", now_ns)
+        if rollout.deadline_exceeded and not updated.deadline_exceeded:
+            self.log_condition(owner, Condition.PROGRESS_RESUMED, f"revision {spec.revision or 1} goes on", now_ns)
         times = np.concatenate([self._state.pod_ready_ns[active], self.available_ns(owner, active)]).tolist()
         if status.state == rollouts.PROGRESSING and not updated.deadline_exceeded:
             times.append(min(updated.progress_ns + spec.strategy.deadline_ns, NEVER))

@@ -12,6 +12,7 @@ import numpy as np
 
 from k8slab.application.admission.controller import AdmissionController, AdmissionResult
 from k8slab.application.runtime.labels import REVISION
+from k8slab.application.workloads.conditions import Condition, ConditionChange
 from k8slab.application.workloads.imported import ImportedSpec
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.application.workloads.spec import WorkloadSpec
@@ -45,6 +46,8 @@ class WorkloadPods:
     terminate: Callable[[Ints, str, int], None] | None = None
     # The same for the pods that a scale-down deletes.
     terminate_surplus: Callable[[Ints, int], None] | None = None
+    # Set by a simulation, whose explanations read it.
+    condition_log: list[ConditionChange] | None = None
     # Whether admission has rejected a pod since this was last reset.
     _was_rejected = False
     # The pods with lower rows existed before time 0, so those that are ready then are also available.
@@ -244,12 +247,14 @@ class WorkloadPods:
         if verdict.admitted < count:
             self._was_rejected = True
         if verdict.admitted == count:
-            self._rejections.pop(owner, None)
+            if self._rejections.pop(owner, None) is not None:
+                self.log_condition(owner, Condition.CREATE_RESUMED, "admission accepts its pods again", now_ns)
         else:
             earlier = self._rejections.get(owner)
             self._rejections[owner] = verdict
             if earlier is None or earlier.message != verdict.message:
                 self.gate.emit_rejection(verdict.message, now_ns, subject=spec.name)
+                self.log_condition(owner, Condition.FAILED_CREATE, verdict.message, now_ns)
         return verdict.admitted
 
     def apply_defaults(self, owner: int) -> WorkloadSpec:
@@ -364,13 +369,19 @@ class WorkloadPods:
         if not graceful.all():
             self.remove(owner, rows[~graceful])
 
-    def emit(self, owner: int, event: str, detail: str, now_ns: int) -> None:
+    def log_condition(self, owner: int, condition: Condition, detail: str, now_ns: int) -> None:
+        """Add a change to `condition_log`, if there is one."""
+        if self.condition_log is not None:
+            self.condition_log.append(ConditionChange(now_ns, owner, condition, detail))
+
+    def emit(self, owner: int, event: Condition, detail: str, now_ns: int) -> None:
         """Emit an event about a workload."""
+        self.log_condition(owner, event, detail, now_ns)
         self._sink.emit(
             "events",
             time_ns=now_ns,
             controller="workloads",
-            event=event,
+            event=event.value,
             pod_row=-1,
             node_row=-1,
             detail=f"{self._specs[owner].name}: {detail}",

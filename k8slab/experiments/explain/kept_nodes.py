@@ -3,30 +3,42 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
 
 import numpy as np
 
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import Demand, Fit, listed
+from k8slab.analysis.explain.scale_ups import decision_log, node_autoscaler
 from k8slab.application.node_autoscaling import node_deletion
-from k8slab.application.node_autoscaling.running_pods import BLOCK_REASONS, MOVES
+from k8slab.application.node_autoscaling.decision_log import Trigger, Unremovable
+from k8slab.application.node_autoscaling.running_pods import BLOCK_REASONS, MOVES, DrainStatuses
+from k8slab.domain.arrays import Ints
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import SCALE_DOWN_DISABLED
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
+from k8slab.errors import PluginError
 from k8slab.simulation.node_autoscaling.cloud import Cloud, Lease
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
-from k8slab.units import counted, format_duration
+from k8slab.state.past import NotRecorded
+from k8slab.units import counted, format_duration, joined
+
+_TRIGGERS: Final = {
+    Trigger.SCALE_UP: "scale-up",
+    Trigger.DELETION: "removal of a node",
+    Trigger.FAILED_DELETION: "failed scale-down",
+}
 
 
 def why_kept(diagnosis: Diagnosis, node: int, lease: Lease | None, at_ns: int) -> str:
     """Say why a node that exists at a time had not been removed; "" without cluster-autoscaler or Karpenter."""
     run = diagnosis.run
     cloud = run.world.parts.cloud
-    scalers = [item for item in run.simulation.autoscalers if isinstance(item, ClusterAutoscaler | Karpenter)]
-    if cloud is None or not scalers:
+    scaler = node_autoscaler(run)
+    if cloud is None or scaler is None:
         return ""
-    (scaler,) = scalers
     if lease is None:
         return f"It is in no node group of {scaler.name}."
     if isinstance(scaler, Karpenter):
@@ -36,7 +48,7 @@ def why_kept(diagnosis: Diagnosis, node: int, lease: Lease | None, at_ns: int) -
         return f"{scaler.name} had begun to remove it."
     reasons = list(_ScaleDownChecks(diagnosis, scaler, cloud, lease).obstacles(at_ns))
     if not reasons:
-        return f"Why {scaler.name} kept it is unknown; its utilization, pods and group size would allow a removal."
+        return f"Why {scaler.name} kept it is unknown; it recorded no decision about the node."
     return f"{scaler.name} kept it because {'; '.join(reasons)}."
 
 
@@ -51,11 +63,13 @@ def _karpenter_decision(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
 
 
 class _ScaleDownChecks:
-    """cluster-autoscaler's conditions for the removal of one node, on the past state."""
+    """cluster-autoscaler's conditions for the removal of one node, from the past state and from its own decisions."""
 
     def __init__(self, diagnosis: Diagnosis, scaler: ClusterAutoscaler, cloud: Cloud, lease: Lease) -> None:
         self._state = diagnosis.state
         self._filters = diagnosis.filters
+        self._actions = diagnosis.run.frames.node_scaling
+        self._log = decision_log(diagnosis.run)
         self._cloud = cloud
         self._lease = lease
         self._node = lease.node_row
@@ -66,22 +80,40 @@ class _ScaleDownChecks:
         default = rules.gpu_utilization_threshold if group.gpu else rules.utilization_threshold
         self._threshold = default if group.utilization_threshold is None else group.utilization_threshold
         self._unneeded_ns = rules.unneeded_ns if group.unneeded_ns is None else group.unneeded_ns
+        self._unready_ns = rules.unready_ns if group.unready_ns is None else group.unready_ns
 
     def obstacles(self, at_ns: int) -> Iterator[str]:
         """Yield a clause for each condition that fails at a time."""
-        state, node = self._state, self._node
+        state = self._state
         state.seek(at_ns)
-        if not self._config.scale_down or state.node_labels(node).get(SCALE_DOWN_DISABLED) == "true":
-            yield "scale-down was disabled"
-        leases = (item for item in self._cloud.leases if item.group == self._lease.group)
-        if sum(item.launched_ns <= at_ns < item.ended_ns for item in leases) <= self._group.min_size:
-            yield f"group {self._group.name} was at its minimum of {counted(self._group.min_size, 'node')}"
-        is_up = NODE_STATES[state.node_state[node]] in (NodeState.READY, NodeState.CORDONED)
+        is_up = NODE_STATES[state.node_state[self._node]] in (NodeState.READY, NodeState.CORDONED)
+        settings = list(self._settings(at_ns, is_up=is_up))
+        yield from settings
         if is_up and (used := self._utilization()) > self._threshold:
             yield f"its utilization, {100 * used:.0f} %, was above the threshold of {100 * self._threshold:.0f} %"
             return
-        yield from self._pod_obstacles(at_ns)
-        yield from self._timers(at_ns, is_up=is_up)
+        blocked = list(self._blocking_pods(at_ns))
+        yield from blocked
+        if settings:
+            return
+        cooldowns = [item for item in self._log.cooldowns if item.start_ns <= at_ns < item.end_ns]
+        if last := max(cooldowns, key=lambda item: item.end_ns, default=None):
+            yield f"a recent {_TRIGGERS[last.trigger]} blocked scale-down until {format_duration(last.end_ns)}"
+        if not blocked and (decision := self._decision(at_ns, is_up=is_up, is_paused=bool(cooldowns))):
+            yield decision
+
+    def _settings(self, at_ns: int, *, is_up: bool) -> Iterator[str]:
+        """Yield the reasons for which the node is not even examined."""
+        if not self._config.scale_down or self._state.node_labels(self._node).get(SCALE_DOWN_DISABLED) == "true":
+            yield "scale-down was disabled"
+        if not (is_up or self._config.rules.unready_enabled):
+            yield "scale-down of unready nodes was disabled"
+        leases = (item for item in self._cloud.leases if item.group == self._lease.group)
+        if sum(item.launched_ns <= at_ns < item.ended_ns for item in leases) <= self._group.min_size:
+            yield f"group {self._group.name} was at its minimum of {counted(self._group.min_size, 'node')}"
+        actions = self._actions[self._actions["action"].isin(["halt", "resume"]) & (self._actions["time_ns"] <= at_ns)]
+        if len(actions) and actions["action"].iloc[-1] == "halt":
+            yield f"it had halted at {format_duration(actions['time_ns'].iloc[-1])} ({actions['reason'].iloc[-1]})"
 
     def _utilization(self) -> float:
         state, names = self._state, self._state.schema.names
@@ -92,29 +124,84 @@ class _ScaleDownChecks:
         shares = (state.requested[:, self._node] - ignored - expendable) / np.maximum(capacity, 1)
         return float(shares[[is_gpu(name) if self._group.gpu else name in (CPU, MEMORY) for name in names]].max())
 
-    def _pod_obstacles(self, at_ns: int) -> Iterator[str]:
+    def _statuses(self, at_ns: int) -> tuple[Ints, DrainStatuses]:
+        """Move to a time, and return the node's pods with their drain statuses."""
         state = self._state
+        state.seek(at_ns)
         pods = np.flatnonzero((state.pod_node == self._node) & (state.pod_leaving == 0))
         statuses = self._classifier.base_statuses(pods)
         self._classifier.release_old_system_pods(pods, statuses, at_ns)
-        for status, reason in BLOCK_REASONS.items():
-            if names := [*map(state.pod_name, pods[statuses == status].tolist())]:
-                yield f"{listed(names)} cannot be evicted ({reason})"
-        fits = {pod: Fit(self._filters, Demand(np.array([pod]))) for pod in pods[statuses == MOVES].tolist()}
-        stuck = [pod for pod, fit in fits.items() if not np.delete(fit.has_room, self._node).any()]
-        if stuck:
-            yield f"no other node had room for {listed(map(state.pod_name, stuck))}"
+        return pods, statuses
 
-    def _timers(self, at_ns: int, *, is_up: bool) -> Iterator[str]:
-        launches_ns = [item.launched_ns for item in self._cloud.leases if 0 < item.launched_ns <= at_ns]
-        if launches_ns and at_ns < (end_ns := max(launches_ns) + self._config.delay_after_add_ns):
-            yield f"a recent scale-up blocked scale-down until {format_duration(end_ns)}"
-        if not is_up:
-            return
-        since_ns, span = at_ns - self._unneeded_ns, format_duration(self._unneeded_ns)
-        if since_ns < self._lease.joined_ns:
-            yield f"a node must be unneeded for {span}, and it had not existed for so long"
-            return
-        self._state.seek(since_ns)
+    def _blocking_pods(self, at_ns: int) -> Iterator[str]:
+        pods, statuses = self._statuses(at_ns)
+        for status, reason in BLOCK_REASONS.items():
+            if names := [*map(self._state.pod_name, pods[statuses == status].tolist())]:
+                yield f"{listed(names)} cannot be evicted ({reason})"
+
+    def _decision(self, at_ns: int, *, is_up: bool, is_paused: bool) -> str:
+        """Describe what the latest scans had found; "" if only a pause held the node, or if nothing is known."""
+        scan_ns = at_ns // self._config.scan_ns * self._config.scan_ns
+        since_ns = self._log.unneeded_since_ns(self._node, at_ns)
+        if since_ns is not None:
+            wait_ns = self._unneeded_ns if is_up else self._unready_ns
+            if wait_ns and scan_ns <= since_ns + wait_ns:
+                since = format_duration(since_ns)
+                return f"a node must be unneeded for {format_duration(wait_ns)}, and it had been only since {since}"
+            return "" if is_paused else self._why_overdue(scan_ns)
+        failed = self._log.latest_unremovable(self._node, at_ns)
+        if failed is not None and scan_ns < (recheck_ns := failed.at_ns + max(self._config.rules.recheck_ns, 1)):
+            return (
+                f"{self._why_unremovable(failed)} when it was examined at {format_duration(failed.at_ns)}, and it "
+                f"would not be examined again before {format_duration(recheck_ns)}"
+            )
+        return self._why_no_candidate(scan_ns)
+
+    def _why_overdue(self, scan_ns: int) -> str:
+        """Say why a scan did not remove a node that had been unneeded for long enough."""
+        state = self._state
+        if any(item.start_ns <= scan_ns < item.end_ns for item in self._log.cooldowns):
+            return "its removal was due at the next scan"
+        if any(node_deletion.TAINT in state.node_taints(node) for node in np.flatnonzero(state.node_alive).tolist()):
+            return "it was unneeded, but had to wait for the removal of other nodes"
+        if self._group.all_or_nothing:
+            return f"it was unneeded, but the nodes of group {self._group.name} are only removed together"
+        if totals := [item.resource for item in self._config.limits.resources if item.minimum]:
+            return f"it was unneeded, but the cluster would have fallen below its minimum total of {joined(totals)}"
+        state.seek(scan_ns)
+        return "new pending pods had postponed all scale-downs" if len(state.pending_rows()) else ""
+
+    def _why_unremovable(self, failed: Unremovable) -> str:
+        if failed.is_blocked:
+            return "it had a pod that could not be evicted"
+        if failed.budget:
+            return f"disruption budget {failed.budget} allowed no further eviction of its pods"
+        pods, statuses = self._statuses(failed.at_ns)
+        for pod in pods[statuses == MOVES].tolist():
+            with suppress(NotRecorded, PluginError):
+                if obstacle := self._why_stuck(pod):
+                    return obstacle
+        return "the other nodes had no room for all of its pods, beside the pending pods and those of unneeded nodes,"
+
+    def _why_stuck(self, pod: int) -> str:
+        """Say why no other node could take a pod, even if no other pod moved; "" if one could."""
+        fit, name = Fit(self._filters, Demand(np.array([pod])), drained=self._node), self._state.pod_name(pod)
+        if fit.fits:
+            return ""
+        if fit.has_room.any():
+            filters = [key for key, nodes in fit.constraint_rejections().items() if (nodes & fit.has_room).any()]
+            return f"{joined(filters or ['the GPU filter'])} rejected the other nodes with room for {name}"
+        if exclusions := fit.exclusions(fit.with_room(fit.free, self._filters.available())):
+            return f"{exclusions[0].plugin} rejected the other nodes with room for {name}"
+        return f"no other node had room for {name}"
+
+    def _why_no_candidate(self, scan_ns: int) -> str:
+        if scan_ns < max(self._lease.joined_ns, 1):
+            return "no scan had examined it yet"
+        self._state.seek(scan_ns)
         if self._utilization() > self._threshold:
-            yield f"a node must be unneeded for {span}, and {span} earlier its utilization was above the threshold"
+            return f"at the last scan, at {format_duration(scan_ns)}, its utilization was above the threshold"
+        self._state.seek(scan_ns - 1)
+        if len(self._state.pending_rows()):
+            return "the pending pods that it planned for the node raised its utilization above the threshold"
+        return ""

@@ -16,6 +16,7 @@ from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScale
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.pod_autoscaling.horizontal.values import HorizontalPodAutoscaler
 from k8slab.experiments.explain.result import Event, RunExplanation, history_frame
+from k8slab.experiments.explain.workload_troubles import Troubles, condition_changes
 from k8slab.units import counted, format_duration
 
 _LIMITS: Final = {
@@ -27,14 +28,19 @@ _LIMITS: Final = {
 
 
 def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> RunExplanation:
-    """Explain the latest scaling decision before a time, or else the one that set the most replicas."""
+    """Say what is wrong, and explain the latest scaling decision, or else the one that set the most replicas."""
     run = diagnosis.run
     name = run.world.workloads.names[owner]
     scaling = run.frames.scaling[run.frames.scaling["workload"] == name]
     rescales = scaling[scaling["desired"] != scaling["replicas"]]
     when_ns = run.until_ns if at_ns is None else at_ns
     when = "the end of the run" if at_ns is None else format_duration(at_ns)
-    answer = f"At {when}, {_status(diagnosis, owner, when_ns, rescales)}"
+    desired = _desired(diagnosis, owner, when_ns, rescales)
+    predicates = [
+        *Troubles(diagnosis, owner, when_ns, desired).predicates(),
+        _status(diagnosis, owner, when_ns, desired),
+    ]
+    answer = f"At {when}, {run.world.workloads.spec(owner).kind} {name} {'. It '.join(predicates)}."
     if at_ns is None and len(rescales):
         low, high = (function(rescales[["replicas", "desired"]].to_numpy()) for function in (np.min, np.max))
         answer += f" It was rescaled {counted(len(rescales), 'time')}, between {low:,} and {high:,} replicas."
@@ -43,34 +49,50 @@ def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> Run
         shown = scaling[scaling["time_ns"] <= when_ns].tail(1)
     details = []
     for row in shown.to_dict("records"):
-        answer += f" At {format_duration(row['time_ns'])}, its autoscaler {_change(row)}."
-        details.append(_arithmetic(diagnosis, row))
+        writer = _other_writers(diagnosis, shown).get(row["autoscaler"])
+        answer += f" At {format_duration(row['time_ns'])}, {writer or 'its autoscaler'} {_change(row)}."
+        if not writer:
+            details.append(_arithmetic(diagnosis, row))
     details += _latest_sample(diagnosis, name, when_ns)
     details += _waiting(diagnosis, owner, at_ns)
-    return RunExplanation("workload", name, answer, tuple(details), history_frame(_events(diagnosis, name, scaling)))
+    return RunExplanation("workload", name, answer, tuple(details), history_frame(_events(diagnosis, owner, scaling)))
 
 
-def _status(diagnosis: Diagnosis, owner: int, at_ns: int, rescales: pd.DataFrame) -> str:
-    """Count a workload's pods at a time, and name those that could not run or terminate."""
-    run, state = diagnosis.run, diagnosis.state
-    spec, simulation = run.world.workloads.spec(owner), run.simulation
+def _desired(diagnosis: Diagnosis, owner: int, at_ns: int, rescales: pd.DataFrame) -> int | None:
+    """Return the replicas of a Deployment or StatefulSet at a time."""
+    workloads = diagnosis.run.world.workloads
+    if workloads.spec(owner).kind not in ("Deployment", "StatefulSet"):
+        return None
+    later = rescales.loc[rescales["time_ns"] > at_ns, "replicas"]
+    return int(later.iloc[0]) if len(later) else workloads.desired(owner)
+
+
+def _status(diagnosis: Diagnosis, owner: int, at_ns: int, desired: int | None) -> str:
+    """Count a workload's pods at a time, and name those that could not terminate. The text has no subject or stop."""
+    state = diagnosis.state
     state.seek(at_ns)
     pods = np.flatnonzero(state.pod_owner == owner)
     bound = pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)]
-    text = f"{spec.kind} {spec.name} had {counted(len(bound), 'pod')} on nodes"
+    text = f"had {counted(len(bound), 'pod')} on nodes"
     if pending := np.count_nonzero(state.is_pending(pods)):
         text += f" and {pending:,} pending"
-    # Only autoscalers record their changes of the replicas.
-    has_other_writers = run.world.parts.updater is not None or simulation.controllers or simulation.manual_actions
-    if spec.kind in ("Deployment", "StatefulSet") and not has_other_writers:
-        later = rescales.loc[rescales["time_ns"] > at_ns, "replicas"]
-        text += f", of {later.iloc[0] if len(later) else run.world.workloads.desired(owner):,} desired"
+    if desired is not None:
+        text += f", of {desired:,} desired"
     stuck = np.intersect1d(diagnosis.filters.stuck_pods(), pods)
     if not len(stuck):
-        return f"{text}."
+        return text
     names = listed(f"{state.pod_name(pod)} on {state.node_name(state.pod_node.item(pod))}" for pod in stuck.tolist())
-    rule = " A StatefulSet replaces a pod only once it is gone." if spec.kind == "StatefulSet" else ""
-    return f"{text}. Still terminating on a node that was down or cordoned: {names}.{rule}"
+    is_ordered = diagnosis.run.world.workloads.spec(owner).kind == "StatefulSet"
+    rule = ". A StatefulSet replaces a pod only once it is gone" if is_ordered else ""
+    return f"{text}. Still terminating on a node that was down or cordoned: {names}{rule}"
+
+
+def _other_writers(diagnosis: Diagnosis, scaling: pd.DataFrame) -> dict[str, str]:
+    """Describe by name the sources of some rows of `frames.scaling` that are not HPAs or threshold autoscalers."""
+    world = diagnosis.run.world
+    names = set(scaling["autoscaler"]) - set(diagnosis.run.frames.autoscaling["autoscaler"].unique())
+    writers = {name: f"controller {name}" if name in world.controllers else "a manual action" for name in names}
+    return writers if world.parts.updater is None else writers | {world.parts.updater.name: "a WorkloadUpdate"}
 
 
 def _change(row: dict[Any, Any]) -> str:
@@ -167,9 +189,13 @@ def _waiting(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> list[str]:
     ]
 
 
-def _events(diagnosis: Diagnosis, name: str, scaling: pd.DataFrame) -> Iterator[Event]:
-    frames = diagnosis.run.frames
+def _events(diagnosis: Diagnosis, owner: int, scaling: pd.DataFrame) -> Iterator[Event]:
+    frames, name = diagnosis.run.frames, diagnosis.run.world.workloads.names[owner]
+    writers = _other_writers(diagnosis, scaling)
     for row in scaling.to_dict("records"):
+        if writer := writers.get(row["autoscaler"]):
+            yield row["time_ns"], f"{writer} {_change(row)}"
+            continue
         used = "" if math.isnan(row["utilization_percent"]) else f"{row['metric']} {row['utilization_percent']:g} %, "
         yield (
             row["time_ns"],
@@ -183,6 +209,5 @@ def _events(diagnosis: Diagnosis, name: str, scaling: pd.DataFrame) -> Iterator[
     sized = frames.right_sizing[frames.right_sizing["workload"] == name]
     for row in sized.to_dict("records"):
         yield row["time_ns"], f"{row['autoscaler']} chose to {row['action']} {row['pod']}"
-    events = frames.events[frames.events["detail"].map(lambda detail: detail.startswith(f"{name}: ")).astype(bool)]
-    for row in events.to_dict("records"):
-        yield row["time_ns"], f"{row['controller']} reported {row['event']}: {row['detail']}"
+    for change in condition_changes(diagnosis, owner):
+        yield change.time_ns, f"{change.condition}: {change.detail}"

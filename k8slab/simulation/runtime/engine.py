@@ -89,6 +89,7 @@ def new_world(
     kubelets = Kubelets(state)
     initializer = _PodInitializer(streams, kubelets)
     workloads = WorkloadController(state, sink, on_create=initializer)
+    workloads.condition_log = []
     initializer.workloads = workloads
     workloads.daemon_sets.node_filter = partial(_admits_daemon, policy, state)
     initializer.usage = usage = PodUsage(state, workloads)

@@ -182,11 +182,6 @@ class History:
         """The number of bound pods."""
         return self._steps(*self._binding_transitions())
 
-    def requested(self, resource: int) -> StepFunction:
-        """Return the bound pods' total request for a resource, excluding usage not attributed to a pod."""
-        at_ns, _, change = self.request_changes(resource)
-        return StepFunction(at_ns, change)
-
     def pods_of(self, owner: int) -> StepFunction:
         """Return the number of bound pods of a workload."""
         at, change, owners = self._owned
@@ -201,11 +196,6 @@ class History:
         owners = self.state.pod_owner[self._pod[chosen]]
         chosen, owners = chosen[owners >= 0], owners[owners >= 0]
         return self._time[chosen], np.where(up[chosen], 1, -1), owners
-
-    def bound_total(self, weight: npt.NDArray[Any]) -> StepFunction:
-        """Return the sum of a per-pod weight, shape [P], over the bound pods."""
-        at_ns, _, pod, sign = self.bindings()
-        return StepFunction(at_ns, sign * weight[pod])
 
     @cached_property
     def ready_nodes(self) -> StepFunction:

@@ -227,10 +227,19 @@ def test_node_usage_adds_up_to_the_cluster_under_autoscalers_and_faults():
     assert present_s.to_dict() == pytest.approx((nodes["ended_s"] - nodes["joined_s"]).to_dict())
     edges = np.arange(337) * 60 * 10**9
     capacity = run.history.usable(run.world.state.schema.index("cpu")).means(edges)
+    # The shares of the cluster leave out the nodes that are not ready.
+    outages = run.history.outages
+    is_whole = ~((outages.start_ns < edges[1:, None]) & (edges[:-1, None] < outages.end_ns)).any(axis=1)
+    down = run.frames.faults
+    is_whole &= ~((down["start_ns"].to_numpy() < edges[1:, None]) & (edges[:-1, None] < down["end_ns"].to_numpy())).any(
+        1
+    )
+    assert 200 < is_whole.sum() < 336
     for column, tolerance in (("cpu_requested_percent", 1e-9), ("cpu_used_percent", 0.01)):
         total = (usage[column] * usage["cpu_milli"] * usage["present_s"] / 60).groupby(usage["start_s"]).sum()
         expected = (run.frames.utilization[column] * capacity).to_numpy()
-        assert total.to_numpy()[capacity > 0] == pytest.approx(expected[capacity > 0], rel=tolerance)
+        assert total.to_numpy()[is_whole] == pytest.approx(expected[is_whole], rel=tolerance)
+        assert not (expected > total.to_numpy() * (1 + tolerance)).any()
 
 
 class Warner(Reporter):

@@ -60,7 +60,8 @@ def test_group_size_counts_nodes_from_their_launch_to_their_end(grown, at_s, is_
 
 
 def test_empty_node_waits_for_the_unneeded_time(grown):
-    assert reason(grown, 1, 200) == f"{KEPT}{TIMER}1m earlier its utilization was above the threshold."
+    assert {reason(grown, 1, at_s) for at_s in (200, 269)} == {f"{KEPT}{TIMER}it had been only since 3m 20s."}
+    assert reason(grown, 1, 270) == "cluster-autoscaler had begun to remove it."
 
 
 def test_booting_node_is_the_cause_from_its_launch(grown):
@@ -68,13 +69,12 @@ def test_booting_node_is_the_cause_from_its_launch(grown):
     assert grown.explain("b", 99).details[1].endswith(" joined.")
 
 
-def test_recent_scale_up_and_a_young_node_delay_the_removal():
+def test_recent_scale_up_delays_the_removal():
     run = autoscaled(pods(name=list("ab"), cpu=[3, 2], duration_s=9000), 200, {"initial": 1, "max_size": 2})
     # A utilization of exactly 50 % is not above the threshold.
     bare = f"{KEPT}b cannot be evicted (NotReplicated)"
     recent = "a recent scale-up blocked scale-down until 3m 10s"
-    assert reason(run, 1, 159) == f"{bare}; {recent}; {TIMER}it had not existed for so long."
-    assert reason(run, 1, 160) == f"{bare}; {recent}."
+    assert reason(run, 1, 189) == f"{bare}; {recent}."
     assert reason(run, 1, 190) == f"{bare}."
 
 
@@ -90,7 +90,7 @@ def test_group_has_its_own_threshold_and_scale_down_can_be_disabled():
     run = autoscaled(pods(name=["a"], cpu=1), 20, group, scale_down=False)
     assert {reason(run, node, 20) for node in (0, 1)} == {
         f"{KEPT}scale-down was disabled; its utilization, 25 %, was above the threshold of 20 %.",
-        f"{KEPT}scale-down was disabled; {TIMER}it had not existed for so long.",
+        f"{KEPT}scale-down was disabled.",
     }
 
 
@@ -121,9 +121,11 @@ def test_utilization_can_leave_out_daemon_set_pods():
 
 def test_one_node_with_room_suffices_for_a_replica():
     workloads = [sim.Deployment("large", {"cpu": 4}, replicas=1), sim.Deployment("web", {"cpu": 1}, replicas=1)]
-    run = autoscaled(workloads, 5, {"initial": 3, "max_size": 3})
-    assert [TIMER in reason(run, node, 5) for node in range(3)].count(True) == 2
-    assert not any("no other node" in reason(run, node, 5) for node in range(3))
+    run = autoscaled(workloads, 20, {"initial": 3, "max_size": 3})
+    assert reason(run, 2, 9) == f"{KEPT}no scan had examined it yet."
+    # The small replica would move to the empty node, and have no place if that went too.
+    assert reason(run, 0, 10) == f"{KEPT}{TIMER}it had been only since 10s."
+    assert reason(run, 2, 10).startswith(f"{KEPT}the other nodes had no room for all of its pods")
 
 
 def test_expendable_pod_does_not_count_for_the_utilization():

@@ -103,7 +103,12 @@ def test_waits_of_the_pods_of_a_workload():
     assert not any("waited" in text for text in run.explain("web", 9).details)
     later = run.explain("web", 30)
     assert later.details[-1] == f"The pods that were pending then waited 1m 30s {longest}"
-    assert later.answer.startswith("At 30s, Deployment web had 1 pod on nodes and 1 pending.")
+    assert later.answer == (
+        f"At 30s, Deployment web had 1 pending pod. {last} was waiting because the cluster was full: the matching "
+        "nodes could not hold the waiting pods, however they were packed. It had 1 pod on nodes and 1 pending, of 2 "
+        "desired. At 10s, a WorkloadUpdate scaled it from 0 to 2 replicas."
+    )
+    assert later.history.to_numpy().tolist() == [[10, "a WorkloadUpdate scaled it from 0 to 2 replicas"]]
 
 
 def test_terminating_replica_is_not_counted():

@@ -1,0 +1,121 @@
+"""The requests and usage that count against the ready nodes.
+
+A share of the ready nodes leaves out the pods on all other nodes. A pod on a machine that is down uses nothing, even
+before the control plane notices the outage.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.resources import CPU
+from k8slab.simulation.runtime.history import Outages, StepFunction
+from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.history import History
+    from k8slab.simulation.runtime.world import World
+
+
+class NodeChanges(NamedTuple):
+    """The K changes of one step function per node, in order of time."""
+
+    at_ns: Ints
+    node: Ints
+    change: npt.NDArray[Any]
+
+    def total(self) -> StepFunction:
+        """Return the sum over all nodes."""
+        return StepFunction(self.at_ns, self.change)
+
+    def outside(self, *outages: Outages) -> NodeChanges:
+        """Return the same functions, but with the value 0 during the outages of their nodes. These may overlap."""
+        node, start_ns, end_ns = map(np.concatenate, zip(*outages, strict=True))
+        is_affected = np.isin(self.node, node)
+        if not is_affected.any():
+            return self
+        own = self._take(is_affected)
+        ends = end_ns < NEVER
+        toggles = np.concatenate([np.zeros_like(own.at_ns), np.ones_like(start_ns), -np.ones_like(end_ns[ends])])
+        merged = NodeChanges(
+            np.concatenate([own.at_ns, start_ns, end_ns[ends]]),
+            np.concatenate([own.node, node, node[ends]]),
+            np.concatenate([own.change, np.zeros(len(toggles) - len(own.change), dtype=own.change.dtype)]),
+        )
+        order = np.lexsort((merged.at_ns, merged.node))
+        merged = merged._take(order)
+        first = merged.node.searchsorted(merged.node)
+        level = _sums_since(merged.change, first) * (_sums_since(toggles[order], first) == 0)
+        previous = np.where(first == np.arange(len(first)), 0, np.roll(level, 1))
+        columns = zip(self._take(~is_affected), merged._replace(change=level - previous), strict=True)
+        result = NodeChanges(*map(np.concatenate, columns))
+        return result._take(result.at_ns.argsort(kind="stable"))
+
+    def _take(self, chosen: npt.NDArray[Any]) -> NodeChanges:
+        return NodeChanges(*(column[chosen] for column in self))
+
+
+def _sums_since(values: npt.NDArray[Any], first: Ints) -> npt.NDArray[Any]:
+    """Return the sum of `values[first[k] : k + 1]` for each k."""
+    sums = np.cumsum(values)
+    return np.asarray(sums - (sums - values)[first])
+
+
+def downtimes(world: World) -> Outages:
+    """Return the intervals in which machines were down, whether or not that was detected."""
+    if world.parts.node_faults is None:
+        return Outages(*np.zeros((3, 0), dtype=np.int64))
+    return Outages(*world.parts.node_faults.down)
+
+
+def bound(history: History, weight: npt.NDArray[Any]) -> NodeChanges:
+    """Return the sum of a per-pod weight, shape [P], over the pods on each node."""
+    at_ns, node, pod, sign = history.bindings()
+    return NodeChanges(at_ns, node, sign * weight[pod])
+
+
+def running(world: World, history: History) -> StepFunction:
+    """Return the number of pods on machines that are up."""
+    at_ns, node, _, sign = history.bindings()
+    return NodeChanges(at_ns, node, sign).outside(downtimes(world)).total()
+
+
+def requested(history: History, resource: int) -> StepFunction:
+    """Return the requests of the pods on the nodes that are ready and not cordoned."""
+    return NodeChanges(*history.request_changes(resource)).outside(history.outages).total()
+
+
+def used(world: World, history: History, resource: int, edges: Ints) -> Floats:
+    """Return float64[B], the mean usage per bin on those nodes. Shared CPU loads are sampled at bin centers."""
+    left_out = history.outages, downtimes(world)
+    means = bound(history, world.usage.steady(resource)).outside(*left_out).total().means(edges)
+    if world.state.schema.names[resource] == CPU and world.usage.loads_by_owner:
+        centers = (edges[:-1] + edges[1:]) // 2
+        ready = ready_intervals(world) if any(len(outages.node) for outages in left_out) else None
+        for owner, load in world.usage.loads_by_owner.items():
+            if ready is None:
+                share = np.where(history.pods_of(owner).value_at(centers) > 0, 1.0, 0.0)
+            else:
+                share = _share_of_load(history, world.state.pod_owner == owner, ready, left_out, centers)
+            means += share * load.at(centers)
+    # Rounding can leave a tiny negative rest.
+    return np.asarray(np.maximum(means, 0.0))
+
+
+def _share_of_load(
+    history: History, is_own: npt.NDArray[np.bool_], ready: PodIntervals, left_out: tuple[Outages, ...], at_ns: Ints
+) -> Floats:
+    """Return the part of a workload's load on the nodes that count. Its ready pods share it, or else its bound ones."""
+    own = is_own[ready.pod_rows]
+    times_ns = np.concatenate([ready.start_ns[own], ready.end_ns[own]])
+    changes = NodeChanges(times_ns, np.tile(ready.node_rows[own], 2), np.repeat([1, -1], own.sum()))
+    share = np.zeros(len(at_ns))
+    for pods in (bound(history, is_own), changes._take(times_ns.argsort(kind="stable"))):
+        total = pods.total().value_at(at_ns)
+        np.divide(pods.outside(*left_out).total().value_at(at_ns), total, out=share, where=total > 0)
+    return share

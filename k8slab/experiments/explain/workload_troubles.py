@@ -1,0 +1,137 @@
+"""What is wrong with a workload at one time: rejected pods, an unfinished rollout, unready pods and pending pods."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Any
+
+import numpy as np
+
+from k8slab.analysis.explain.causes import MEANINGS
+from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.fit import listed
+from k8slab.analysis.explain.waits import pod_waits
+from k8slab.analysis.runtime.node_load import downtimes
+from k8slab.application.workloads.conditions import Condition, ConditionChange
+from k8slab.application.workloads.rollouts import HELD
+from k8slab.domain.arrays import Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.simulation.workloads.availability import ready_intervals, serving_intervals
+from k8slab.units import counted, format_duration, joined
+
+
+def condition_changes(diagnosis: Diagnosis, owner: int) -> list[ConditionChange]:
+    """Return the changes in the conditions of a workload, in order of time."""
+    return [change for change in diagnosis.run.world.workloads.condition_log or () if change.owner == owner]
+
+
+class Troubles:
+    """The troubles of one workload at a time.
+
+    desired : its replicas at that time, or None if its kind has no such number
+    """
+
+    def __init__(self, diagnosis: Diagnosis, owner: int, at_ns: int, desired: int | None) -> None:
+        self._diagnosis = diagnosis
+        self._run = diagnosis.run
+        self._state = state = diagnosis.state
+        self._owner = owner
+        self._at_ns = at_ns
+        self._desired = desired
+        self._changes = [change for change in condition_changes(diagnosis, owner) if change.time_ns <= at_ns]
+        state.seek(at_ns)
+        pods = np.flatnonzero(state.pod_owner == owner)
+        self._bound = pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)]
+        self._pending = pods[state.is_pending(pods)]
+
+    def predicates(self) -> list[str]:
+        """Return the predicate of a sentence for each trouble, the root causes first."""
+        rollout = self._unfinished_rollout()
+        found = (
+            self._rejection(has_rollout=rollout is not None),
+            self._rollout(rollout),
+            self._unready(),
+            self._waiting(),
+        )
+        return [text for text in found if text]
+
+    def _in_force(self, condition: Condition, ended_by: Condition) -> ConditionChange | None:
+        changes = [change for change in self._changes if change.condition in (condition, ended_by)]
+        return changes[-1] if changes and changes[-1].condition is condition else None
+
+    def _rejection(self, *, has_rollout: bool) -> str:
+        rejection = self._in_force(Condition.FAILED_CREATE, Condition.CREATE_RESUMED)
+        # After a scale-down, the controller no longer asks for the rejected pods.
+        has_all = self._desired is not None and len(self._bound) + len(self._pending) >= self._desired
+        if rejection is None or (has_all and not has_rollout):
+            return ""
+        return f"could not create pods, because admission rejected them: {rejection.detail.rstrip('.')}"
+
+    def _unfinished_rollout(self) -> dict[Any, Any] | None:
+        rollouts, at_s = self._run.frames.rollouts, self._at_ns / SECOND_NS
+        name = self._run.world.workloads.names[self._owner]
+        begun = rollouts[(rollouts["workload"] == name) & (rollouts["start_s"] <= at_s)].tail(1)
+        return next((row for row in begun.to_dict("records") if not row["end_s"] <= at_s), None)
+
+    def _rollout(self, row: dict[Any, Any] | None) -> str:
+        if row is None:
+            return ""
+        start_ns = round(row["start_s"] * SECOND_NS)
+        rollout = f"rollout of revision {row['revision']}, which began at {format_duration(start_ns)}"
+        exceeded = self._in_force(Condition.DEADLINE_EXCEEDED, Condition.PROGRESS_RESUMED)
+        if exceeded is not None and exceeded.time_ns > start_ns:
+            return f"had a stuck {rollout} and exceeded its progress deadline at {format_duration(exceeded.time_ns)}"
+        # The frame has only the last state of a rollout.
+        if row["state"] == HELD and self._at_ns == self._run.until_ns:
+            return f"had an unfinished {rollout} and is held by a pause, a partition or the OnDelete strategy"
+        return f"had an unfinished {rollout}"
+
+    def _unready(self) -> str:
+        if not len(self._bound):
+            return ""
+        world, at_ns = self._run.world, self._at_ns
+        serving = serving_intervals(world, ready_intervals(world))
+        # Intervals are cut at the end of the run, so its last moment stands for it.
+        moment_ns = min(at_ns, self._run.until_ns - 1)
+        pods = np.setdiff1d(
+            self._bound, serving.pod_rows[(serving.start_ns <= moment_ns) & (moment_ns < serving.end_ns)]
+        )
+        by_reason = defaultdict(list)
+        outages = downtimes(world)
+        down = outages.node[(outages.start_ns <= at_ns) & (at_ns < outages.end_ns)]
+        for pod in pods.tolist():
+            if reason := self._why_unready(pod, down):
+                by_reason[reason].append(self._state.pod_name(pod))
+        if not by_reason:
+            return ""
+        count = counted(sum(map(len, by_reason.values())), "unready pod")
+        if len(by_reason) == 1:
+            ((reason, names),) = by_reason.items()
+            return f"had {count}, {reason} ({listed(names)})"
+        return f"had {count}: " + joined(f"{len(names):,} {key} ({listed(names)})" for key, names in by_reason.items())
+
+    def _why_unready(self, pod: int, down: Ints) -> str:
+        """Return a phrase for a bound pod that did not serve, or "" if it becomes ready at the very end of the run."""
+        state, at_ns = self._state, self._at_ns
+        node, runs_ns = state.pod_node.item(pod), state.pod_runs_ns.item(pod)
+        if node in down:
+            return "on a node that was down"
+        if NODE_STATES[state.node_state[node]] in (NodeState.NOT_READY, NodeState.UNKNOWN):
+            return "on a node that was unreachable or not ready"
+        if runs_ns > at_ns:
+            return "waiting for a restart"
+        if runs_ns + state.pod_startup_ns.item(pod) > at_ns:
+            return "still starting"
+        is_ready_at_end = at_ns == self._run.until_ns and self._run.world.state.pod_ready_ns[pod] <= at_ns
+        return "" if is_ready_at_end else "failing a probe or crashed"
+
+    def _waiting(self) -> str:
+        if not len(self._pending):
+            return ""
+        pod, waits = self._pending.item(0), pod_waits(self._diagnosis)
+        end_ns = int(waits.end_ns[(waits.pod == pod) & (waits.end_ns > self._at_ns)].min(initial=self._run.until_ns))
+        cause = self._diagnosis.find(pod, self._at_ns, end_ns).cause
+        name = self._state.pod_name(pod)
+        which = name if len(self._pending) == 1 else f"The oldest, {name},"
+        return f"had {counted(len(self._pending), 'pending pod')}. {which} was waiting because {MEANINGS[cause]}"
