@@ -54,8 +54,11 @@ class Backlog(NamedTuple):
 
     def up_to(self, amounts: Ints) -> Backlog:
         """Return the own pods, and the others that request at most these amounts, int64[R]."""
-        kept = np.asarray((self.requests <= amounts).all(axis=1))
-        kept[: self.own] = True
+        return self.only(np.asarray((self.requests <= amounts).all(axis=1)))
+
+    def only(self, chosen: Mask) -> Backlog:
+        """Return the own pods, and some of the others."""
+        kept = chosen | (np.arange(len(chosen)) < self.own)
         return self._replace(pods=self.pods[kept], requests=self.requests[kept], duration_ns=self.duration_ns[kept])
 
 

@@ -82,3 +82,9 @@ class Finding(NamedTuple):
     def along_with(self, other: Finding | None) -> Finding:
         """Return this finding with a second obstacle. Without one, it keeps its own."""
         return self if other is None else self._replace(also=other._replace(also=None))
+
+    def for_one(self) -> Finding:
+        """Return the finding for one pod or job. Another order would shorten its wait, although not the total wait."""
+        if self.cause is Cause.FULL and self.also is not None and self.also.cause is Cause.OVERTAKEN:
+            return self.also.along_with(self)
+        return self

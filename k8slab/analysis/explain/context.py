@@ -28,8 +28,8 @@ _NEED_NODES: Final = (*_NEED_CAPACITY, *_OF_AUTOSCALER, Cause.NO_MATCHING_NODE, 
 
 
 def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding:
-    """Like `Diagnosis.find`, with a fuller detail."""
-    finding = diagnosis.find(pod, at_ns, end_ns)
+    """Like `Diagnosis.find` for one pod or job, with a fuller detail."""
+    finding = diagnosis.find(pod, at_ns, end_ns).for_one()
     cause, job = finding.cause, diagnosis.job_of(pod)
     sentences = [finding.detail, second_obstacle(finding)]
     if diagnosis.queue is not None and cause is not Cause.DEPENDENCY and diagnosis.queue.lacks_quota(job):

@@ -279,14 +279,16 @@ class Obstacles:
         return can_share_devices(devices[devices > 0], device_requests(state.schema.names, requests))
 
     def _overtaken(self) -> Finding | None:
-        """Name the later arrivals that were preferred to the pods, if these would fit in their place."""
+        """Name the later arrivals that were preferred to the pods, if these and all older ones would fit instead."""
         state, fit = self._state, self._fit
         overtakers = self._diagnosis.overtakers(fit.demand.pods.item(0), fit.matching)
         if not len(overtakers):
             return None
         free = fit.free.copy()
         np.add.at(free.T, state.pod_node[overtakers], state.pod_request[overtakers])
-        if not len(fit.domains_with_room(free)):
+        arrived_ns = self._diagnosis.run.history.arrived_ns[self._own_backlog.pods]
+        older = self._own_backlog.only(arrived_ns < arrived_ns[0])
+        if not (len(fit.domains_with_room(free)) and older.fits_in(free[:, fit.matching])):
             return None
         pod = fit.demand.pods.item(0)
         is_by_priority = (state.pod_priority[overtakers] > state.pod_priority[pod]).all()

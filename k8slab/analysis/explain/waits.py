@@ -105,15 +105,17 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
     return pd.DataFrame(columns).assign(sampled=sampled)
 
 
-def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame) -> pd.DataFrame:
+def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame, *, for_one: bool = False) -> pd.DataFrame:
     """Return the result of `moments` in order of time, with the fields of each `Finding` apart from its detail.
 
     The columns `cause` and `also` hold the values of causes. `also` is "" without a second obstacle.
+
+    for_one : whether each wait is explained by itself, and not as a part of the total. See `Finding.for_one`
     """
     chosen = chosen.sort_values("at_ns", kind="stable", ignore_index=True)
     questions = list(map(tuple, chosen[["pod", "at_ns", "end_ns"]].to_numpy().tolist()))
     answers = {question: diagnosis.find(*question) for question in dict.fromkeys(questions)}
-    findings = [answers[question] for question in questions]
+    findings = [answers[question].for_one() if for_one else answers[question] for question in questions]
     columns = {
         "cause": [item.cause.value for item in findings],
         "subject": [item.subject for item in findings],
@@ -197,7 +199,7 @@ def longest_frame(diagnosis: Diagnosis, kind: str) -> pd.DataFrame:
     chosen = [moments(diagnosis, waits.take(waits.pod == pod), samples) for pod in pods]
     rows = {}
     if chosen:
-        by_pod = with_causes(diagnosis, pd.concat(chosen)).groupby("pod")
+        by_pod = with_causes(diagnosis, pd.concat(chosen), for_one=True).groupby("pod")
         typical = [typical_moment(checked, totals_frame(checked)["cause"][0]) for _, checked in by_pod]
         for pod, at_ns, end_ns in sorted(typical, key=lambda moment: moment[1]):
             finding = describe(diagnosis, pod, at_ns, end_ns)

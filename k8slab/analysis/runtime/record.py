@@ -344,7 +344,7 @@ class RunRecord(TextFromAnswer):
     def node_usage(self, step: str | float = "1h") -> pd.DataFrame:
         """Return the requests and usage of the pods on each node over time.
 
-        As in ``frames.utilization``, a pod counts for as long as it is bound, even while it starts or its node is down.
+        A pod counts for as long as it is bound, even while it starts. It uses nothing while its machine is down.
 
         Parameters
         ----------

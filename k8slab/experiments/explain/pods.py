@@ -56,7 +56,7 @@ class PodStory:
         self._waits = waits
         spans = diagnosis.spans
         self._stays = spans.take(np.isin(spans.pod, pods) & (spans.node >= 0))
-        self._checked = with_causes(diagnosis, moments(diagnosis, waits, default_samples(diagnosis) // 2))
+        self._checked = with_causes(diagnosis, moments(diagnosis, waits, default_samples(diagnosis) // 2), for_one=True)
 
     def explain(self, at_ns: int | None) -> RunExplanation:
         """Explain the state at a time, or else the waiting as a whole."""
@@ -102,7 +102,7 @@ class PodStory:
         if self._checked["sampled"].any():
             details.append(f"The split by cause is estimated from {len(self._checked):,} moments of the waiting.")
         pod, at_ns, end_ns = typical_moment(self._checked, main)
-        finding = self._diagnosis.find(pod, at_ns, end_ns)
+        finding = self._diagnosis.find(pod, at_ns, end_ns).for_one()
         sentences = [f"{answer}{MEANINGS[main]}."]
         if main in _NEED_DETAIL and finding.detail:
             sentences.append(f"At {format_duration(at_ns)}: {finding.detail}")

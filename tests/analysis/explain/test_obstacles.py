@@ -144,11 +144,22 @@ def test_job_is_overtaken_by_the_order_of_its_queue():
     assert bottlenecks(run(nodes(1), workload, queue="fcfs"), "long") == {"full/cpu": 90}
 
 
-def test_only_the_oldest_pod_of_a_backlog_has_overtaking_as_its_main_cause():
-    workload = pods(name=list("abcd"), cpu=4, priority=[9, 0, 0, 9], arrival_s=[0, 10, 20, 30], duration_s=100)
-    result = run(nodes(1), workload)
+def test_overtaking_counts_in_the_total_only_for_the_oldest_pod_and_needs_room_for_all_older_ones():
+    # From 100 s to 200 s, e holds the room of b and c, but not that of d too.
+    workload = pods(
+        name=list("abcde"),
+        cpu=[4, 2, 2, 2, 4],
+        priority=[9, 0, 0, 0, 9],
+        arrival_s=[0, 10, 20, 25, 30],
+        duration_s=100,
+    )
+    result = run(nodes(1), workload, 200)
     assert bottlenecks(result, "b") == {"overtaken/priority/full": 100, "full/cpu": 90}
-    assert bottlenecks(result, "c") == {"full/cpu": 180, "full/cpu/overtaken": 100}
+    assert bottlenecks(result, "c") == {"full/cpu/overtaken": 100, "full/cpu": 80}
+    assert bottlenecks(result, "d") == {"full/cpu": 175}
+    assert [result.explain(name).cause for name in "bcd"] == ["overtaken", "overtaken", "full"]
+    assert result.explain("c", at=150).cause == "overtaken"
+    assert result.longest_waits()["cause"].tolist()[:3] == ["overtaken", "overtaken", "full"]
 
 
 @pytest.mark.parametrize("settings", [{}, {"queue": k8slab.QueuePolicy(lambda job: -job.cpu, "skip")}])
