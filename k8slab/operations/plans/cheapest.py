@@ -202,7 +202,7 @@ class CheapestNodes:
         model = one_of_each.model
         requested = model.request[model.class_of[pods]].sum(axis=0)
         counted = [row for row in one_of_each.exact if requested[row] and not is_extended(one_of_each.resources[row])]
-        room = one_of_each.room * model.allowed.any(axis=0)[:, None]
+        room = one_of_each.room * np.asarray(model.allowed.any(axis=0))[:, None]
         shares = (room[: len(self._price), counted] / requested[counted]).min(axis=1, initial=1)
         return np.asarray(self._price / np.maximum(shares, TOLERANCE))
 

@@ -68,10 +68,10 @@ class TypeChoice:
         running = [item for item in types if providers.type_name(item) in self._in_use]
         self._runs_burstable = any(map(providers.is_burstable, self._in_use)) or any(item.burstable for item in running)
         self._special_families = {providers.family_of(name) for name in self._in_use if providers.is_special(name)}
-        requested = {name for name, used in zip(pods.schema.names, pods.requests.any(axis=0), strict=True) if used}
+        requested = {pods.schema.names[row] for row in np.flatnonzero(pods.requests.any(axis=0))}
         known = [item for item in types if not self._is_unknown_special(item)]
         nodes = cluster.nodes
-        present = {name for name, has in zip(nodes.schema.names, nodes.allocatable.any(axis=1), strict=True) if has}
+        present = {nodes.schema.names[row] for row in np.flatnonzero(nodes.allocatable.any(axis=1))}
         self._lacking_devices = set(filter(is_extended, requested - present)).difference(
             *map(_offered_resources, known)
         )

@@ -222,8 +222,9 @@ def _with_limits(item: dict[str, Any], instance_type: InstanceType) -> dict[str,
     drivers = []
     for driver in item["spec"].get("drivers") or ():
         limit = _attach_limit(instance_type, driver.get("name", ""))
-        count = (driver.get("allocatable") or {}).get("count", limit)
-        drivers.append(driver if limit is None else {**driver, "allocatable": {"count": min(limit, count)}})
+        count = (driver.get("allocatable") or {}).get("count")
+        is_lower = limit is not None and (count is None or limit < count)
+        drivers.append({**driver, "allocatable": {"count": limit}} if is_lower else driver)
     return {**item, "spec": {**item["spec"], "drivers": drivers}}
 
 

@@ -255,9 +255,9 @@ class NodeDescriptions:
             return Reserved(cpu_milli, memory_bytes + max(0, *self._memory_errors(rule))), Assumption.RESERVED_BY_RULE
         nearest = min(self._samples, key=lambda item: abs(math.log(item.machine.memory_bytes / machine.memory_bytes)))
         # A reservation grows at most in proportion to the machine, and may not shrink with it.
-        cpu_milli = nearest.reserved.cpu_milli * max(machine.cpu_milli / nearest.machine.cpu_milli, 1)
-        memory_bytes = nearest.reserved.memory_bytes * max(machine.memory_bytes / nearest.machine.memory_bytes, 1)
-        return Reserved(math.ceil(cpu_milli), math.ceil(memory_bytes)), Assumption.RESERVED_LIKE_NODES
+        cpu = nearest.reserved.cpu_milli * max(machine.cpu_milli / nearest.machine.cpu_milli, 1)
+        memory = nearest.reserved.memory_bytes * max(machine.memory_bytes / nearest.machine.memory_bytes, 1)
+        return Reserved(math.ceil(cpu), math.ceil(memory)), Assumption.RESERVED_LIKE_NODES
 
     def _reproduces(self, rule: Callable[[Machine], Reserved]) -> bool:
         return all(

@@ -93,3 +93,10 @@ def test_new_workload_is_taken_to_need_linux(labels, expected):
 def test_new_replica_may_use_any_platform_of_its_workload():
     objects = [node("a"), node("b", labels={OS: "windows"}), *running("Deployment", "web", ["a", "b"])]
     assert k8slab.ClusterWhatIf(objects, progress=False).more_replicas("web").findings.empty
+
+
+@pytest.mark.parametrize(("key", "old", "new"), [(OS, "linux", "windows"), (ARCH, "arm64", "amd64")])
+def test_remedy_is_a_selector_if_the_platform_has_room(key, old, new):
+    nodes = [node("a", labels={key: old}), node("b", labels={key: old}), node("c", cpu="64", labels={key: new})]
+    findings = k8slab.ClusterWhatIf([*nodes, *running("Deployment", "web", ["a", "b"])]).drain("a").findings
+    assert findings["remedy"].tolist() == [f"{key}: {old} in its nodeSelector"]

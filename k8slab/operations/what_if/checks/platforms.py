@@ -95,7 +95,7 @@ def findings_of_change(
     def landings() -> Iterator[Landing]:
         landed = [item for item in outcomes if item.outcome in (MOVED, SCHEDULED)]
         rows = np.array([pods[item.replacement or item.pod].row for item in landed], dtype=np.int64)
-        specs = state.pod_specs(rows)
+        specs = state.pod_columns(rows).specs
         for index, item in enumerate(landed):
             yield Landing(item.pod, item.workload, specs[index] or PLAIN, item.to_node)
 

@@ -23,15 +23,17 @@ from k8slab.domain.resources import unit_of
 from k8slab.experiments.progress import ProgressBar
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.components import scales
-from k8slab.operations.what_if.findings.table import OUTAGE, Finding
+from k8slab.operations.what_if.findings.table import OTHER_ARCHITECTURE, OTHER_OS, OUTAGE, Finding
 from k8slab.operations.what_if.new_nodes import add_nodes, models_by_zone
 from k8slab.operations.what_if.outcomes import BLOCKED, PENDING, TERMINATING
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.policies.plugins.base import RejectionKind
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
-from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import ARCH, OS
 from k8slab.units import counted, joined, parse_quantity
 
+_PLATFORM_KEYS: Final = {OTHER_OS: OS, OTHER_ARCHITECTURE: ARCH}
 _BY_SPREAD: Final = (RejectionKind.SKEW, RejectionKind.MISSING_TOPOLOGY_KEY)
 _BY_TAINTS: Final = (RejectionKind.TAINT, RejectionKind.CORDON)
 _SPREAD: Final = "topologySpreadConstraints"
@@ -82,6 +84,7 @@ class RemedySearch:
             partial(self._spread_setting, "nodeTaintsPolicy", "Honor"),
             partial(self._more_nodes, 0.25),  # Most of a pending gang may fit on the present nodes.
             partial(self._more_nodes, 1),
+            self._platform_selector,
             self._higher_quota,
             self._evict_unhealthy_pods,
             self._one_more_replica,
@@ -296,6 +299,19 @@ class RemedySearch:
         if any(scales(scaler, controller) for scaler in scalers):
             return f"a minimum of {replicas} replicas in its autoscaler"
         return f"replicas: {replicas}"
+
+    def _platform_selector(self, finding: Finding) -> Remedy | None:
+        key = _PLATFORM_KEYS.get(finding.finding)
+        controller = self._controller(finding, "Deployment", "StatefulSet", "DaemonSet")
+        if key is None or controller is None:
+            return None
+        nodes = (self._dump.get("Node", pod.spec.text("nodeName")) for pod in self._workloads[finding.workload].pods)
+        values = {node.labels.get(key, PLATFORM_LABELS[key]) for node in nodes if node} or {PLATFORM_LABELS[key]}
+        if len(values) > 1:
+            return None
+        value = values.pop()
+        patch = partial(_patch, controller, {"template": {"spec": {"nodeSelector": {key: value}}}})
+        return Remedy(f"{key}: {value} in its nodeSelector", finding.workload, patch)
 
     def _controller(self, finding: Finding, *kinds: str) -> ApiObject | None:
         workload = self._workloads.get(finding.workload)
