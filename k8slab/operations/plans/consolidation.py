@@ -104,6 +104,7 @@ class Consolidation:
             drain=drain.answer,
             order_dependent=[],
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
+            rejected_harm=drain.last_harm,
             headroom=reserves.headroom,
             survive=reserves.survive,
             stranded=reserves.stranded(end),

@@ -53,12 +53,14 @@ class ConfirmedDrain(NamedTuple):
     rehearsal   : the simulations of the commands
     answer      : the simultaneous drain
     unevaluated : why the drain of more nodes could not be confirmed
+    last_harm   : what the last drain that a simulation rejected would do
     """
 
     nodes: Ints
     rehearsal: Rehearsal | None
     answer: ChangeAnswer | None
     unevaluated: tuple[Notice, ...]
+    last_harm: str = ""
 
     @property
     def notices(self) -> tuple[Notice, ...]:
@@ -109,16 +111,18 @@ class DrainSearch:
         nodes = self._largest_pods_first(np.flatnonzero(closed))
         self._protect_jobs(closed)
         unevaluated: tuple[Notice, ...] = ()
+        last_harm = ""
         failures = 0
         walks = _WALKS
         has_failed = np.zeros_like(closed)
         while True:
             nodes = self._promising(nodes[self._is_optional[nodes]], ceiling, walks)
             if not len(nodes):
-                return ConfirmedDrain(nodes, None, None, unevaluated)
+                return ConfirmedDrain(nodes, None, None, unevaluated, last_harm)
             harms, rehearsal, answer = self._effort.verify(partial(self._simulate, nodes))
             if answer is not None and answer.ok and not harms:
-                return ConfirmedDrain(nodes, rehearsal, answer, unevaluated)
+                return ConfirmedDrain(nodes, rehearsal, answer, unevaluated, last_harm)
+            last_harm = harms[0].text if harms else last_harm
             blame = self._blame(harms, nodes)
             doubts = () if answer is None else tuple(item for item in answer.unevaluated if item.code != _CHANCE)
             if doubts and not unevaluated:

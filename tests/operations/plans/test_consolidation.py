@@ -168,6 +168,7 @@ def test_pod_that_tolerates_the_cordon_does_not_count_as_drained():
     )
     plan = what_if(case).consolidate()
     assert (plan.removed, plan.drainable) == (["a"], [])
+    assert "rejected, because in its simulation default/web-0 returns to a drained node." in plan.text
 
 
 def test_plan_is_not_confirmed_if_a_replacement_cannot_be_evaluated():

@@ -42,6 +42,8 @@ class ConsolidationPlan(Plan):
         The simultaneous drain of `drainable`, unless that is empty.
     order_dependent : list of str
         The nodes of `drainable` that may have to stay in another order. It is empty, because the plan keeps them.
+    rejected_harm : str, default ""
+        What went wrong in the simulation of the last drain that was rejected.
     headroom : float, default 0.0
         The share of CPU and memory that stays free.
     survive : {"node", "zone"}, optional
@@ -60,6 +62,7 @@ class ConsolidationPlan(Plan):
     drain_saving_per_hour: float | None
     drain: ChangeAnswer | None
     order_dependent: list[str]
+    rejected_harm: str = field(default="", kw_only=True)
     headroom: float = field(default=0.0, kw_only=True)
     survive: str | None = field(default=None, kw_only=True)
     stranded: Sequence[str] = field(default=(), kw_only=True)
@@ -140,6 +143,8 @@ class ConsolidationPlan(Plan):
                 f"With chosen destinations for {counted(len(self.moves), 'pod')}, "
                 f"{counted(len(self.removed), 'node')} could go{saving}, but there are no commands for that."
             )
+            if self.rejected_harm:
+                sentences.append(f"Another drain was rejected, because in its simulation {self.rejected_harm}.")
         if self.saving_per_hour is None:
             is_best = self.bound == len(self.removed)
             sentences.append("No plan removes more." if is_best else f"The upper bound for any plan is {self.bound:,}.")
