@@ -127,7 +127,8 @@ class _Experiment:
             return
         removed_percent = self._findings.add(change, candidate.cause, outcome)
         if stronger and removed_percent < _ENOUGH * candidate.share_percent:
-            self._candidates.append(candidate._replace(steps=tuple(stronger)))
+            # It keeps its place, so that the next round does not depend on which run finished first.
+            self._candidates[self._candidates.index(candidate)] = candidate._replace(steps=tuple(stronger))
 
     def findings(self, reason: str) -> RunRemedies:
         """Return the results so far. `reason` says why the other remedies were not tested."""

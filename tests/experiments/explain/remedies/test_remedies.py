@@ -76,6 +76,13 @@ def test_limit_on_runs_names_what_was_not_tested(full):
     assert limited.text.endswith(limited.notices[0])
 
 
+def test_stronger_form_of_a_main_remedy_precedes_a_minor_one():
+    run = k8slab.Simulation(nodes(2), whole_nodes(12), queue="fcfs").run("completion")
+    found = run.remedies(max_runs=3)
+    assert found["remedy"].tolist() == ["2 more nodes", "1 more node", "pack pods like most-allocated"]
+    assert found.notices[0].endswith('"6 more nodes", "pack pods like best-fit" and "the queue sjf".')
+
+
 def test_one_pod_has_its_own_remedies(full):
     second = full.remedies("p1")
     assert second[["remedy", "wait_removed_percent"]].to_numpy().tolist() == [["1 more node", 100]]
