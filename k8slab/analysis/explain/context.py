@@ -15,6 +15,7 @@ from k8slab.analysis.explain.fit import Fit, amount_text, listed
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import PluginError
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.state.past import NotRecorded
 from k8slab.units import counted, format_duration, joined
 
@@ -44,6 +45,7 @@ def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding
         sentences += _booting_nodes(diagnosis)
     if cause in (*_LACK_ROOM, Cause.QUEUE_ORDER, Cause.RESERVATION):
         sentences += _position(diagnosis, pod)
+    sentences += spot_interruption(diagnosis, pod)
     return finding._replace(detail=" ".join(filter(None, sentences)))
 
 
@@ -67,7 +69,26 @@ def _filter_message(fit: Fit) -> list[str]:
 
 def fault_text(name: str) -> str:
     """Name a fault of `frames.faults` at the start of a sentence."""
-    return "A listed failure" if name == "list" else f"The fault {name!r}"
+    return {"list": "A listed failure", "spot": "A spot interruption"}.get(name, f"The fault {name!r}")
+
+
+def spot_interruption(diagnosis: Diagnosis, pod: int) -> list[str]:
+    """Name the spot interruption that was taking the node of a pending pod, or of its workload, as its wait began."""
+    faults = diagnosis.run.world.sink.columns("faults")
+    warnings = np.flatnonzero(faults["detail"] == SPOT_WARNING)
+    if not len(warnings):
+        return []
+    state, spans, start_ns = diagnosis.state, diagnosis.spans, diagnosis.backlogs.wait_start_ns(pod)
+    owner = state.pod_owner[pod]
+    is_related = state.pod_owner[spans.pod] == owner if owner >= 0 else spans.pod == pod
+    nodes = spans.node[is_related & (spans.start_ns < start_ns) & (start_ns <= spans.end_ns)]
+    warnings = warnings[np.isin(faults["node_row"][warnings], nodes) & (faults["start_ns"][warnings] <= start_ns)]
+    whose = "a node of its workload" if owner >= 0 else "its node"
+    return [
+        f"Its wait began after the warning of a spot interruption of {state.node_name(faults['node_row'].item(row))}, "
+        f"{whose}, at {format_duration(faults['start_ns'][row])}."
+        for row in warnings[-1:].tolist()
+    ]
 
 
 def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:

@@ -65,6 +65,7 @@ class PastScaleUps:
         self._diagnosis = diagnosis
         self._state = diagnosis.state
         self._groups = cloud.groups
+        self._fails_at_random = [group.instance_type.launch_failure > 0 for group in cloud.node_groups]
         self._scaler = node_autoscaler(diagnosis.run)
         self._limits = [] if self._scaler is None else group_limits(self._scaler, cloud, diagnosis.run.world)
         self._can_launch = np.array([DRIFTED_LABEL not in group.template.labels for group in cloud.groups])
@@ -215,12 +216,17 @@ class PastScaleUps:
     def _failure(self, backoff: Backoff) -> Finding:
         launches, group = self._launches, self._groups[backoff.group].name
         is_late = launches.timed_out & (launches.group == backoff.group) & (launches.ended_ns == backoff.start_ns)
-        what = "a node had not joined in time" if is_late.any() else "the cloud had rejected a launch"
+        if is_late.any():
+            what, setting = "a node had not joined in time", self._timeout_setting
+        elif self._fails_at_random[backoff.group]:
+            what, setting = "the cloud had rejected a launch", "launch_failure"
+        else:
+            what, setting = "the cloud had no capacity for it during a fault", "faults"
         detail = (
             f"Group {group} was not used from {format_duration(backoff.start_ns)} to "
             f"{format_duration(backoff.end_ns)}, because {what}."
         )
-        return Finding(Cause.LAUNCH_FAILED, detail, group, self._timeout_setting if is_late.any() else "launch_failure")
+        return Finding(Cause.LAUNCH_FAILED, detail, group, setting)
 
     def _delay(self, can_grow: Mask, considered_ns: int, end_ns: int) -> Finding | None:
         """Name the autoscaler's timer, unless it goes on launching nothing, as when it has halted."""

@@ -10,7 +10,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.explain.causes import MEANINGS, Cause
-from k8slab.analysis.explain.context import autoscaler_message, describe, second_obstacle
+from k8slab.analysis.explain.context import autoscaler_message, describe, second_obstacle, spot_interruption
 from k8slab.analysis.explain.diagnosis import Diagnosis
 from k8slab.analysis.explain.fit import listed
 from k8slab.analysis.explain.waits import Waits, default_samples, moments, totals_frame, typical_moment, with_causes
@@ -109,6 +109,7 @@ class PodStory:
         if finding.also is not None:
             sentences.append(second_obstacle(finding, with_detail=finding.also.cause in _NEED_DETAIL))
         sentences += autoscaler_message(self._diagnosis, pod, main)
+        sentences += spot_interruption(self._diagnosis, pod)
         if not len(self._stays.pod):
             sentences.append("It never ran.")
         result = self._result(" ".join(sentences), details, self._stay_after(longest))

@@ -46,7 +46,8 @@ class RunExplanations:
         """Say what happened to a pod, job, node or workload, and why.
 
         For a pod or job, it gives the causes of its waits, what ended them, and the scores of its placement. For a
-        node, it says why it was launched, kept or removed. For a workload, it shows the arithmetic of its autoscaler.
+        node, it says why it was launched, kept or removed. For a workload, it says what is wrong, and shows the
+        arithmetic of its autoscaler.
 
         Parameters
         ----------

@@ -159,6 +159,7 @@ def test_amounts_and_faults_in_words():
     found = [amount_text(*pair) for pair in (("cpu", 0), ("cpu", 1000), ("pods", 0))]
     assert found == ["0 cores", "1 core", "0 pods"]
     assert [fault_text(name) for name in ("list", "rack")] == ["A listed failure", "The fault 'rack'"]
+    assert fault_text("spot") == "A spot interruption"
 
 
 @pytest.fixture(scope="module")

@@ -8,6 +8,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.domain.columns import Codes
 from k8slab.domain.pod_spec import PodSpec
+from k8slab.units import format_duration
 from tests.support.simulation.small_inputs import nodes, pods
 from tests.support.simulation.wait_causes import bottlenecks, total_wait
 
@@ -121,6 +122,22 @@ def test_autoscaler_that_launches_nothing_is_not_merely_late():
     outage = sim.ListedFailures(events=[{"node": "g-0", "at": 1, "duration": 900}])
     found = scaled(pods(name=["a"], cpu=3, arrival_s=100), faults=[outage], ok_unready=0)
     assert bottlenecks(found) == {"nodes unavailable": 200}
+
+
+def test_launch_that_a_fault_rejects_points_to_the_faults():
+    found = scaled(faults=[sim.UnavailableOfferings(at=0, duration=900, nodes={"node-group": "g"})])
+    assert bottlenecks(found) == {"launch failed/g/faults": 280, "scale-up delay/g/scan_interval": 20}
+
+
+def test_pod_that_replaces_an_interrupted_one_names_the_interruption():
+    web = sim.Deployment("web", {"cpu": "3"}, replicas=1)
+    spot = sim.SpotInterruptions(per_hour=20, nodes={"node-group": "g"}, termination_handler=True)
+    late = pods(name=["late"], cpu=9, arrival_s=1)
+    found = scaled([web, late], faults=[spot], until=900)
+    warned_at = format_duration(found.frames.faults["start_ns"].min())
+    expected = f"the warning of a spot interruption of g-0, a node of its workload, at {warned_at}."
+    assert expected in found.explain("web-1").answer
+    assert "spot" not in found.explain("late").answer
 
 
 def test_karpenter_is_the_cause_during_its_batch_and_at_the_limits_of_its_pool():

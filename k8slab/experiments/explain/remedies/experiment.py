@@ -79,7 +79,7 @@ class _Experiment:
             checked = waits.default_checks(diagnosis, subject.unit)
         else:
             chosen = waits.moments(diagnosis, waits_of_subject(diagnosis, subject), waits.default_samples(diagnosis))
-            checked = waits.with_causes(diagnosis, chosen)
+            checked = waits.with_causes(diagnosis, chosen, for_one=True)
         found = []
         for cause, share_percent in candidates.shares_by_cause(checked).items():
             own = candidates.candidates_of(diagnosis, checked, cause, share_percent)
