@@ -68,7 +68,7 @@ def test_only_a_plan_of_the_search_may_replace_the_choice_of_the_scheduler():
     # The scheduler spreads the small pods, so the large one finds no empty node.
     pods = [{"kind": "Pod", "metadata": {"name": name}, "spec": pod_spec(cpu)} for name, cpu in ("p2", "q2", "r4")]
     baseline = what_if(case_of("xx"))._baseline()
-    planner = planner_of(make_room._applied(baseline, pods, None, move_local_data=False))
+    planner = planner_of(make_room._applied(baseline, pods, None, move_local_data=False, allow=frozenset()))
     plan = planner.plan(baseline)
     assert [notice.code for notice in plan.unevaluated] == ["scheduler-choice"]
     first, second, large = plan.placements["to_node"]
