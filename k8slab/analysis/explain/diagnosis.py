@@ -117,12 +117,15 @@ class Diagnosis:
         pods = np.array([pod])
         return Demand(pods[self.state.is_pending(pods)])
 
-    def find(self, pod: int, at_ns: int, end_ns: int) -> Finding:
-        """Say why a pod, or its job, waits after the events of a time. The wait lasts until `end_ns`."""
+    def find(self, pod: int, at_ns: int, end_ns: int, *, is_brief: bool = False) -> Finding:
+        """Say why a pod, or its job, waits after the events of a time. The wait lasts until `end_ns`.
+
+        is_brief : whether the detail may be incomplete
+        """
         self.state.seek(at_ns)
         demand = self._demand(pod)
         try:
-            return self._before_filters(pod, demand) or self._by_filters(pod, Fit(self.filters, demand), end_ns)
+            return self._before_filters(pod, demand) or self._by_filters(pod, demand, end_ns, is_brief=is_brief)
         except NotRecorded as error:
             return Finding(Cause.UNKNOWN, f"It cannot be checked, because {error}.")
         except PluginError as error:
@@ -141,11 +144,12 @@ class Diagnosis:
             return Finding(Cause.GANG, f"It needs {demand.needed:,} pods, and had {len(demand.pods):,} pending.")
         return None
 
-    def _by_filters(self, pod: int, fit: Fit, end_ns: int) -> Finding:
+    def _by_filters(self, pod: int, demand: Demand, end_ns: int, *, is_brief: bool) -> Finding:
+        fit = Fit(self.filters, demand)
         if fit.gate:
             return Finding(Cause.GATE, f"The scheduler reports: {fit.gate}.")
         if not fit.fits:
-            return self._victims(pod) or self._why_not(pod, fit, end_ns)
+            return self._victims(pod) or self._why_not(pod, fit, end_ns, is_brief=is_brief)
         held = None
         if self.queue is not None and (job := self.job_of(pod)) >= 0:
             if topology := self.queue.lacking_room(job, fit):
@@ -154,9 +158,10 @@ class Diagnosis:
         unknown = Finding(Cause.UNKNOWN, "It passed all filters, and no check shows why it did not start.")
         return held or self._commit() or unknown
 
-    def _why_not(self, pod: int, fit: Fit, end_ns: int) -> Finding:
+    def _why_not(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
         """Say why pods fit no node. If a node group could run them, the lack of room is due to its autoscaler."""
-        obstacle = Obstacles(self, fit).find(self._recovered_nodes(pod, end_ns))
+        recovered = self._recovered_nodes(pod, end_ns) if len(fit.unavailable) else fit.unavailable
+        obstacle = Obstacles(self, fit, is_brief=is_brief).find(recovered)
         scale_ups = self._scale_ups
         if scale_ups is None:
             return obstacle

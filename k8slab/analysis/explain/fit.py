@@ -165,6 +165,8 @@ class Fit:
     @cached_property
     def fits(self) -> bool:
         """Whether enough of the pods pass all filters."""
+        if len(self.lacking):
+            return False
         domains = self.domains_with_room(self.free)
         if not len(domains) or (self.depends_on_amounts and self._nodes.nominated is None):
             return bool(len(domains))
@@ -188,6 +190,8 @@ class Fit:
     @cached_property
     def unavailable(self) -> Ints:
         """The nodes that would match if they were not down, cordoned or being removed."""
+        if self._filters.available().all():
+            return np.zeros(0, dtype=np.int64)
         return (self._matching(all_available=True) & ~self.matching).nonzero()[0]
 
     def exclusions(self, nodes: Mask) -> list[Exclusion]:
@@ -227,7 +231,7 @@ class Fit:
     @cached_property
     def lacking(self) -> Ints:
         """The resources of which the matching nodes together have too little free."""
-        return np.flatnonzero(self.free[:, self.matching].sum(axis=1) < self._total)
+        return np.flatnonzero(self.free @ self.matching < self._total)
 
     @cached_property
     def scarcest(self) -> int:

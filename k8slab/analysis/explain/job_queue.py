@@ -62,8 +62,10 @@ class PastQueue:
         return self._run.world.parts.kueue is not None and self._run.kueue_outcomes.is_pending(job, self._state.now_ns)
 
     def _waiting_jobs(self) -> Ints:
-        jobs = np.unique(self.job_of[self._state.pending_rows()])
-        return self._table.by_submission(jobs[jobs >= 0])
+        # The last entry is for the pods in no job.
+        is_waiting = np.zeros(self._table.count + 1, dtype=np.bool_)
+        is_waiting[self.job_of[self._state.pending_rows()]] = True
+        return self._table.by_submission(is_waiting[:-1].nonzero()[0])
 
     def _in_order(self, jobs: Ints) -> Ints | None:
         """Sort jobs, given in order of submission, as the queue would. Return None if that reads lost progress."""

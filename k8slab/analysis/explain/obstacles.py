@@ -34,9 +34,13 @@ class _Restriction(NamedTuple):
 
 
 class Obstacles:
-    """The obstacles to one demand, at the time of the state."""
+    """The obstacles to one demand, at the time of the state.
 
-    def __init__(self, diagnosis: Diagnosis, fit: Fit) -> None:
+    is_brief : leave the amounts out of details, which saves time if only the causes are counted
+    """
+
+    def __init__(self, diagnosis: Diagnosis, fit: Fit, *, is_brief: bool = False) -> None:
+        self._is_brief = is_brief
         self._diagnosis = diagnosis
         self._state = diagnosis.state
         self._fit = fit
@@ -137,7 +141,7 @@ class Obstacles:
 
     def _on_available_nodes(self) -> Finding:
         fit = self._fit
-        has_room = bool(len(fit.domains_with_room(fit.free)))
+        has_room = not len(fit.lacking) and bool(len(fit.domains_with_room(fit.free)))
         if has_room and (reserved := self._reservation()):
             return reserved
         if rejected := self._rejected_everywhere():
@@ -232,7 +236,7 @@ class Obstacles:
         return self._state.schema.names[self._fit.scarcest]
 
     def _shortage(self) -> str:
-        return self._fit.shortage(self._fit.free, "free")
+        return "" if self._is_brief else self._fit.shortage(self._fit.free, "free")
 
     def _pieces(self) -> str:
         """Say why pods do not fit although the free amounts would suffice."""

@@ -48,9 +48,17 @@ def can_share_devices(devices: Ints, units: Ints) -> bool:
 
 
 def _classes(requests: Ints) -> tuple[Ints, Ints]:
-    """Return the distinct rows and their counts. This is several times as fast as np.unique along an axis."""
-    ordered = requests[np.lexsort(requests.T)]
-    is_first = np.ones(len(ordered), dtype=np.bool_)
-    is_first[1:] = (ordered[1:] != ordered[:-1]).any(axis=1)
+    first, counts = equal_rows(requests)
+    return requests[first], counts
+
+
+def equal_rows(rows: Ints) -> tuple[Ints, Ints]:
+    """Return the first index and the count of each distinct row, sorted by the last column first.
+
+    This is several times as fast as np.unique along an axis.
+    """
+    order = np.lexsort(rows.T)
+    is_first = np.ones(len(order), dtype=np.bool_)
+    is_first[1:] = (rows[order[1:]] != rows[order[:-1]]).any(axis=1)
     first = np.flatnonzero(is_first)
-    return ordered[first], np.diff(first, append=len(ordered))
+    return order[first], np.diff(first, append=len(order))

@@ -10,6 +10,7 @@ import pandas as pd
 from k8slab.analysis.explain.causes import MEANINGS, Cause
 from k8slab.analysis.explain.context import describe
 from k8slab.analysis.explain.diagnosis import Diagnosis
+from k8slab.analysis.explain.packing import equal_rows
 from k8slab.analysis.jobs.outcomes import REJECTED
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.instants import SECOND_NS
@@ -75,13 +76,9 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
     `samples` suffice, there is a row for each change of the state. Otherwise the total wait is cut into equal parts,
     with one random time in each, and the column `sampled` is True.
     """
-    keys = pd.DataFrame({"unit": diagnosis.units_of(waits.pod), **waits._asdict()})
     # The pods of a gang wait for the same cause.
-    shared = keys.groupby(["unit", "start_ns", "end_ns"], as_index=False)["pod"].agg(["first", "size"])
-    pod = shared["first"].to_numpy()
-    pods = shared["size"].to_numpy()
-    start_ns = shared["start_ns"].to_numpy()
-    end_ns = shared["end_ns"].to_numpy()
+    first, pods = equal_rows(np.column_stack([waits.end_ns, waits.start_ns, diagnosis.units_of(waits.pod)]))
+    pod, start_ns, end_ns = waits.take(first)
     change_ns = diagnosis.change_ns
     first = change_ns.searchsorted(start_ns, side="right") - 1
     counts = change_ns.searchsorted(end_ns) - first
@@ -114,7 +111,7 @@ def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame, *, for_one: bool = F
     """
     chosen = chosen.sort_values("at_ns", kind="stable", ignore_index=True)
     questions = list(map(tuple, chosen[["pod", "at_ns", "end_ns"]].to_numpy().tolist()))
-    answers = {question: diagnosis.find(*question) for question in dict.fromkeys(questions)}
+    answers = {question: diagnosis.find(*question, is_brief=True) for question in dict.fromkeys(questions)}
     findings = [answers[question].for_one() if for_one else answers[question] for question in questions]
     columns = {
         "cause": [item.cause.value for item in findings],
@@ -179,8 +176,14 @@ def typical_moment(checked: pd.DataFrame, cause: str) -> tuple[int, int, int]:
     """Return the arguments of `describe` for a cause, at a moment with its most frequent second obstacle or none."""
     rows = checked[checked["cause"] == cause]
     if (rows["also"] != "").any():
-        rows = rows[rows["also"] == rows.groupby("also")["weight_ns"].sum().idxmax()]
+        rows = rows[rows["also"] == _heaviest(rows, "also")]
     return _middle(rows)
+
+
+def _heaviest(rows: pd.DataFrame, column: str) -> str:
+    """Return the value of a column that stands for the most waiting; of equal ones, the first in the alphabet."""
+    values, codes = np.unique(rows[column].to_numpy(), return_inverse=True)
+    return str(values[np.bincount(codes, rows["weight_ns"].to_numpy()).argmax()])
 
 
 def _middle(rows: pd.DataFrame) -> tuple[int, int, int]:
@@ -200,7 +203,7 @@ def longest_frame(diagnosis: Diagnosis, kind: str) -> pd.DataFrame:
     rows = {}
     if chosen:
         by_pod = with_causes(diagnosis, pd.concat(chosen), for_one=True).groupby("pod")
-        typical = [typical_moment(checked, totals_frame(checked)["cause"][0]) for _, checked in by_pod]
+        typical = [typical_moment(checked, _heaviest(checked, "cause")) for _, checked in by_pod]
         for pod, at_ns, end_ns in sorted(typical, key=lambda moment: moment[1]):
             finding = describe(diagnosis, pod, at_ns, end_ns)
             rows[pod] = finding.cause.value, f"At {format_duration(at_ns)}: {finding.detail}"
