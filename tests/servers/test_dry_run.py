@@ -5,6 +5,7 @@ import re
 from typing import NamedTuple
 
 import pytest
+import yaml
 from typer.testing import CliRunner
 
 import k8slab
@@ -135,7 +136,9 @@ def install(server, configuration):
     rules = [disks, definition("Cache", mode=MODE), quota, limit_range("1"), configuration]
     kubectl(server, "apply", {"apiVersion": "v1", **node("a", cpu="8")}, *namespaces, *rules)
     server.kubectl("wait", "--for=condition=Established", "crd/caches.example.com")
-    kubectl(server, "apply", *BY_KUBECTL, workload("worker", "full", cpu="1", replicas=2))
+    page = (ROOT / "docs/reference/what-if.md").read_text()
+    rights = yaml.safe_load_all(re.search(r"```yaml\n(# dry-run-rbac.yaml\n.*?)```", page, re.DOTALL)[1])
+    kubectl(server, "apply", *rights, *BY_KUBECTL, workload("worker", "full", cpu="1", replicas=2))
     kubectl(server, "create", *BY_HELM, HOOK)
 
     def is_ready():
@@ -162,7 +165,7 @@ def lab(tmp_path_factory):
         yield Lab(server, webhook, configuration, k8slab.ClusterWhatIf(dump))
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture(scope="module", autouse=True)
 def stores_nothing(lab):
     before = lab.versions()
     yield
@@ -330,22 +333,10 @@ def test_command_reads_the_manifests_once(lab, tmp_path):
     assert "The API server accepted 2 dry runs, and stored nothing: Deployment, Pod." in result.stdout
 
 
-class TestRights:
-    @pytest.fixture(scope="class")
-    @staticmethod
-    def kubeconfig(lab):
-        page = (ROOT / "docs/reference/what-if.md").read_text()
-        path = lab.server.folder / "rbac.yaml"
-        path.write_text(re.search(r"```yaml\n(# dry-run-rbac.yaml\n.*?)```", page, re.DOTALL)[1])
-        lab.server.kubectl("apply", "-f", path)
-        return lab.server.write_kubeconfig(
-            "gate", lab.server.kubectl("create", "token", "k8slab-dry-run", "-n", "shop").strip()
-        )
-
-    def test_documented_role_suffices(self, lab, kubeconfig):
-        manifests = [workload("web", image="app:2", replicas=2), workload("new"), SECRET, SERVICE]
-        wait_until(lambda: lab.apply(*manifests, kubeconfig=kubeconfig).ok, "the role to take effect", timeout=20)
-
-    def test_missing_right_is_not_evaluated(self, lab, kubeconfig):
-        answer = lab.apply(custom("Cache", "applied", size=1), kubeconfig=kubeconfig)
-        assert (answer.verdict, 'cannot get resource "caches"' in said(answer)) == ("not evaluated", True)
+def test_documented_role_suffices_and_a_missing_right_is_not_evaluated(lab):
+    token = lab.server.kubectl("create", "token", "k8slab-dry-run", "-n", "shop").strip()
+    kubeconfig = lab.server.write_kubeconfig("pipeline", token)
+    manifests = [workload("web", image="app:2", replicas=2), workload("new"), SECRET, SERVICE]
+    assert lab.apply(*manifests, kubeconfig=kubeconfig).verdict == "safe"
+    answer = lab.apply(custom("Cache", "applied", size=1), kubeconfig=kubeconfig)
+    assert (answer.verdict, 'cannot get resource "caches"' in said(answer)) == ("not evaluated", True)
