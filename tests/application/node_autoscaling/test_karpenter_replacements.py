@@ -71,6 +71,18 @@ def test_node_settles_after_a_finite_delay(consolidate_after, now_ns, nodes):
     assert finder.next_change_ns == (100 * SECOND if nodes else NEVER)
 
 
+@pytest.mark.parametrize(("gone_s", "removed_s"), [(12, 15), (20, 20), (21, 25)])
+def test_polls_of_a_drained_node_are_skipped_until_its_pod_ends(gone_s, removed_s):
+    run = simulation().run(1, progress=False)
+    terminator = controller_of(run)._termination
+    terminator._evictor.delete(np.array([0]), "test", SECOND)
+    terminator.begin(0, "test", 10 * SECOND)
+    terminator.proceed(10 * SECOND)
+    assert (terminator.next_ns(11 * SECOND), controller_of(run).watches_pods_on) == (70 * SECOND, [0])
+    run.world.state.remove_pods(np.array([0]))
+    assert (terminator.next_ns(gone_s * SECOND), terminator.watched_nodes) == (removed_s * SECOND, [])
+
+
 def test_node_is_removed_a_minute_after_the_grace_period_of_pods_that_do_not_end():
     terminator = controller_of(simulation().run(1, progress=False))._termination
     terminator._evictor.delete(np.array([0]), "test", SECOND)

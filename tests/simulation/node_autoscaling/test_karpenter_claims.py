@@ -85,6 +85,15 @@ def test_replacement_that_may_be_spot_does_not_fall_back_to_on_demand():
     assert frames.disruptions["decision"].tolist() == ["failed"]
 
 
+@pytest.mark.parametrize("shared", [0, 300])
+def test_multi_node_search_moves_only_the_pods_of_its_candidates(shared, monkeypatch):
+    monkeypatch.setattr("k8slab.application.node_autoscaling.karpenter.disruption._MAX_SHARED_CANDIDATES", shared)
+    pool = {"instance_types": [box(3), box(4), box(12)], "initial": {"box-3": 3}, "budgets": [{"nodes": "2"}]}
+    commands = simulate(web(2, 3), pool, until="30s").disruptions.query("decision == 'replace'")
+    assert commands["node"].tolist() == ["default.box-3-0", "default.box-3-1"]
+    assert set(commands["replacement"]) == {"box-4"}
+
+
 def test_nodes_are_not_merged_into_a_dearer_offering_of_one_of_their_types():
     types = [box(4, 1, spot=True), box(4, 4), box(2, 3.5)]
     picky = sim.Deployment("picky", {"cpu": 1}, replicas=1, spec={"nodeSelector": {CAPACITY_TYPE: "on-demand"}})

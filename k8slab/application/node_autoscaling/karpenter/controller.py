@@ -211,7 +211,7 @@ class Karpenter:
         is_settled = any(replacement.is_settled for replacement in self._loop.replacing)
         if self._has_new_pods or self._interrupted or is_settled:
             return now_ns
-        closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns()
+        closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns(now_ns)
         return min(
             self._loop.next_ns,
             self._next_retry_ns(),
@@ -235,6 +235,11 @@ class Karpenter:
         """Whether to watch nodes. A replaced node is drained as soon as its replacement joins."""
         return bool(self._loop.replacing)
 
+    @property
+    def watches_pods_on(self) -> list[int]:
+        """The draining nodes that are removed when their last pod ends."""
+        return self._termination.watched_nodes
+
     def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
         """Return the batch timing for a fast-forward interval, or None if work is due now.
 
@@ -249,7 +254,7 @@ class Karpenter:
         self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
         ends = (
             self._loop.next_ns,
-            self._termination.next_ns() or NEVER,
+            self._termination.next_ns(now_ns) or NEVER,
             self._provider.next_failure_ns(config.registration_ns),
             self._next_retry_ns() if self._has_draining_pods else NEVER,
         )

@@ -70,6 +70,8 @@ _KEEP_REASONS: Final = {
     NEEDS_UPCOMING: "its pods would need a node that isn't there yet",
     TOO_EXPENSIVE: "can't be replaced with a cheaper node",
 }
+# With more candidates, building an input for all of them costs more than the multi-node search saves by sharing it.
+_MAX_SHARED_CANDIDATES: Final = 300
 _BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 _NEEDS_SETTLING: Final = "its pods would need a node whose consolidateAfter has not passed"
 _NO_REPLACEMENT: Final = "it has drifted, but a pod would find no node or would need one that is still booting"
@@ -133,6 +135,7 @@ class DisruptionPlanner:
         self._scan_ns = 0
         self._settling: Ints = np.zeros(0, dtype=np.int64)
         self._cached_unplaced: tuple[Ints, Ints] | None = None
+        self._cached_input: tuple[SimulationInput, Ints] | None = None
         self._reason_ids = np.array(
             [reasons.intern(_KEEP_REASONS.get(outcome, "")) for outcome in range(max(_KEEP_REASONS) + 1)]
         )
@@ -150,7 +153,8 @@ class DisruptionPlanner:
             self._reasons.record(np.array([*blocked]), np.array([*map(self._reasons.intern, blocked.values())]))
 
     def _find(self, now_ns: int, among: Ints | None = None) -> Candidates:
-        self._scan_ns, self._cached_unplaced = now_ns, None
+        self._scan_ns = now_ns
+        self._cached_unplaced = self._cached_input = None
         return self._finder.find(now_ns, among)
 
     def propose(self, method: Method, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
@@ -166,17 +170,21 @@ class DisruptionPlanner:
         allowed = self._finder.allowed(METHOD_REASONS[method], now_ns)
         if method == Method.EMPTINESS:
             return self._emptiness(candidates, allowed)
+        in_turn = indices[interleave_pools(candidates.pool[indices])]
+        open_pools = np.array([allowed[number] > 0 for number in range(len(self._pools))], dtype=np.bool_)
+        is_open = open_pools[candidates.pool[in_turn]]
         if method == Method.SINGLE_NODE:
-            indices = indices[interleave_pools(candidates.pool[indices])]
-            open_pools = np.array([allowed[number] > 0 for number in range(len(self._pools))], dtype=np.bool_)
-            within_budget = open_pools[candidates.pool[indices]]
+            indices, within_budget = in_turn, is_open
         else:
             within_budget = within_budgets(candidates.pool[indices], allowed)
         self._reasons.record(candidates.rows[indices[~within_budget]], _BUDGET_EXHAUSTED)
-        chosen = candidates.take(indices[within_budget])
-        if not len(chosen.rows):
+        if not within_budget.any():
             return None
-        command = self._multi_node(chosen, usable) if method == Method.MULTI_NODE else self._single_node(chosen, usable)
+        singles = candidates.take(in_turn[is_open])
+        if method == Method.MULTI_NODE:
+            command = self._multi_node(candidates.take(indices[within_budget]), singles, usable)
+        else:
+            command = self._single_node(singles, usable)
         if command is not None and method in self.fruitless.methods:
             # Upstream skips this search. Here it runs, so that each node that is kept has a current reason.
             self._reasons.record(command.nodes.rows, _AWAITS_SEARCH)
@@ -289,22 +297,33 @@ class DisruptionPlanner:
         """Return whether a candidate's pod took a node that was open only for pending and draining pods."""
         return bool(len(self._settling) and np.isin(result.node[result.role == MOVING], self._settling).any())
 
-    def _multi_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
+    def _scan_input(self, singles: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
+        """Return the input for the candidates of single-node consolidation, which both searches of a scan share."""
+        self._cached_input = self._cached_input or self._consolidation_input(singles, usable)
+        return self._cached_input
+
+    def _multi_node(self, candidates: Candidates, singles: Candidates, usable: Mask) -> DisruptionCommand | None:
         candidates = candidates.take(slice(MAX_CONSOLIDATION_NODES))
-        if len(candidates.rows) < 2:
+        count = len(candidates.rows)
+        if count < 2:
             return None
-        inputs, node_index = self._consolidation_input(candidates, usable)
+        if len(singles.rows) > _MAX_SHARED_CANDIDATES:
+            inputs, position = self._consolidation_input(candidates, usable)
+        else:
+            inputs, node_index = self._scan_input(singles, usable)
+            of_node = np.full(singles.rows.max() + 1, count)
+            of_node[candidates.rows] = np.arange(count)
+            position = np.where(node_index < 0, -1, of_node[singles.rows[node_index]])
 
         def attempt(length: int) -> DisruptionCommand | None:
-            result = self._simulator.simulate_removal(
-                inputs, candidates.rows[:length], np.arange(node_index.searchsorted(length))
-            )
+            (pods,) = (position < length).nonzero()
+            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], pods)
             return None if result is None else self._command(Method.MULTI_NODE, candidates.take(slice(length)), result)
 
-        return largest_prefix(len(candidates.rows), attempt)
+        return largest_prefix(count, attempt)
 
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
-        inputs, node_index = self._consolidation_input(candidates, usable)
+        inputs, node_index = self._scan_input(candidates, usable)
         search = SingleNodeSearch.create(
             inputs,
             candidates.rows,
@@ -330,8 +349,7 @@ class DisruptionPlanner:
         result = self._simulator.simulate_removal(
             inputs, nodes.rows, np.flatnonzero((node_index == index) | (node_index < 0))
         )
-        assert result is not None
-        return self._command(Method.SINGLE_NODE, nodes, result)
+        return None if result is None else self._command(Method.SINGLE_NODE, nodes, result)
 
     def _command(self, method: Method, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
         """Return the command for a successful simulation, if it saves money and the pools' policies accept it."""

@@ -269,7 +269,7 @@ class SchedulingSimulator:
         self, inputs: SimulationInput, pods: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
     ) -> SimulationResult | None:
         queue, inputs = pods[inputs.pods.sort_key[pods].argsort()], self._release_limits(inputs, closed)
-        if inputs.relational:
+        if inputs.relational and self._feasibility.any_relational(inputs.pods.pod_class[queue]):
             claims, target, claim_options = self._run_relational(
                 inputs, queue, closed, strict=strict, max_claims=max_claims
             )

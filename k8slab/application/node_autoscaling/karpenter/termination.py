@@ -19,6 +19,7 @@ from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.resources import PODS
 
 TAINT: Final = Taint("karpenter.sh/disrupted")
 _CORDON_OWNER: Final = "karpenter"
@@ -36,6 +37,9 @@ class _TerminatingNode:
     next_ns: int
     # Since when the node has had only terminating and node-bound pods.
     evicted_ns: int = NEVER
+    # While polls are skipped: the next of them, and the node's condition at the last poll.
+    skipped_ns: int = NEVER
+    condition: tuple[int, ...] = ()
 
 
 class NodeTerminator:
@@ -51,6 +55,8 @@ class NodeTerminator:
         self._is_marked: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
         self._terminating: dict[int, _TerminatingNode] = {}
         self._next_ns: int | None = None
+        self._version = state.version
+        self._pod_resource = state.schema.index(PODS)
 
     def marked(self) -> npt.NDArray[np.bool_]:
         """Return which nodes, bool[N], are being deleted or are waiting for their replacement."""
@@ -86,8 +92,27 @@ class NodeTerminator:
         self._terminating.setdefault(node, _TerminatingNode(node, reason, now_ns, force_ns, now_ns))
         self._next_ns = now_ns
 
-    def next_ns(self) -> int | None:
+    @property
+    def watched_nodes(self) -> list[int]:
+        """The nodes whose polls are skipped. `next_ns` must be called when one of their pods ends."""
+        return [entry.node for entry in self._terminating.values() if entry.skipped_ns != NEVER]
+
+    def next_ns(self, now_ns: int) -> int | None:
+        """Return the time of the next poll. A node that only waits for its pods to end is polled after a change."""
+        if self._version != self._state.version:
+            self._version = self._state.version
+            for entry in self._terminating.values():
+                if entry.skipped_ns != NEVER and entry.condition != self._condition(entry.node):
+                    entry.next_ns = min(
+                        entry.next_ns, max(entry.skipped_ns, now_ns + (entry.skipped_ns - now_ns) % POLL_NS)
+                    )
+                    entry.skipped_ns = NEVER
+                    self._next_ns = min(entry.next_ns, self._next_ns or NEVER)
         return self._next_ns
+
+    def _condition(self, node: int) -> tuple[int, ...]:
+        state = self._state
+        return state.node_alive.item(node), state.node_state.item(node), state.requested.item(self._pod_resource, node)
 
     def proceed(self, now_ns: int) -> list[tuple[int, str]]:
         """Advance the terminations that are due. Return the removed nodes with their disruption reasons."""
@@ -120,5 +145,16 @@ class NodeTerminator:
         elif _CORDON_OWNER not in self._evictor.cordon_of(entry.node).draining and not (statuses > STAYS).any():
             # The drain starts only when no blocking pod remains, and again if an operator has uncordoned the node.
             self._evictor.drain(entry.node, entry.reason, now_ns, owner=_CORDON_OWNER)
-        entry.next_ns = now_ns + POLL_NS if entry.force_ns <= now_ns else min(now_ns + POLL_NS, entry.force_ns)
+        self._plan_next_poll(entry, now_ns)
         return False
+
+    def _plan_next_poll(self, entry: _TerminatingNode, now_ns: int) -> None:
+        entry.next_ns = now_ns + POLL_NS
+        entry.skipped_ns = NEVER
+        if entry.evicted_ns == now_ns:
+            # Each poll would end a fast-forward interval, and until STUCK_NS none can act unless the node changes.
+            entry.skipped_ns = entry.next_ns
+            entry.condition = self._condition(entry.node)
+            entry.next_ns = now_ns + STUCK_NS
+        if entry.force_ns > now_ns:
+            entry.next_ns = min(entry.next_ns, entry.force_ns)
