@@ -143,7 +143,7 @@ CLIFFS: Final = {
     # Ten times the nodes and pods, so a ratio of 10 is linear.
     "growth-overload": Cliff(lambda: (stream(100, 20_000), stream(10, 2000)), 9, (10923, "c72aaa8b5b62")),
     # The disruption scan runs in Python; its profile is flat.
-    "karpenter": Cliff(node_autoscalers, 35, (2980, "65e0c3807124")),
+    "karpenter": Cliff(node_autoscalers, 35, (2980, "ebbbdb4d341e")),
 }
 
 DESCRIPTIONS: Final = {

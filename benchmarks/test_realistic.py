@@ -317,7 +317,7 @@ CASES = {
     "dump-karpenter": Case(
         "Simulate ten minutes of a dump of 50 nodes that Karpenter consolidates",
         partial(karpenter, sized(50, 12)),
-        "e6cff8784cb2",
+        "e6cff8bfe5e0",
         limit=48,
     ),
     "replay-faults": Case(

@@ -141,7 +141,7 @@ STUDIES = {
 ANSWERS = {
     "services-fixed": "821ecb",
     "services-autoscaler": "b7bfcc",
-    "services-karpenter": "c87e24",
+    "services-karpenter": "05e544",
     "services-preemption": "ff9053",
     "services-descheduler": "821ecb",
     "jobs-easy": "afafae",
