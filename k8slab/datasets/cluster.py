@@ -12,6 +12,7 @@ import numpy.typing as npt
 
 from k8slab._aliases import alias_of, keyword_alias
 from k8slab.datasets import _parts
+from k8slab.datasets.opendc import is_topology, read_topology
 from k8slab.datasets.tables import headings
 from k8slab.datasets.tables.frames import cluster_frame, read_cluster
 from k8slab.datasets.tables.reader import FrameReader
@@ -27,7 +28,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import FEATURE_LABEL_PREFIX, HOSTNAME, ZONE, Images
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError
-from k8slab.files.text import TextSource
+from k8slab.files.text import TextSource, source_name
 from k8slab.units import counted
 
 if TYPE_CHECKING:
@@ -307,7 +308,7 @@ class Cluster:
         ----------
         path : str, path or open file
             The table, which may be compressed with gzip. "-" is standard input.
-            The files that `save` wrote next to it are read too.
+            The files that `save` wrote next to it are read too. A .json file may be a topology of OpenDC.
 
         Returns
         -------
@@ -319,6 +320,11 @@ class Cluster:
         InputError
             If a cell is unreadable or ambiguous, or a saved cluster is incomplete.
         """
+        if is_topology(path):
+            hosts, notices = read_topology(path)
+            emit_warnings(notices)
+            cluster = cls.from_frame(hosts, source=source_name(path))
+            return replace(cluster, notices=(*cluster.notices, *notices))
         return load_cluster(Cluster, Workload, path)
 
     @classmethod

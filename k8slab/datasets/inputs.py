@@ -30,6 +30,7 @@ from k8slab.datasets.kubernetes.sources import (
     name_of,
     split_sources,
 )
+from k8slab.datasets.opendc import is_topology
 from k8slab.datasets.workload import Workload
 from k8slab.domain.columns import Codes
 from k8slab.domain.notices import emit_warnings
@@ -137,6 +138,8 @@ def classify(source: Any) -> tuple[bool, Any]:
     The file name decides if it can. Otherwise the content does, and a stream is replaced by an unread one.
     """
     is_path = isinstance(source, str | os.PathLike) and str(source) != STDIN
+    if is_topology(source):
+        return True, source
     if is_path and (os.path.isdir(source) or has_manifest_suffix(source)):
         return False, source
     if is_path and str(source).lower().removesuffix(".gz").endswith(_TABLE_SUFFIXES):

@@ -19,6 +19,7 @@ Derived: TypeAlias = dict[str, Any]
 _SPOT_PRIORITIES: Final = {"hp": 1, "spot": 0}
 # The sizes that the publisher's analysis uses for the open buckets.
 _AZURE_BUCKETS: Final = {">24": 30.0, ">64": 70.0}
+_WTA_CORES: Final = ("core", "cores", "cpu", "thread", "processor")
 _SCHEDULE: Final = 1
 _TASK_ENDS: Final = (2, 3, 4, 5, 6)  # evict, fail, finish, kill and lost
 _LAST_EVENT: Final = 8
@@ -40,6 +41,19 @@ def dlrm_instances(table: TraceTable) -> Derived:
         "submit": submit,
         "duration": np.where(np.isnan(deleted), np.inf, np.maximum(deleted - start, 0)),
         "max_per_node": np.where(density >= 1, np.floor(density), np.nan),
+    }
+
+
+def wta_tasks(table: TraceTable) -> Derived:
+    """Return the run times, which are in milliseconds, and the cores. -1 is unknown."""
+    runtime_ms = table.cells("runtime").numbers()
+    amount = table.cells("resource_amount_requested").numbers()
+    if table.find("resource_type"):
+        is_core = table.texts("resource_type").str.lower().isin(_WTA_CORES).to_numpy()
+        table.rows.impute(~is_core & (amount > 0), "read the request of {} as cores, although resource_type differs")
+    return {
+        "duration": np.where(runtime_ms == -1, np.nan, runtime_ms / 1000),
+        "cpu": np.where(amount > 0, amount, np.nan),
     }
 
 

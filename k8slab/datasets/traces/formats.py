@@ -21,6 +21,10 @@ _SLURM_CITATION: Final = (
     "Yoo, Jette, Grondona: SLURM: Simple Linux Utility for Resource Management. JSSPP 2003. "
     "Also cite the provider of the data."
 )
+_OPENDC_CITATION: Final = (
+    "Mastenbroek et al.: OpenDC 2.0: Convenient Modeling and Simulation of Emerging Technologies in Cloud "
+    "Datacenters. CCGrid 2021. Also cite the provider of the data."
+)
 _GPU_JOBS: Final = {
     "job": "job_id", "tenant": "user", "submit": "submit_time", "nodes": "node_num", "cpu": "cpu_num", "gpu": "gpu_num",
 }  # fmt: skip
@@ -232,14 +236,33 @@ FORMATS: Final = {
     "opendc": TraceFormat(
         "OpenDC tasks",
         "a task table of the OpenDC simulator, github.com/atlarge-research/opendc",
-        "Mastenbroek et al.: OpenDC 2.0: Convenient Modeling and Simulation of Emerging Technologies in Cloud "
-        "Datacenters. CCGrid 2021. Also cite the provider of the data.",
+        _OPENDC_CITATION,
         signature="id submission_time duration cpu_count mem_capacity",
         columns={"job": "id", "submit": "submission_time", "duration": "duration"}
         | {"cpu": "cpu_count", "memory": "mem_capacity", "gpu": "gpu_count"}
         | {"depends_on": "parents", "deadline": "deadline"},
         units={"submit": "ms", "duration": "ms", "deadline": "ms", "memory": "kb"},  # as in OpenDC's own loader
         per_pod=True,
+    ),
+    "opendc-vm": TraceFormat(
+        "OpenDC virtual machines",
+        "a meta.parquet of the OpenDC simulator, github.com/atlarge-research/opendc",
+        _OPENDC_CITATION,
+        signature="id start_time stop_time cpu_count cpu_capacity mem_capacity",
+        columns={"job": "id", "submit": "start_time", "end": "stop_time", "cpu": "cpu_count", "memory": "mem_capacity"},
+        units={"submit": "ms", "end": "ms", "memory": "kb"},
+        per_pod=True,
+    ),
+    "wta": TraceFormat(
+        "Workflow Trace Archive",
+        "the tasks of a trace of wta.atlarge-research.com",
+        "Versluis et al.: The Workflow Trace Archive: Open-Access Data from Public and Private Computing "
+        "Infrastructures. IEEE TPDS, 2020. Also cite the provider of the data.",
+        signature="id workflow_id ts_submit runtime resource_amount_requested",
+        columns={"job": "id", "submit": "ts_submit", "depends_on": "parents", "tenant": "user_id"},
+        units={"submit": "ms"},
+        derive=derived.wta_tasks,
+        texts="workflow_id children",
     ),
     "table": TraceFormat("table of jobs", usual_headings=True),
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import hashlib
 import io
+import os
 import re
 import tarfile
 import zipfile
@@ -13,10 +14,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import islice
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from k8slab.datasets.opendc import looks_like_topology
 from k8slab.datasets.tables.files import parquet_frame, read_table
 from k8slab.datasets.tables.headings import PODS, Layout, squash
 from k8slab.datasets.tables.spot_columns import SPOT_NODE_COLUMNS
@@ -24,6 +27,7 @@ from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.workbooks import is_workbook, table_text
 from k8slab.datasets.traces.batsim import read_batsim
 from k8slab.datasets.traces.fields import match_heading
+from k8slab.datasets.traces.folders import task_files, usage_files
 from k8slab.datasets.traces.formats import FORMATS
 from k8slab.datasets.traces.listed import TIMED_PODS, read_listed
 from k8slab.datasets.traces.mapping import read_mapped
@@ -39,7 +43,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.files.csv_reader import Header, find_header
 from k8slab.files.csv_writer import quoted_line
 from k8slab.files.documents import parse_json
-from k8slab.files.text import TextSource, decode, read_bytes, read_limited, source_name
+from k8slab.files.text import STDIN, TextSource, decode, read_bytes, read_limited, source_name
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -75,11 +79,12 @@ def load_trace(
     ----------
     source : str, path, open file or DataFrame
         The trace, which may be compressed with gzip or be the only file in a zip or tar archive. "-" is standard input.
+        A trace of OpenDC or of the Workflow Trace Archive may be a folder.
     format : str, optional
         One of swf, batsim, evalys, sacct, slurm-db, wfformat, philly, pollux, tiresias, chronus, shockwave, helios,
         acme, alibaba-pai, alibaba-2018, alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, google-2011,
-        opendc, workload and table. By default, the format is recognized from the content. "workload" is a table of
-        pods for `Workload.load`, and "table" is any other table with one row per job.
+        opendc, opendc-vm, wta, workload and table. By default, it is recognized from the content. "workload" is a table
+        of pods for `Workload.load`, and "table" is any other table with one row per job.
     columns : mapping of str to str, optional
         For a table, the heading of each field whose heading is not a usual one. The fields are job, submit, start, end,
         duration, estimate, pods, nodes, processors, cpu, memory, gpu, cpu_per_pod, memory_per_pod, gpu_per_pod,
@@ -174,7 +179,30 @@ class _Reader:
             return read_listed(Table(frame, _pod_layout(headings), self.file))
         return TraceTable(frame, JobRows(self.file, np.arange(len(frame)), "row"))
 
+    def _from_folder(self, folder: Path) -> TraceTable | Trace:
+        import pandas as pd
+
+        if self.format in _FILE_FORMATS:
+            raise InputError(f"{folder} is a folder, but the format {self.format!r} is read from a file")
+        files = task_files(folder)
+        self.file = folder.resolve().name
+        digest = hashlib.sha256()
+        frames = []
+        for file in files:
+            content = read_bytes(file, "a trace")
+            digest.update(content)
+            frames.append(parquet_frame(content, f"{self.file}/{file.name}", "a trace"))
+        self.sha256 = digest.hexdigest()
+        frames = [frame.reset_index() if frame.index.name else frame for frame in frames]
+        found = self._from_frame(pd.concat(frames, ignore_index=True))
+        if isinstance(found, TraceTable):
+            for name in usage_files(files[0]):
+                found.rows.notices.append(Notice("not-modeled", f"{self.file}: the usage in {name} is not read"))
+        return found
+
     def _from_file(self, source: TextSource) -> TraceTable | Trace:
+        if isinstance(source, str | os.PathLike) and str(source) != STDIN and os.path.isdir(source):
+            return self._from_folder(Path(source))
         file = self.file = source_name(source)
         content = _extract(read_bytes(source, "a trace"), file)
         self.sha256 = hashlib.sha256(content).hexdigest()
@@ -312,6 +340,8 @@ def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
 
 def _json_format(text: str, file: str, *, is_mapped: bool) -> str | None:
     if '"profiles"' not in text:
+        if looks_like_topology(text[:_SNIFFED_BYTES]):
+            raise InputError(f"{file} is an OpenDC topology, which lists nodes, not jobs. Use it as the cluster.")
         if '"workflow"' in text:
             return "wfformat"
         if _SLURM_JSON.search(text):

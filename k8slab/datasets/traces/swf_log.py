@@ -1,20 +1,21 @@
 """Parse job logs of parallel machines in the Standard Workload Format.
 
 See cs.huji.ac.il/labs/parallel/workload/swf.html. Each line describes one job with 18 numbers, where -1 means unknown.
-Lines that start with ";" are the header.
+Lines that start with ";" are the header. Some simulators add a row of headings, or further fields to each line.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from k8slab.datasets.tables.column import Mask, Numbers
 from k8slab.datasets.traces.rows import JobRows
 from k8slab.datasets.traces.trace import Trace
+from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.files.text import decode
 
@@ -23,9 +24,12 @@ _NUMBER, _SUBMIT, _RUN, _USED_CPUS = 0, 1, 3, 4
 _USED_KIB, _REQUESTED_CPUS, _ESTIMATE, _REQUESTED_KIB, _STATUS, _USER = range(6, 12)
 _PRECEDING_JOB: Final = 16
 _UNKNOWN: Final = -1
+# A typical request above this, per processor, shows that a log's memory is not in KiB per processor.
+_MAX_PLAUSIBLE_KIB: Final = 256 * 2**20
 # statuses of a partial execution: to be continued, last and completed, last and failed
 _PARTIAL_STATUSES: Final = (2, 3, 4)
 _HEADER_FIELD: Final = re.compile(r"\s*;\s*(\w+)\s*:\s*(\S.*)")
+_REMEDY: Final = 'Correct the line, or start it with ";" to skip it. For other columns, use --format table.'
 _CITATION: Final = (
     "Feitelson, Tsafrir, Krakov: Experience with using the Parallel Workloads Archive. "
     "Journal of Parallel and Distributed Computing, 2014."
@@ -34,10 +38,12 @@ _CITATION: Final = (
 
 def read_swf(content: bytes, file: str, drop_negative_times: bool = False) -> Trace:
     """Read a log. Jobs with an unknown run time or processor count are dropped; a run time of 0 is kept."""
-    header, fields, rows = _parse(content, file)
+    header, fields, rows, is_standard = _parse(content, file)
     rows.drop_negative_times = drop_negative_times
     rows.drop(_repeats_summary(fields), "of partial executions, whose jobs have a summary line", "line")
     submit, run, estimate = fields[:, _SUBMIT], fields[:, _RUN], fields[:, _ESTIMATE]
+    if not is_standard:
+        rows.drop((run < 0) & (run != _UNKNOWN), "with a negative run time")
     rows.check_start("the submit time", np.where(submit == _UNKNOWN, 0, submit))
     for name, seconds in ("the run time", run), ("the requested time", estimate):
         rows.check_seconds(name, np.where(seconds == _UNKNOWN, 0, seconds))
@@ -47,21 +53,43 @@ def read_swf(content: bytes, file: str, drop_negative_times: bool = False) -> Tr
     rows.check_start("the submit time", submit)
     rows.impute(fields[:, _USED_CPUS] <= 0, "used the requested processors for {} without allocated ones")
     rows.note(fields[:, _PRECEDING_JOB] > 0, "the dependency of {} on a preceding job is not modeled")
+    memory_kib = _first_known(fields[:, _REQUESTED_KIB], fields[:, _USED_KIB])
+    if not is_standard:
+        memory_kib = _checked_memory(memory_kib, rows)
     columns = {
         "job": [str(number) for number in fields[:, _NUMBER].astype(np.int64).tolist()],
         "submit_s": submit,
         "duration_s": run,
         "estimate_s": np.where(estimate > 0, estimate, np.nan),
         "pods": processors,
-        "memory_bytes": np.ceil(_first_known(fields[:, _REQUESTED_KIB], fields[:, _USED_KIB]) * 1024),
+        "memory_bytes": np.ceil(memory_kib * 1024),
         "tenant": [f"user-{user}" for user in fields[:, _USER].astype(np.int64).tolist()],
     }
     trace = rows.finish(columns, "Standard Workload Format", *_credit(header))
     return replace(trace, processors=_machine_size(header), counts_processors=True)
 
 
-def _parse(content: bytes, file: str) -> tuple[dict[str, str], Numbers, JobRows]:
-    """Return the header fields by lowercase name, and the jobs as float64[rows, 18]."""
+class _Log(NamedTuple):
+    """The header fields by lowercase name, the jobs as float64[rows, 18], and whether the lines follow the standard."""
+
+    header: dict[str, str]
+    fields: Numbers
+    rows: JobRows
+    is_standard: bool
+
+
+def _checked_memory(memory_kib: Numbers, rows: JobRows) -> Numbers:
+    """Return the memory of a log that departs from the standard, whose unit may differ too."""
+    is_known = ~np.isnan(memory_kib)
+    if is_known.any() and np.median(memory_kib[is_known]) > _MAX_PLAUSIBLE_KIB:
+        rows.impute(is_known, "ignored the memory of {}, which is too large to be in KiB per processor")
+        return np.full(len(rows), np.nan)
+    text = "read the memory of {} as KiB per processor, as the standard defines it. Check that this log does too"
+    rows.note(is_known, text, "assumed-unit")
+    return memory_kib
+
+
+def _parse(content: bytes, file: str) -> _Log:
     header: dict[str, str] = {}
     texts, lines = [], []
     text = decode(content, file, errors="replace")  # comments may be in any encoding
@@ -72,16 +100,39 @@ def _parse(content: bytes, file: str) -> tuple[dict[str, str], Numbers, JobRows]
             lines.append(number)
         elif match := _HEADER_FIELD.match(line):
             header.setdefault(match[1].lower(), match[2].strip())
+    heading_line = 0
+    if texts and _is_heading_row(texts[0]):
+        heading_line = lines.pop(0)
+        del texts[0]
     if not texts:
         raise InputError(f"{file}: no jobs found; expected lines of {FIELDS} numbers")
     rows = JobRows(file, np.array(lines))
+    if heading_line:
+        message = f"{file}: skipped the headings in line {heading_line}, and read the fields in the standard's order"
+        rows.notices.append(Notice("skipped-text", message))
+    # In a log whose first line is standard, a longer line is more likely damaged.
+    is_extended = len(texts[0].split()) > FIELDS
+    if is_extended:
+        words = [line.split(maxsplit=FIELDS) for line in texts]
+        rows.note(np.array([len(line) > FIELDS for line in words]), f"ignored the fields after the {FIELDS}th of {{}}")
+        texts = [_standard_line(line) for line in words]
     try:
         fields = np.loadtxt(texts, ndmin=2, comments=None)
     except ValueError:
         fields = np.empty((0, 0))
     if fields.shape[1] != FIELDS or not (np.abs(fields) < 2**63).all():
         fields = np.array([_parse_line(line, rows.locate(row)) for row, line in enumerate(texts)])
-    return header, fields, rows
+    return _Log(header, fields, rows, is_standard=not (heading_line or is_extended))
+
+
+def _is_heading_row(line: str) -> bool:
+    words = line.split()
+    return len(words) >= FIELDS and all(word[0].isalpha() or word[0] in "#_" for word in words)
+
+
+def _standard_line(words: list[str]) -> str:
+    """Join the standard fields. Of several preceding jobs, which Alea writes as "4&5", the first remains."""
+    return " ".join(word.partition("&")[0] if at == _PRECEDING_JOB else word for at, word in enumerate(words[:FIELDS]))
 
 
 def _parse_line(line: str, where: str) -> list[float]:
@@ -91,9 +142,9 @@ def _parse_line(line: str, where: str) -> list[float]:
     except ValueError:
         numbers = [np.nan]
     if not np.isfinite(numbers).all():
-        raise InputError(f"{where}: {line.strip()[:80]!r} has non-numeric fields")
+        raise InputError(f"{where}: {line.strip()[:80]!r} has non-numeric fields. {_REMEDY}")
     if len(numbers) != FIELDS:
-        raise InputError(f"{where}: {len(numbers)} fields; expected {FIELDS}")
+        raise InputError(f"{where}: {len(numbers)} fields; expected {FIELDS}. {_REMEDY}")
     if max(map(abs, numbers)) >= 2**63:
         raise InputError(f"{where}: a number is too large; times are in seconds")
     return numbers
