@@ -19,6 +19,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import Notice
 from k8slab.simulation.jobs.building import too_large_jobs
+from k8slab.simulation.jobs.deferral import deferring_parts
 from k8slab.state import EVENT_TYPES
 from k8slab.state.columns import SUCCEEDED
 from k8slab.units import counted
@@ -252,6 +253,13 @@ class JobOutcomes:
         kinds = dict(_UNSTARTED)
         if to_completion:
             kinds[WAITING] = ("still-waiting", "No more capacity became available for {0} that still waited: {1}.")
+        if to_completion and (deferring := deferring_parts(self.world)):
+            cause = deferring.replace("{", "{{").replace("}", "}}")
+            kinds[WAITING] = (
+                "still-waiting",
+                f"The run ended with {{0}} that still waited: {{1}}. The nodes had room, but {cause} allowed no start. "
+                "If that is temporary, pass a duration as until.",
+            )
         notices = []
         for status, (code, message) in kinds.items():
             jobs = self.submitted[self.status[self.submitted] == status]

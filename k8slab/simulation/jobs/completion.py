@@ -14,6 +14,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
+from k8slab.simulation.jobs.deferral import Deferral
 from k8slab.simulation.jobs.load_factor import LATEST_NS
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrivals import DAY_NS
@@ -131,6 +132,8 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
     target_ns = max(last_arrival_ns(parts), world.clock.now(), 1)
     stalled_ns = 0
     idle_since_ns: int | None = None  # since when no pod runs and no further capacity is expected
+    deferral: Deferral | None = None
+    unfinished = 0
     steps = 0
     while True:
         yield min(target_ns, world.until_ns)
@@ -157,9 +160,16 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
             idle_since_ns = None
         elif idle_since_ns is None:
             idle_since_ns = now_ns
+        if target_ns > now_ns or len(active) != unfinished:
+            deferral = None
+        unfinished = len(active)
         if target_ns > now_ns:
             stalled_ns = 0
         elif stalled_ns >= max(timeout_ns, _planned_timeout_ns(world)) and not _expects_room(world):
+            deferral = deferral or Deferral(world)
+            if (retry_ns := deferral.next_ns()) is not None:
+                target_ns = retry_ns
+                continue
             kueue = world.parts.kueue
             if kueue is None or idle_since_ns is None or not kueue.may_admit_untried(idle_since_ns, now_ns):
                 return True

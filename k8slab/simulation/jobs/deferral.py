@@ -1,0 +1,73 @@
+"""Jobs that wait on an idle cluster because a filter or the queue defers them, and not for lack of capacity."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.domain.columns import NEVER
+from k8slab.policies.node_plugins.inputs import TIME
+from k8slab.policies.node_plugins.plugin import NodeFilter
+from k8slab.policies.plugins.base import Filter
+from k8slab.policies.user import UserFilter
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.arrivals import DAY_NS
+from k8slab.units import joined
+
+# Long enough for a rule with a weekly period.
+_PATIENCE_NS: Final = 8 * DAY_NS
+# The calls that a queue may ask for without starting a job, however far apart they are.
+_PATIENCE_CALLS: Final = 100
+
+
+class Deferral:
+    """Decides how long a run to completion waits for deferred jobs, from the time at which it would otherwise end."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._since_ns = world.clock.now()
+        self._planned_ns: set[int] = set()
+
+    def next_ns(self) -> int | None:
+        """Return the next time at which a deferred job may start, or None if the run should end."""
+        world = self._world
+        planned_ns = getattr(world.scheduler, "planned_ns", NEVER)
+        is_patient = world.clock.now() - self._since_ns < _PATIENCE_NS
+        if planned_ns < NEVER:
+            self._planned_ns.add(planned_ns)
+            is_patient |= len(self._planned_ns) <= _PATIENCE_CALLS
+        elif not any(isinstance(item, NodeFilter) and TIME in item.source.node.names for item in _filters(world)):
+            return None
+        next_ns = world.calendar.next_ns()
+        return next_ns if is_patient and next_ns < NEVER and _has_room(world) else None
+
+
+def deferring_parts(world: World) -> str:
+    """Name the user's filters and the allocation function if a waiting job has room, as a noun phrase; else ""."""
+    names = [f"the filter {name}" for name in dict.fromkeys(item.name for item in _filters(world))]
+    if isinstance(world.scheduler, JobScheduler) and world.scheduler.parts.queue.allocate is not None:
+        names.append(f"the queue {world.scheduler.parts.queue.name}")
+    return joined(names).replace(" and the ", " or the ") if names and _has_room(world) else ""
+
+
+def _filters(world: World) -> list[Filter]:
+    """Return the filters that the user wrote."""
+    return [
+        item
+        for profile in world.policy.profiles
+        for item in profile.filters
+        if isinstance(item, NodeFilter | UserFilter) or not type(item).__module__.startswith("k8slab.")
+    ]
+
+
+def _has_room(world: World) -> bool:
+    """Return whether the free resources suffice for any waiting job or pod."""
+    scheduler = world.scheduler
+    if isinstance(scheduler, JobScheduler):
+        scheduler.read_journal()
+        model = scheduler.parts.model
+        free = model.free()
+        return any(model.fits(free, job, waiting) for job, waiting in scheduler.parts.tracker.waiting.items())
+    state = world.state
+    free_by_node = (state.allocatable - state.requested).T[state.node_alive]
+    return any((free_by_node >= request).all(axis=1).any() for request in state.pod_request[scheduler.waiting_rows])
