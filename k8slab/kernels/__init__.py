@@ -11,6 +11,7 @@ from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 
 if TYPE_CHECKING:
     from k8slab.kernels.jobs import capacity as capacity
+    from k8slab.kernels.jobs import reservations as reservations
     from k8slab.kernels.jobs import victims as victims
     from k8slab.kernels.node_autoscaling import cluster_snapshot as cluster_snapshot
     from k8slab.kernels.node_autoscaling import node_claims as node_claims
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling import score_index as score_index
 
 _EXPORTS = {
-    "k8slab.kernels.jobs": ["capacity", "victims"],
+    "k8slab.kernels.jobs": ["capacity", "reservations", "victims"],
     "k8slab.kernels.node_autoscaling": ["cluster_snapshot", "node_claims", "repacking", "scale_down"],
     "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "preemptors", "timers"],
     "k8slab.kernels.scheduling": ["score_index"],

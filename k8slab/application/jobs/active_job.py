@@ -108,6 +108,10 @@ class ActiveJob(QueuedJob):
         return int(np.count_nonzero(state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)))
 
     @property
+    def _is_elastic(self) -> bool:
+        return bool(self._table.nominal.item(self._jobs))
+
+    @property
     def scale(self) -> float:
         """For an elastic job, `size` divided by the size in the trace. For any other job, 1."""
         nominal = self._table.nominal.item(self._jobs)

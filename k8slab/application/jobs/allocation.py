@@ -10,13 +10,14 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab import kernels
 from k8slab.application.jobs.active_job import ActiveJob, JobInputs
 from k8slab.application.jobs.allocation_capacity import Capacity as Capacity
 from k8slab.application.jobs.allocation_capacity import NodeCapacity as NodeCapacity
-from k8slab.application.jobs.allocation_capacity import nodes_with_labels
 from k8slab.application.jobs.preemptive_pass import JobStopperPort
 from k8slab.application.jobs.progress import StopReason
 from k8slab.application.jobs.queued_job import sort_positions
+from k8slab.application.jobs.reservations import Profile, Room, nodes_with_labels
 from k8slab.application.jobs.scheduling_pass import PlacedPods, QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
@@ -36,13 +37,15 @@ _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 class _Wanted(NamedTuple):
     """One job's part of an answer: its size, and the row of each pod's node or a mask of the allowed nodes.
 
-    gpus : the indexes of each pod's GPUs on its node, if the answer names them
+    gpus    : the indexes of each pod's GPUs on its node, if the answer names them
+    profile : the reservations that the start must keep, if the job has one of them
     """
 
     size: int
     nodes: list[int] | None = None
     allowed: Mask | None = None
     gpus: list[tuple[int, ...]] | None = None
+    profile: Profile | None = None
 
 
 class Allocator:
@@ -151,7 +154,7 @@ class Allocator:
             raise PluginError(f"{where}: allocate returned {type(answer).__name__}; expected a dict from job to size")
         self._asked_ns = capacity._next_ns
         try:
-            changes = self._changes(answer, views)
+            changes = self._changes(answer, views, capacity._profile)
             self._reject(capacity._rejected, changes)
             self._apply(changes, now_ns)
         except (InputError, _DoesNotFit) as error:
@@ -168,7 +171,9 @@ class Allocator:
             self._announced.discard(job.number)
             self.rejected.append(job.number)
 
-    def _changes(self, answer: Mapping[Any, Any], views: Mapping[ActiveJob, int]) -> dict[int, _Wanted]:
+    def _changes(
+        self, answer: Mapping[Any, Any], views: Mapping[ActiveJob, int], profile: Profile | None
+    ) -> dict[int, _Wanted]:
         """Return the jobs whose size or nodes the answer changes. Those that it omits must wait."""
         omitted = {view: 0 for view in views if view not in answer}
         changes = {}
@@ -176,7 +181,9 @@ class Allocator:
             if view not in views:
                 raise InputError(f"the key {view!r} is not one of the jobs of this call")
             wanted = self._read(view, value)
-            if not _is_unchanged(view, wanted):
+            if profile is not None and wanted.nodes is None and profile.starts_now(view, wanted.size):
+                changes[views[view]] = wanted._replace(profile=profile)
+            elif not _is_unchanged(view, wanted):
                 changes[views[view]] = wanted
         return changes
 
@@ -253,10 +260,14 @@ class _Placing(SchedulingPass):
 
     def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort) -> None:
         super().__init__(parts, inputs)
+        self._job_inputs = inputs
         self._stopper = stopper
 
     def start(self, job: int, wanted: _Wanted) -> None:
         """Bind `wanted.size` pods of a waiting job. If they do not fit, bind none and raise `_DoesNotFit`."""
+        if wanted.profile is not None:
+            self._start_reserved(job, wanted, wanted.profile)
+            return
         waiting = whole_job = self._waiting[job]
         pods = waiting.pods
         for count, allowed, description in self._groups(wanted):
@@ -278,6 +289,58 @@ class _Placing(SchedulingPass):
             # Later groups must stay in the topology domain of this one.
             waiting = waiting._replace(peer_node=placed.nodes.item(0))
             self._free = self._parts.model.free()
+
+    def _start_reserved(self, job: int, wanted: _Wanted, profile: Profile) -> None:
+        """Bind pods where the policy prefers if that breaks no reservation, and else on the reserved nodes.
+
+        Reservations do not know all filters. If one rejects those nodes, the job may take any others, because it would
+        otherwise be given the same nodes for good.
+        """
+        parts = self._parts
+        needs = parts.model.needs
+        view = ActiveJob(self._job_inputs, job)
+        reservation = profile.reserved[view]
+        pods = self._waiting[job].pods[: wanted.size]
+        free = profile.free_for(view)
+        has_room = (np.maximum(free.resources, 0) >= needs.request[pods].min(axis=0)).all(axis=1)
+        room = self._choose_room(job, pods, has_room if wanted.allowed is None else has_room & wanted.allowed)
+        if room is None or not kernels.reservations.has_room(free, needs, *room):
+            if room is not None:
+                parts.placer.forget(room.pods)
+            may_fit = room is not None or parts.state.plain(pods).all()
+            if may_fit and self._bind_room(job, reservation.room._replace(pods=pods)):
+                return
+            room = self._choose_room(job, pods, wanted.allowed)
+        if room is None:
+            name = parts.table.name_of(job)
+            raise _DoesNotFit(f"job {name} cannot run on its reserved nodes or any others: a filter rejects them")
+        parts.bind(room.pods, room.nodes)
+        if not all(map(np.array_equal, room, reservation.room)):
+            profile.reserve(view, reservation._replace(room=room))
+
+    def _choose_room(self, job: int, pods: Ints, allowed: Mask | None) -> Room | None:
+        """Return where the policy places all of these pods of a job, without binding them."""
+        whole_job = self._waiting[job]
+        self._waiting[job] = whole_job._replace(pods=pods, needed=len(pods))
+        placed = self._place(job, allowed)
+        self._waiting[job] = whole_job
+        return None if placed is None else Room(*placed, self._units(placed))
+
+    def _bind_room(self, job: int, room: Room) -> bool:
+        """Bind a job's pods to given nodes and devices. If one cannot run there, bind none and return False."""
+        parts = self._parts
+        if not kernels.reservations.has_room(self._free, parts.model.needs, *room):
+            return False
+        for at in range(len(room.pods)):
+            pod, node, units = (column[at : at + 1] for column in room)
+            if parts.placer.place_within(pod, np.arange(parts.state.node_count) == node).item(0) < 0:
+                if at:
+                    self._stopper.unbind_job(job)
+                return False
+            parts.placer.forget(pod)
+            parts.state.bind(pod, node, devices=units if units.any() else None)
+            self._stopper.read_journal()
+        return True
 
     def _bind_to_gpus(self, job: int, placed: PlacedPods, gpus: Sequence[tuple[int, ...]]) -> None:
         """Bind pods of one node, and divide each pod's GPU request equally among its GPUs."""

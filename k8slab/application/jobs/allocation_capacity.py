@@ -10,9 +10,10 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from k8slab.application.jobs.active_job import ActiveJob
+from k8slab.application.jobs.reservations import Profile, nodes_with_labels
 from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.application.jobs.tracker import WaitingJob
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, milli_units
 from k8slab.domain.instants import SECOND_NS
@@ -79,6 +80,8 @@ class Capacity:
         self._free = free
         self._state = parts.state
         self._rejected: list[ActiveJob] = []
+        # The reservations that a built-in function has made for its answer.
+        self._profile: Profile | None = None
         self._now_ns = now_ns
         self._next_ns = NEVER
         self._rows = np.flatnonzero(model.needs.allowed.any(axis=0))
@@ -148,15 +151,8 @@ class Capacity:
         """
         if not isinstance(time_s, Real) or not time_s > self.now_s:
             raise InputError(f"call_at({time_s!r}): expected a time after {self.now_s:g} s")
-        at_ns = round(min(time_s * SECOND_NS, NEVER))
+        self._call_at_ns(round(min(time_s * SECOND_NS, NEVER)))
+
+    def _call_at_ns(self, at_ns: int) -> None:
         # Rounding must not lead back to the current time step.
         self._next_ns = min(self._next_ns, max(at_ns, self._now_ns + 1))
-
-
-def nodes_with_labels(state: Any, labels: Mapping[str, str]) -> Mask:
-    """Return bool[N]: the nodes that have all of these labels."""
-    matches = np.ones(state.node_count, dtype=np.bool_)
-    for key, value in labels.items():
-        column = state.node_label(key)
-        matches &= False if column is None else column.equals(value)
-    return matches

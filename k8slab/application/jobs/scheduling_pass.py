@@ -424,18 +424,24 @@ class SchedulingPass:
         if self._repels(job, head) or (placed := self._place(job, spare)) is None:
             return
         pods, nodes = placed
-        chosen = parts.placer.devices(pods)
-        units = np.zeros((len(pods), model.device_count), dtype=np.int64)
-        if chosen is None:
-            kernels.capacity.default_units(self._free, model.needs, pods, nodes, units)
-        else:
-            units[:] = chosen[:, : model.device_count]
+        units = self._units(placed)
         kernels.capacity.add_pods(reservation.future, model.needs, pods, nodes, units, -1)
         if model.fits(reservation.future, head, self._waiting[head]):
             self._bind(pods, nodes)
         else:
             kernels.capacity.add_pods(reservation.future, model.needs, pods, nodes, units, 1)
             parts.placer.forget(pods)
+
+    def _units(self, placed: PlacedPods) -> Ints:
+        """Return int64[n, D]: the units that pods of the last batch will hold on the GPU devices of their nodes."""
+        model = self._parts.model
+        chosen = self._parts.placer.devices(placed.pods)
+        units = np.zeros((len(placed.pods), model.device_count), dtype=np.int64)
+        if chosen is not None:
+            units[:] = chosen[:, : model.device_count]
+        elif model.device_count:
+            kernels.capacity.default_units(self._free, model.needs, placed.pods, placed.nodes, units)
+        return units
 
     def _repels(self, job: int, head: int) -> bool:
         """Return whether a job's anti-affinity may keep the head off its nodes."""

@@ -53,7 +53,7 @@ class Promises(sim.ConservativeBackfilling):
     def __call__(self, jobs, capacity):
         answer = super().__call__(jobs, capacity)
         for job, reservation in self._reserved.items():
-            vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_s)
+            vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_ns / 1e9)
         return answer
 
 
@@ -87,10 +87,9 @@ def test_conservative_moves_reservations_when_a_node_returns():
     assert simulation.run("completion").frames.jobs["start_s"].tolist() == pytest.approx([0, 1000], abs=20)
 
 
-def test_conservative_ends_if_a_job_without_run_time_finds_no_node():
+def test_conservative_starts_a_job_without_run_time_when_a_node_has_room():
     pods = gangs([0, 0, 1, 1], [100, 100, 0, 10], np.array([5, 5, 6, 2]), np.array([5, 5, 6, 2]))
-    with pytest.warns(k8slab.errors.InputWarning, match="asked for [0-9] starts that did not fit"):
-        jobs = jobs_of(gpu_nodes([8, 8]), pods, queue="conservative")
+    jobs = jobs_of(gpu_nodes([8, 8]), pods, queue="conservative")
     assert jobs["start_s"].tolist()[:3] == [0, 0, 100]
 
 
@@ -138,14 +137,6 @@ def test_gavel_uses_no_slow_type_while_the_fastest_is_idle(seed):
 
 def test_gavel_divides_a_gpu_among_many_small_shares():
     assert time_shares(np.ones((2000, 1)), np.full(2000, 0.001), np.ones(1)) == pytest.approx(0.5)
-
-
-def test_gavel_charges_no_round_to_a_job_that_found_no_node():
-    # Six GPUs hold the three jobs in total, but each node holds only one.
-    pods = gangs([0, 0, 0], [1000] * 3, np.full(3, 2), np.full(3, 2))
-    with pytest.warns(k8slab.errors.InputWarning, match="did not fit the nodes"):
-        run = k8slab.Simulation(gpu_nodes([3, 3]), pods, queue="gavel-las").run("completion")
-    assert [account.got for account in run.allocator._rounds.accounts.values()] == [2]
 
 
 # The mean completion times in the authors' simulator, with max_min_fairness_perf and a new allocation at each change.

@@ -3,26 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.application.jobs.baselines.amounts import request, runnable, total, usual_size
+from k8slab.application.jobs.baselines.amounts import total, usual_size
+from k8slab.application.jobs.reservations import Demand, Profile, Reservation, held_room
+from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
     from k8slab.application.jobs.allocation_capacity import Capacity
     from k8slab.domain.arrays import Floats
 
-# Times closer than this are equal. It absorbs the rounding of sums of seconds.
-_TOLERANCE_S: Final = 1e-6
 _MIN_OVERRUN_S: Final = 60.0
-
-
-class _Reservation(NamedTuple):
-    start_s: float
-    end_s: float
-    amounts: Floats
 
 
 @dataclass(frozen=True)
@@ -35,10 +30,12 @@ class ConservativeBackfilling:
 
     - A job that exceeds its estimate is not killed, but expected to double its run time. If that or a loss of capacity
       breaks a reservation, all of them are made anew.
-    - Reservations count cores, memory and GPUs in total, not by node, and assume a speed of 1.
+    - A reservation names nodes and GPUs, which it finds by first fit, and assumes a speed of 1. When the job starts,
+      the placement policy may choose any other nodes that break no reservation. If a custom filter or a constraint
+      between pods rejects all of those, the job takes any nodes, which can delay others.
     """
 
-    _reserved: dict[ActiveJob, _Reservation] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _reserved: dict[ActiveJob, Reservation] = field(default_factory=dict, init=False, repr=False, compare=False)
     _resources: Floats = field(default_factory=lambda: np.zeros(3), init=False, repr=False, compare=False)
 
     def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
@@ -56,74 +53,50 @@ class ConservativeBackfilling:
         dict
             The answer of an allocation function.
         """
-        now_s = capacity.now_s
+        now_ns = capacity._now_ns
         reserved = self._reserved
-        jobs = runnable(jobs, capacity)
         ended = reserved.keys() - set(jobs)
         for job in ended:
             del reserved[job]
         resources = total(capacity)
         may_move = bool(ended) or (resources > self._resources).any()
         self._resources[:] = resources
-        waiting = [job for job in jobs if not job.size]
-        for job in jobs:
-            if job.size and (job not in reserved or reserved[job].end_s <= now_s + _TOLERANCE_S):
-                end_s = now_s + max(job.attained_s, _MIN_OVERRUN_S)
-                reserved[job] = _Reservation(now_s, end_s, request(job, job.size))
-        profile = _Profile(now_s, resources, list(reserved.values()))
-        missed = {job for job in waiting if job in reserved and reserved[job].start_s < now_s - _TOLERANCE_S}
+        running = {job: self._expected_end_ns(job, capacity) for job in jobs if job.size}
+        waiting = [job for job in jobs if job not in running]
+        profile = Profile(capacity, running, {job: reserved.pop(job) for job in waiting if job in reserved})
+        missed = {job for job, reservation in profile.reserved.items() if reservation.start_ns < now_ns}
         if missed or profile.is_overbooked():
-            for job in waiting:
-                reserved.pop(job, None)
-            profile = _Profile(now_s, resources, list(reserved.values()))
+            profile = Profile(capacity, running, {})
         for job in waiting:
-            if job in reserved:
-                if not may_move:
-                    continue
-                profile.add(reserved[job], 1)
-            # A very short job that finds no node would otherwise be retried without a pause.
-            length_s = max(job.estimate_s - job.done_s, _MIN_OVERRUN_S if job in missed else 0.0)
-            reserved[job] = profile.earliest(length_s, request(job, usual_size(job)))
-            profile.add(reserved[job], -1)
-        later = {job: reserved[job].start_s for job in waiting if reserved[job].start_s > now_s + _TOLERANCE_S}
-        if later:
-            capacity.call_at(min(later.values()))
-        return {job: job.size or usual_size(job) for job in jobs if job not in later}
+            if job not in profile.reserved:
+                _reserve(job, profile, capacity, has_missed=job in missed)
+            elif may_move:
+                profile.move_forward(job)
+        reserved.update(profile.reserved)
+        capacity._profile = profile
+        later_ns = [item.start_ns for item in profile.reserved.values() if item.start_ns > now_ns]
+        capacity._call_at_ns(min(later_ns, default=NEVER))
+        starting = {job for job, reservation in profile.reserved.items() if reservation.start_ns == now_ns}
+        return {job: job.size or usual_size(job) for job in jobs if job in running or job in starting}
+
+    def _expected_end_ns(self, job: ActiveJob, capacity: Capacity) -> int:
+        """Return the end of a running job's reservation, after extending it if the job has exceeded its estimate."""
+        now_ns = capacity._now_ns
+        if job not in self._reserved or self._reserved[job].end_ns <= now_ns:
+            end_ns = now_ns + _length_ns(max(job.attained_s, _MIN_OVERRUN_S))
+            self._reserved[job] = Reservation(now_ns, end_ns, held_room(job.pod_rows, capacity))
+        return self._reserved[job].end_ns
 
 
-class _Profile:
-    """The free resources from now on: `free[k]` holds from `times[k]` until the next time."""
+def _reserve(job: ActiveJob, profile: Profile, capacity: Capacity, *, has_missed: bool) -> None:
+    """Give a job the earliest reservation. It gets none if it will never fit, so that it holds back no other job."""
+    # A very short job that a filter rejects would otherwise be retried without a pause.
+    length_s = max(job.estimate_s - job.done_s, _MIN_OVERRUN_S if has_missed else 0.0)
+    reservation = profile.earliest(job, Demand.of(job, usual_size(job), capacity), _length_ns(length_s))
+    if reservation is not None:
+        profile.reserve(job, reservation)
 
-    def __init__(self, now_s: float, capacity: Floats, reservations: list[_Reservation]) -> None:
-        self._times = np.array([now_s])
-        self._free = capacity[None, :].copy()
-        for reservation in reservations:
-            self.add(reservation, -1)
 
-    def add(self, reservation: _Reservation, sign: int) -> None:
-        """Take the resources of a reservation with a sign of -1, or return them with 1."""
-        first = self._step_at(reservation.start_s)
-        last = self._step_at(reservation.end_s)
-        self._free[first:last] += sign * reservation.amounts
-
-    def is_overbooked(self) -> bool:
-        """Return whether the reservations exceed the capacity at any time."""
-        return bool((self._free < 0).any())
-
-    def earliest(self, length_s: float, amounts: Floats) -> _Reservation:
-        """Return the first interval of this length in which the amounts are free."""
-        length_s = max(length_s, 3 * _TOLERANCE_S)
-        is_short = (self._free < amounts).any(axis=1)
-        next_shortage_s = np.minimum.accumulate(np.where(is_short, self._times, np.inf)[::-1])[::-1]
-        starts = self._times[~is_short & (self._times + length_s <= next_shortage_s + _TOLERANCE_S)]
-        start_s = float(starts[0]) if len(starts) else np.inf
-        return _Reservation(start_s, start_s + length_s, amounts)
-
-    def _step_at(self, time_s: float) -> int:
-        """Return the step that begins at a time, after splitting one if necessary."""
-        step = int(np.searchsorted(self._times, time_s - _TOLERANCE_S))
-        is_new = step == len(self._times) or self._times[step] > time_s + _TOLERANCE_S
-        if is_new and step > 0 and time_s < np.inf:
-            self._times = np.concatenate([self._times[:step], [time_s], self._times[step:]])
-            self._free = np.concatenate([self._free[:step], self._free[step - 1 :]])
-        return step
+def _length_ns(length_s: float) -> int:
+    """Return at least 1 ns, so that a job without a run time holds its room too."""
+    return max(round(min(float(length_s) * SECOND_NS, NEVER)), 1)

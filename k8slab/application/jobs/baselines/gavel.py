@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 
 from k8slab.application.jobs.baselines.amounts import GPUS, nodes_for, request, runnable, total, usual_size
+from k8slab.application.jobs.division import Division
+from k8slab.application.jobs.reservations import nodes_with_labels
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
@@ -86,24 +88,27 @@ class GavelLas:
             self._divide([job for job in jobs if job.gpus], capacity)
         for account in rounds.accounts.values():
             account.owed += account.share
-        free = total(capacity)
+        accounts = sorted(rounds.accounts.items(), key=lambda item: item[1].priority(), reverse=True)
+        without_gpus = [job for job in jobs if not job.gpus]
+        division = Division(capacity, dict.fromkeys([*(job for (job, _), _ in accounts), *without_gpus]))
+        nodes = {kind: nodes_with_labels(capacity._state, dict(kind)) for kind in rounds.type_gpus}
         free_gpus = dict(rounds.type_gpus)
         rounds.chosen = {}
         answer: dict[ActiveJob, Any] = {}
-        for (job, kind), account in sorted(rounds.accounts.items(), key=lambda item: item[1].priority(), reverse=True):
+        for (job, kind), account in accounts:
             if job in answer or not free_gpus[kind]:
                 continue
-            amounts = request(job, usual_size(job))
-            if (amounts <= free).all() and amounts[GPUS] <= free_gpus[kind]:
-                answer[job] = (usual_size(job), dict(kind))
+            size = usual_size(job)
+            gpus = request(job, size)[GPUS]
+            is_granted = gpus <= free_gpus[kind] and division.grant(job, size, nodes[kind])
+            if is_granted:
+                answer[job] = (size, dict(kind))
                 rounds.chosen[job] = account
-                free -= amounts
-                free_gpus[kind] -= amounts[GPUS]
-        for job in (job for job in jobs if not job.gpus):
-            amounts = request(job, usual_size(job))
-            if (amounts <= free).all():
+                free_gpus[kind] -= gpus
+        for job in without_gpus:
+            if division.grant(job, usual_size(job)):
                 answer[job] = usual_size(job)
-                free -= amounts
+        capacity._profile = division.profile({})
         # Jobs are placed in this order. Small ones last leave fewer gaps.
         return dict(sorted(answer.items(), key=lambda item: -item[0].gpus))
 

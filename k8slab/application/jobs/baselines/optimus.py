@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from k8slab.application.jobs.baselines.amounts import dominant_share, nodes_for, request, runnable, total
+from k8slab.application.jobs.division import Division
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
@@ -40,21 +41,22 @@ class Optimus:
         dict
             The answer of an allocation function.
         """
-        free = total(capacity)
+        jobs = runnable(jobs, capacity)
+        division = Division(capacity, jobs)
         sizes = {}
-        for job in runnable(jobs, capacity):
-            if (request(job, job.min_size) <= free).all():
+        for job in jobs:
+            if division.grant(job, job.min_size):
                 sizes[job] = job.min_size
-                free -= request(job, job.min_size)
         gains = {job: self.gain(job, size, capacity) for job, size in sizes.items() if size < job.max_size}
         while gains:
             job = max(gains, key=gains.__getitem__)
-            if gains[job] > 0 and (request(job, 1) <= free).all():
+            is_granted = gains[job] > 0 and division.grant(job, sizes[job] + 1)
+            if is_granted:
                 sizes[job] += 1
-                free -= request(job, 1)
                 gains[job] = self.gain(job, sizes[job], capacity) if sizes[job] < job.max_size else 0.0
             else:
                 del gains[job]
+        capacity._profile = division.profile({})
         return sizes
 
     def gain(self, job: ActiveJob, size: int, capacity: Capacity) -> float:

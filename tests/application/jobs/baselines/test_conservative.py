@@ -1,131 +1,122 @@
-"""The reservations of conservative backfilling, one call at a time."""
+"""The reservations of conservative backfilling."""
 
 import numpy as np
 import pytest
 
-from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling, _Profile, _Reservation
-from tests.support.simulation.allocation_inputs import Job, by_name, cores
+import k8slab
+from k8slab import simulation as sim
+from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
+from tests.support.simulation.allocation_inputs import nodes_of, pods_of, run_with, starts, stays
 
 
-def call(policy, jobs, now_s, cpu=4):
-    """Call the policy, start the jobs that it chooses, and return each job's reserved interval."""
-    for job, size in policy(jobs, cores(cpu, now_s)).items():
-        job.size = size
-    return {job.name: (item.start_s, item.end_s) for job, item in policy._reserved.items()}
-
-
-def profile(*reservations, now_s=0.0):
-    """Return a profile of two resources with 4 units each. A reservation is (start, end, units of the first)."""
-    taken = [_Reservation(start, end, np.array([units, 0])) for start, end, units in reservations]
-    return _Profile(now_s, np.array([4.0, 4.0]), taken)
+def run(gpus, policy="first-fit", **jobs):
+    return run_with(ConservativeBackfilling(), nodes_of(gpus), pods_of(**jobs), policy=policy)
 
 
 def test_answer_has_the_jobs_that_start_and_the_next_call_is_at_the_first_reservation():
-    jobs = [Job("a", cpu=3, pods=3, max_size=3), Job("b", cpu=4), Job("c", cpu=4), Job("d")]
-    capacity = cores(4, now_s=10)
-    assert by_name(ConservativeBackfilling()(jobs, capacity)) == {"a": 3, "d": 1}
-    assert capacity.calls == [110]
+    result = run([4], duration=100, pods=[3, 1, 1, 1], gpu=[1, 4, 4, 1])
+    assert result.allocator.calls[0] == (0, {"a": 3, "d": 1}, 100)
 
 
-def test_running_job_keeps_its_size():
-    job = Job("a", cpu=2, pods=2, max_size=4, size=3)
-    assert ConservativeBackfilling()([job], cores(4)) == {job: 3}
+def test_whole_node_job_starts_although_small_jobs_keep_arriving():
+    submit = [*range(0, 2500, 100), 550]
+    result = run([8] * 4, "worst-fit", submit=submit, duration=1000, gpu=[1] * 25 + [8])
+    # The six earlier jobs are spread over the nodes, and the third node is the first to become empty.
+    assert starts(result)[-1] == 1200
 
 
-def test_reservation_covers_the_rest_of_the_estimate():
-    assert call(ConservativeBackfilling(), [Job("a", done_s=70)], 5) == {"a": (5, 35)}
+@pytest.mark.parametrize(("duration", "start_s"), [(100, 0), (101, 150)])
+def test_job_backfills_only_if_it_ends_by_the_reservation(duration, start_s):
+    assert starts(run([4], duration=[100, 50, duration], gpu=[3, 4, 1])) == [0, 100, start_s]
 
 
-@pytest.mark.parametrize(("attained_s", "end_s"), [(100, 200), (10, 160)])
-def test_job_past_its_estimate_doubles_its_run_time_or_gets_a_minute(attained_s, end_s):
-    policy, jobs = ConservativeBackfilling(), [Job("a", cpu=4), Job("b", cpu=4)]
-    call(policy, jobs, 0)
-    jobs[0].attained_s = attained_s
-    assert call(policy, jobs, 100 - 1.5e-6) == {"a": (0, 100), "b": (100, 200)}
-    assert call(policy, jobs, 100) == {"a": (100, end_s), "b": (end_s, end_s + 100)}
+@pytest.mark.parametrize(("policy", "node"), [("first-fit", "n0"), ("worst-fit", "n1")])
+def test_placement_policy_chooses_the_nodes(policy, node):
+    assert stays(run([4, 4], policy, submit=[0, 1], duration=100, gpu=1), "b") == [(1, 101, node)]
 
 
-@pytest.mark.parametrize("early_s", [1e-6, 0.5e-6])
-def test_estimate_ends_within_the_tolerance(early_s):
-    policy, jobs = ConservativeBackfilling(), [Job("a")]
-    call(policy, jobs, 0)
-    assert call(policy, jobs, 100 - early_s)["a"] == pytest.approx((100, 160))
+def test_placement_policy_cannot_choose_a_reserved_node():
+    result = run([8, 4], submit=[0, 1, 2], duration=[100, 100, 500], gpu=[1, 8, 1])
+    assert stays(result, "c") == [(2, 502, "n1")]
 
 
-def test_reservations_move_forward_when_a_job_ends_or_the_capacity_grows():
-    for remaining, cpu in ((slice(1, None), 4), (slice(None), 8)):
-        policy, jobs = ConservativeBackfilling(), [Job("a", cpu=4), Job("b", cpu=4), Job("c", cpu=4)]
-        call(policy, jobs, 0)
-        found = call(policy, jobs[remaining], 30, cpu)
-        assert found["b"] == (30, 130)
-        assert found["c"] == ((130, 230) if cpu == 4 else (100, 200))
+def test_gang_takes_its_reserved_nodes_if_the_policy_would_crowd_a_later_reservation():
+    # First fit would put both pods of c on n0, where b leaves room for only one.
+    result = run([8, 4], submit=[0, 1, 2], duration=[100, 100, 500], pods=[1, 1, 2], gpu=[2, 7, 1])
+    assert stays(result, "c") == [(2, 502, "n0"), (2, 502, "n1")]
+    assert starts(result)[1] == 100
 
 
-def test_reservations_stay_while_nothing_is_freed():
-    policy = ConservativeBackfilling()
-    x, b, c = Job("x", cpu=3), Job("b", cpu=4), Job("c", estimate_s=100)
-    call(policy, [x, b], 0)
-    b.estimate_s = 5
-    assert call(policy, [x, b], 10)["b"] == (100, 200)
-    assert call(policy, [x, b, c], 20) == {"x": (0, 100), "b": (100, 200), "c": (200, 300)}
+def test_reservation_names_a_gpu():
+    # c needs a whole GPU, and a frees the first. d would fit beside a, but must join b.
+    result = run([2], submit=[0, 1, 2, 3], duration=[100, 900, 50, 500], gpu=[0.7, 0.6, 1, 0.3])
+    assert starts(result) == [0, 1, 100, 3]
 
 
-@pytest.mark.parametrize(("estimate_s", "end_s"), [(5, 70), (90, 100)])
-def test_job_that_missed_its_reservation_gets_at_least_a_minute(estimate_s, end_s):
-    policy, job = ConservativeBackfilling(), Job("a", estimate_s=estimate_s)
-    policy([job], cores(4))
-    policy([job], cores(4, now_s=1e-6))
-    assert policy._reserved[job].start_s == 0
-    assert call(policy, [job], 10) == {"a": (10, end_s)}
+def test_reservation_is_on_a_node_that_the_job_may_use():
+    cluster = nodes_of([1, 1], **{"label:gpu-model": ["A", "B"]})
+    pods = pods_of(duration=[100, 100, 500], gpu=1, gpu_model=["B", "B", "A"])
+    assert starts(run_with(ConservativeBackfilling(), cluster, pods)) == [0, 100, 0]
 
 
-def test_reservation_is_missed_just_after_the_tolerance():
-    policy, job = ConservativeBackfilling(), Job("a", estimate_s=5)
-    policy([job], cores(4))
-    assert call(policy, [job], 1.5e-6)["a"] == pytest.approx((1.5e-6, 60))
+@pytest.mark.parametrize(("estimate", "next_s"), [(100, 200), (10, 70)])
+def test_job_past_its_estimate_doubles_its_run_time_or_gets_a_minute(estimate, next_s):
+    result = run([4], duration=[500, 100], estimate=[estimate, 100], gpu=4)
+    assert result.allocator.calls[1] == (estimate, {"a": 1}, next_s)
 
 
-@pytest.mark.parametrize(("early_s", "starts"), [(1.5e-6, False), (1e-6, True)])
-def test_job_starts_within_the_tolerance_of_its_reservation(early_s, starts):
-    policy, job = ConservativeBackfilling(), Job("a")
-    call(policy, [], 0)
-    policy._reserved[job] = _Reservation(100, 200, np.array([1000, 0, 0]))
-    assert (job in policy([job], cores(4, 100 - early_s))) == starts
+def test_reservations_move_forward_when_a_job_ends_early():
+    result = run([4], duration=[30, 100, 100], estimate=100, gpu=4)
+    assert result.allocator.calls[1] == (30, {"b": 1}, 130)
 
 
-def test_profile_is_overbooked_only_beyond_the_capacity():
-    assert not profile((0, 10, 4), (10, 20, 4)).is_overbooked()
-    assert profile((0, 10, 4), (9, 20, 1)).is_overbooked()
+def test_reservation_leaves_a_node_that_has_failed():
+    failure = sim.ListedFailures(events=[{"at": 10, "duration": 5000, "node": "n0"}])
+    pods = pods_of(duration=[1000, 3000, 50], gpu=4)
+    result = run_with(ConservativeBackfilling(), nodes_of([4, 4]), pods, policy="first-fit", faults=[failure])
+    assert [node for _, _, node in stays(result, "c")] == ["n1"]
 
 
-@pytest.mark.parametrize(
-    ("length_s", "units", "start_s"),
-    [(10, 4, 10), (10 + 1e-6, 4, 10), (10 + 1.5e-6, 4, 30), (99, 1, 0), (99, 2, 30), (1, 5, np.inf)],
-)
-def test_earliest_interval_is_the_first_gap_that_is_long_and_wide_enough(length_s, units, start_s):
-    found = profile((0, 10, 3), (20, 30, 3)).earliest(length_s, np.array([units, 0]))
-    assert (found.start_s, found.end_s) == (start_s, start_s + length_s)
+def test_job_that_a_filter_rejects_keeps_its_room_for_at_least_a_minute():
+    @k8slab.node_filter
+    def not_yet(node, pod):
+        return pod.gpu_milli < 4000 or node.time_s >= 50
+
+    pods = pods_of(submit=[0, 10], duration=5, gpu=[4, 1])
+    policy = k8slab.policy("first-fit").with_filter(not_yet)
+    with pytest.warns(k8slab.errors.InputWarning, match="did not fit the nodes"):
+        result = k8slab.Simulation(nodes_of([4]), pods, queue="conservative", policy=policy).run("completion")
+    assert starts(result) == [70, 75]
 
 
-def test_job_without_a_length_still_holds_its_resources():
-    assert profile().earliest(0, np.array([1, 0])).end_s == pytest.approx(3e-6)
+def test_gang_with_one_pod_per_node_takes_other_nodes_than_its_reserved_one():
+    # Each gang is reserved one whole node.
+    assert starts(run([2, 2], duration=[100, 100], pods=2, gpu=1, max_per_node=1, tenant=["x", "y"])) == [0, 0]
 
 
-@pytest.mark.parametrize(
-    ("end_s", "times"),
-    [
-        (1e-6, [0, 10]),
-        (10 - 1e-6, [0, 10]),
-        (10 + 0.9e-6, [0, 10]),
-        (10 - 1.5e-6, [0, 10 - 1.5e-6, 10]),
-        (10 + 1.5e-6, [0, 10, 10 + 1.5e-6]),
-        (np.inf, [0, 10]),
-    ],
-)
-def test_profile_has_one_step_for_times_within_the_tolerance(end_s, times):
-    assert profile((0, 10, 1), (0, end_s, 1))._times.tolist() == times
+class Promises(ConservativeBackfilling):
+    def __call__(self, jobs, capacity):
+        answer = super().__call__(jobs, capacity)
+        for job, reservation in self._reserved.items():
+            vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_ns / 1e9)
+        return answer
 
 
-def test_profile_leaves_out_the_past():
-    found = profile((0, 60, 1), now_s=50.0)
-    assert (found._times.tolist(), found._free[:, 0].tolist()) == ([50, 60], [3, 4])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))])
+def test_no_later_job_delays_an_earlier_one_on_random_nodes(seed):
+    random = np.random.default_rng(seed)
+    cluster = nodes_of([8, *random.choice([2, 4, 8], random.integers(1, 4))])
+    gpu = random.choice([0.3, 0.6, 1, 2, 4, 8], 24)
+    jobs = {
+        "submit": np.sort(random.integers(0, 900, 24)),
+        "duration": random.integers(1, 400, 24),
+        "pods": np.where(gpu <= 2, random.integers(1, 4, 24), 1),
+        "cpu": random.integers(1, 20, 24),
+        "gpu": gpu,
+    }
+    for factor in (1, 2):
+        pods = pods_of(**jobs, estimate=jobs["duration"] * factor)
+        result = run_with(Promises(), cluster, pods, policy=["kube-default", "best-fit", "worst-fit"][seed % 3])
+        frame = result.frames.jobs
+        assert (frame["start_s"] <= frame["job"].map(result.allocator.policy.promised_s)).all()
+        assert frame["wait_s"].max() > 0

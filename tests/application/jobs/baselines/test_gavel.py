@@ -3,21 +3,21 @@
 import numpy as np
 import pytest
 
+import k8slab
 from k8slab.application.jobs.baselines.gavel import GavelLas, _Account, _speed, time_shares
-from tests.support.simulation.allocation_inputs import Job, Offer, by_name, node
+from tests.support.simulation.allocation_inputs import Job, Offer, node, nodes_of, pods_of, run_with, stays
 
 FAST, SLOW = node("fast", gpus=1, model="A"), node("slow", gpus=1, model="B")
 
 
-def rounds(policy, jobs, capacity, count):
+def run(gpus, models, speed=None, **jobs):
+    cluster = nodes_of(gpus, **{"label:gpu-model": list(models)})
+    return run_with(GavelLas(), cluster, pods_of(**{"duration": 200} | jobs), 100, speed=speed)
+
+
+def rounds(result):
     """Return the names of the jobs that run in each round."""
-    names = []
-    for _ in range(count):
-        answer = policy(jobs, capacity)
-        for job in jobs:
-            job.size = int(job in answer)
-        names.append("".join(by_name(answer)))
-    return names
+    return ["".join(call.sizes) for call in result.allocator.calls]
 
 
 @pytest.mark.parametrize(
@@ -29,44 +29,58 @@ def test_priority_is_the_time_owed_per_round_received(owed, got, priority):
 
 
 def test_equal_jobs_take_turns():
-    assert rounds(GavelLas(), [Job("a", gpus=1), Job("b", gpus=1)], Offer([FAST]), 4) == list("abab")
+    assert rounds(run([1], "A", gpu=[1, 1])) == list("abab")
 
 
-def test_round_in_which_a_job_found_no_nodes_does_not_count():
-    policy, jobs = GavelLas(), [Job("a", gpus=1), Job("b", gpus=1)]
-    assert [list(by_name(policy(jobs, Offer([FAST])))) for _ in range(2)] == [["a"], ["a"]]
+def test_round_in_which_a_filter_rejected_a_job_does_not_count():
+    @k8slab.node_filter
+    def not_yet(node, pod):
+        return node.time_s >= 100
+
+    queue = k8slab.QueuePolicy(when_blocked="skip", allocate=GavelLas(), every=100)
+    policy = k8slab.policy("first-fit").with_filter(not_yet)
+    simulation = k8slab.Simulation(nodes_of([1]), pods_of(duration=100, gpu=[1, 1]), queue=queue, policy=policy)
+    with pytest.warns(k8slab.errors.InputWarning, match="did not fit the nodes"):
+        assert simulation.run("completion").frames.jobs["start_s"].tolist() == [100, 200]
 
 
 def test_new_job_changes_the_fractions_and_keeps_the_accounts():
-    policy, jobs = GavelLas(), [Job("a", gpus=1), Job("b", gpus=1)]
-    rounds(policy, jobs[:1], Offer([FAST]), 2)
-    assert rounds(policy, jobs, Offer([FAST]), 1) == ["b"]
-    assert [(item.owed, item.got) for item in policy._rounds.accounts.values()] == [(2.5, 2), (0.5, 0)]
+    # At 300 s, a is owed 3 rounds and got 2, and b is owed 1 and got 1.
+    assert rounds(run([1], "A", submit=[0, 200], duration=400, gpu=1))[:5] == list("aabab")
 
 
 def test_job_runs_on_one_type_and_prefers_the_fast_one():
-    job = Job("a", gpus=1, speed_on=lambda names: 2 if names == ["fast"] else 1)
-    assert GavelLas()([job], Offer([SLOW, FAST])) == {job: (1, FAST.labels)}
+    result = run([1, 1], "BA", lambda job: 2 if job.nodes == ["n1"] else 1, gpu=[1])
+    assert stays(result, "a") == [(0, 100, "n1")]
 
 
 def test_job_needs_its_gpus_within_one_type():
     # The second job would fit the GPUs of both types together.
-    jobs = [Job("a", gpus=2), Job("b", gpus=2)]
-    assert len(GavelLas()(jobs, Offer([node(gpus=3, model="A"), SLOW]))) == 1
+    assert len(rounds(run([3, 1], "AB", pods=2, gpu=[1, 1]))[0]) == 1
 
 
 def test_job_needs_its_cores_as_well_as_its_gpus():
-    jobs = [Job("a", cpu=3, gpus=1), Job("b", cpu=3, gpus=1)]
-    assert list(by_name(GavelLas()(jobs, Offer([node(gpus=2, model="A")])))) == ["a"]
+    assert rounds(run([2], "A", cpu=40, gpu=[1, 1]))[0] == "a"
 
 
 def test_jobs_without_gpus_get_the_rest_and_wide_jobs_are_placed_first():
-    jobs = [Job("large", cpu=3), Job("fits", cpu=2), Job("late"), Job("one", gpus=1), Job("two", gpus=2)]
-    assert list(by_name(GavelLas()(jobs, Offer([node(gpus=3, model="A")])))) == ["two", "one", "fits"]
+    assert rounds(run([3], "A", cpu=[63, 62, 1, 1, 1], gpu=[0, 0, 0, 1, 2]))[0] == "edb"
 
 
 def test_cluster_without_gpus_runs_jobs_in_order():
-    assert by_name(GavelLas()([Job("a", cpu=4), Job("b")], Offer([node()]))) == {"a": 1}
+    assert rounds(run([0], "A", cpu=[64, 1]))[0] == "a"
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+def test_each_job_gets_most_of_an_equal_share_of_the_gpus_on_random_nodes(seed):
+    random = np.random.default_rng(seed)
+    gpus = [8, *random.choice([4, 8], random.integers(1, 3))]
+    gpu = np.array([*random.choice([1, 2, 4], 9), 8])
+    result = run(gpus, "A" * len(gpus), duration=1500, gpu=gpu)
+    got = np.array([sum(name in names for names in rounds(result)[:15]) for name in "abcdefghij"])
+    # The program gives no job more GPU time than the smallest one can use.
+    share = min(sum(gpus) / 10, gpu.min())
+    assert (got >= np.floor(0.8 * 15 * share / gpu)).all()
 
 
 def test_speed_is_zero_on_a_type_that_cannot_hold_the_job():

@@ -1,9 +1,10 @@
 """The marginal gains by which Optimus hands out pods."""
 
+import numpy as np
 import pytest
 
 from k8slab.application.jobs.baselines.optimus import Optimus
-from tests.support.simulation.allocation_inputs import Job, by_name, cores
+from tests.support.simulation.allocation_inputs import Job, cores, nodes_of, pods_of, run_with
 
 
 def speeds(*by_size):
@@ -24,17 +25,36 @@ def test_pod_without_a_node_gains_nothing():
     assert Optimus().gain(Job("a", cpu=2, speed_on=speeds(1, 2)), 2, cores(5)) == 0
 
 
+def first_sizes(gpus, speed=None, **jobs):
+    return run_with(Optimus(), nodes_of(gpus), pods_of(**jobs), "10m", speed=speed).allocator.calls[0].sizes
+
+
 def test_jobs_get_their_fewest_pods_in_order_while_they_fit():
-    jobs = [Job("a", cpu=3, pods=3, min_size=3, max_size=3), Job("b", cpu=2), Job("c"), Job("d")]
-    assert by_name(Optimus()(jobs, cores(4))) == {"a": 3, "c": 1}
+    assert first_sizes([4], duration=100, pods=[3, 1, 1, 1], gpu=[1, 2, 1, 1]) == {"a": 3, "c": 1}
 
 
-@pytest.mark.parametrize(("cpu", "sizes"), [(3, [1, 2]), (4, [2, 2]), (5, [2, 3]), (6, [3, 3]), (9, [3, 3])])
-def test_each_pod_goes_to_the_largest_gain_up_to_the_maximum(cpu, sizes):
+def test_job_that_fits_no_node_leaves_the_gpus_to_later_ones():
+    assert first_sizes([3, 3], duration=100, gpu=[2, 2, 2, 1]) == {"a": 1, "b": 1, "d": 1}
+
+
+@pytest.mark.parametrize(("gpus", "sizes"), [(3, [1, 2]), (4, [2, 2]), (5, [2, 3]), (6, [3, 3]), (9, [3, 3])])
+def test_each_pod_goes_to_the_largest_gain_up_to_the_maximum(gpus, sizes):
     # The second and third pod save a 300 s and 100 s, and b 450 s and 150 s.
-    jobs = [Job("a", max_size=3, remaining_s=600), Job("b", max_size=3, remaining_s=900)]
-    assert list(Optimus()(jobs, cores(cpu)).values()) == sizes
+    assert list(first_sizes([gpus], duration=[600, 900], gpu=1, min_gpus=1, max_gpus=3).values()) == sizes
 
 
 def test_job_stops_growing_where_its_speed_does():
-    assert by_name(Optimus()([Job("a", max_size=4, speed_on=speeds(1, 2, 2, 9))], cores(8))) == {"a": 2}
+    sizes = first_sizes([8], lambda job: [1, 2, 2, 9][job.size - 1], duration=[100], gpu=1, min_gpus=1, max_gpus=4)
+    assert sizes == {"a": 2}
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+def test_no_exchange_of_a_pod_saves_time_on_random_nodes(seed):
+    random = np.random.default_rng(seed)
+    gpus = random.integers(3, 7, 3)
+    work_s = random.integers(500, 3000, 4)
+    sizes = np.array(list(first_sizes(gpus, duration=work_s, gpu=1, min_gpus=1, max_gpus=18).values()))
+    assert sizes.sum() == gpus.sum()
+    gains_s = work_s / sizes - work_s / (sizes + 1)
+    losses_s = work_s / np.maximum(sizes - 1, 1e-9) - work_s / sizes
+    assert gains_s.max() <= losses_s.min() + 1e-9

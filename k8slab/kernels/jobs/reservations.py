@@ -1,0 +1,145 @@
+"""The room that the reservations of jobs leave on each node over time.
+
+A table of events, int64[E, UNITS + D], lists when each pod takes its resources and when it returns them. It is sorted
+by time, and returns come before takes of the same time. `capacity` is what the nodes have free before the first event.
+The other shapes are those of `kernels.jobs.capacity`.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from k8slab.kernels._numba.jit import inlined_kernel, kernel
+from k8slab.kernels.arrays import Ints
+from k8slab.kernels.jobs.capacity import NEVER, Domains, FreeCapacity, PodNeeds, add_pod, covers, first_domain
+
+# The columns of an event. SIGN is -1 for a take and 1 for a return. The units of each GPU device start at UNITS.
+TIME, SIGN, JOB, POD, NODE, UNITS = range(6)
+
+
+@kernel
+def _copy(free: FreeCapacity) -> FreeCapacity:
+    return FreeCapacity(free.resources.copy(), free.gpus.copy(), free.total.copy())
+
+
+@inlined_kernel
+def _apply(free: FreeCapacity, needs: PodNeeds, events: Ints, event: int) -> None:
+    add_pod(free, needs, events[event, POD], events[event, NODE], events[event, UNITS:], events[event, SIGN])
+
+
+@kernel
+def _advance(free: FreeCapacity, needs: PodNeeds, events: Ints, job: int, event: int, time_ns: int) -> int:
+    """Apply the events of other jobs from `event` up to and including a time. Return the first later event."""
+    while event < events.shape[0] and events[event, TIME] <= time_ns:
+        if events[event, JOB] != job:
+            _apply(free, needs, events, event)
+        event += 1
+    return event
+
+
+@kernel
+def _lowest(
+    free: FreeCapacity, needs: PodNeeds, events: Ints, job: int, event: int, end_ns: int, least: Ints
+) -> FreeCapacity:
+    """Return the part of `free` that the events of other jobs from `event` until before `end_ns` leave free.
+
+    It stops early if the total falls below `least`, int64[R].
+    """
+    lowest: FreeCapacity = _copy(free)
+    later = _copy(free)
+    while event < events.shape[0] and events[event, TIME] < end_ns and covers(lowest.total, least):
+        if events[event, JOB] != job:
+            _apply(later, needs, events, event)
+            node = events[event, NODE]
+            for r in range(lowest.total.shape[0]):
+                amount = min(lowest.resources[node, r], later.resources[node, r])
+                lowest.total[r] += max(amount, 0) - max(lowest.resources[node, r], 0)
+                lowest.resources[node, r] = amount
+            for device in range(lowest.gpus.shape[1]):
+                lowest.gpus[node, device] = min(lowest.gpus[node, device], later.gpus[node, device])
+        event += 1
+    return lowest
+
+
+@kernel
+def free_during(
+    capacity: FreeCapacity, needs: PodNeeds, events: Ints, job: int, start_ns: int, end_ns: int
+) -> FreeCapacity:
+    """Return what the other jobs leave free on each node and device during a whole interval."""
+    free = _copy(capacity)
+    event = _advance(free, needs, events, job, 0, start_ns)
+    lowest: FreeCapacity = _lowest(free, needs, events, job, event, end_ns, np.zeros_like(capacity.total))
+    return lowest
+
+
+@kernel
+def earliest_start(
+    capacity: FreeCapacity,
+    needs: PodNeeds,
+    events: Ints,
+    job: int,
+    pods: Ints,
+    domains: Domains,
+    now_ns: int,
+    before_ns: int,
+    length_ns: int,
+) -> int:
+    """Return the first time before `before_ns` from which the pods fit the same nodes for `length_ns`, or NEVER.
+
+    The job's own events are ignored. The nodes and devices are left in `needs.trial_node` and `needs.trial_units`.
+    """
+    least = np.zeros_like(capacity.total)
+    for pod in pods:
+        for r in range(least.shape[0]):
+            least[r] += needs.request[pod, r]
+    count = pods.shape[0]
+    free = _copy(capacity)
+    event = 0
+    start_ns = now_ns
+    while start_ns < before_ns:
+        event = _advance(free, needs, events, job, event, start_ns)
+        if covers(free.total, least) and first_domain(free, needs, pods, count, domains, 0) >= 0:
+            end_ns = start_ns + min(length_ns, NEVER - start_ns)
+            lowest = _lowest(free, needs, events, job, event, end_ns, least)
+            if covers(lowest.total, least) and first_domain(lowest, needs, pods, count, domains, 0) >= 0:
+                return start_ns
+        start_ns = int(events[event, TIME]) if event < events.shape[0] else NEVER
+    return NEVER
+
+
+@inlined_kernel
+def is_overdrawn(free: FreeCapacity, needs: PodNeeds, pod: int, node: int, units: Ints) -> bool:
+    """Return whether a node lacks any resource or device that a pod, which is already charged, holds on it."""
+    lacks = False
+    for r in range(free.total.shape[0]):
+        lacks |= needs.request[pod, r] > 0 and free.resources[node, r] < 0
+    for device in range(free.gpus.shape[1]):
+        lacks |= units[device] > 0 and free.gpus[node, device] < 0
+    return lacks
+
+
+@kernel
+def has_room(free: FreeCapacity, needs: PodNeeds, pods: Ints, nodes: Ints, units: Ints) -> bool:
+    """Return whether pods fit given nodes, int64[n], and devices, int64[n, D]. `free` is left unchanged."""
+    fits = True
+    for i in range(pods.shape[0]):
+        add_pod(free, needs, pods[i], nodes[i], units[i], -1)
+        fits &= not is_overdrawn(free, needs, pods[i], nodes[i], units[i])
+    for i in range(pods.shape[0]):
+        add_pod(free, needs, pods[i], nodes[i], units[i], 1)
+    return fits
+
+
+@kernel
+def is_overbooked(capacity: FreeCapacity, needs: PodNeeds, events: Ints, now_ns: int) -> bool:
+    """Return whether any take from `now_ns` on finds no room, or a node that its pod may not use."""
+    free = _copy(capacity)
+    for event in range(events.shape[0]):
+        _apply(free, needs, events, event)
+        if events[event, SIGN] < 0 and events[event, TIME] >= now_ns:
+            pod = events[event, POD]
+            node = events[event, NODE]
+            is_allowed = needs.allowed[needs.node_class[pod], node]
+            if not is_allowed or is_overdrawn(free, needs, pod, node, events[event, UNITS:]):
+                return True
+    return False
