@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.application.jobs.baselines.papers import paper_sentences
+from k8slab.policies.node_plugins import stranded_0_2
 from k8slab.simulation.runtime.settings import SETTINGS
 from k8slab.units import counted, format_duration, joined
 
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
     from k8slab.experiments.scheduling.placement import Placement
     from k8slab.experiments.trials import Trials
+    from k8slab.policies import Policy
 
 # A data set's `source` gives its citation after these words. Further lines of the citation are indented.
 _CITATION: Final = re.compile(r"^Please cite:?\s+(.*(?:\n[ \t]+.*)*)", re.MULTILINE)
@@ -100,6 +103,23 @@ def paragraph(*sentences: str) -> str:
     return " ".join(filter(None, sentences))
 
 
+def has_earlier_score(policy: Policy) -> bool:
+    """Return whether a policy has the score that release 0.2.0 called least-stranded, and its name does not say so."""
+    sources = [getattr(score, "source", None) for score, _ in policy.scores]
+    return stranded_0_2.least_stranded.source in sources and "least-stranded-0.2" not in policy.name
+
+
+def earlier_score_sentence(policies: Iterable[Policy]) -> str:
+    """Name the policies with that score; empty if there are none."""
+    names = [policy.name for policy in policies if has_earlier_score(policy)]
+    if not names:
+        return ""
+    return (
+        f"Here, {joined(names)} used the score of release 0.2.0, which later releases call least-stranded-0.2. Their "
+        "least-stranded is another score and gives other results."
+    )
+
+
 def comparison_methods(comparison: Comparison) -> str:
     """Describe a comparison."""
     cluster, workload = comparison.cluster, comparison.workload
@@ -109,6 +129,7 @@ def comparison_methods(comparison: Comparison) -> str:
     return paragraph(
         f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
         f"{software(comparison.manifest()['versions'])}, using {joined(names)} with {seeds_text(comparison.seeds)}.",
+        earlier_score_sentence(comparison.policies),
         f"Only {len(comparison.frame):,} of the {planned:,} runs finished." if len(comparison.frame) < planned else "",
         f"Pods arrived one at a time, {order}, and the order was the same for all policies.",
         _lifecycle(comparison.departures is not None),
@@ -125,6 +146,7 @@ def placement_methods(placement: Placement) -> str:
     return paragraph(
         f"We placed {counted(len(workload), 'pod')} on {counted(len(cluster), 'node')} with "
         f"{software(placement.manifest()['versions'])}, using {placement.policy.name} with seed {placement.seed}.",
+        earlier_score_sentence([placement.policy]),
         _lifecycle(placement.departures is not None),
         _GPU_MODELS[placement.gpu_model] if _has_gpus(cluster.schema.names) else "",
         data_sentences([cluster.source, workload.source]),
@@ -141,6 +163,7 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     return paragraph(
         f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
         f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(used)}.",
+        paper_sentences(manifest["queue"], manifest["versions"]["k8slab"]) if "queue" in manifest else "",
         _model_sentence([manifest]),
         f"We repeated each run, changing {changes_text(against.changes)}." if against and against.changes else "",
         "A pod's wait time is the total time that it was pending. Means of pod counts, node counts and utilization are "
@@ -179,6 +202,7 @@ def replay_methods(replay: QueueComparison, about: Mapping[str, Any]) -> str:
         f"policy {manifest['policy']['name']}, a load factor of {manifest.get('load_factor', 1):g} and "
         f"{seeds_text(replay.trials.seeds)}.",
         _resampling_sentence(manifest["resampling"]) if "resampling" in manifest else "",
+        *(paper_sentences(queue, manifest["versions"]["k8slab"]) for queue in manifest["queues"]),
         _model_sentence([manifest, *manifest["queues"]]),
         f"The metrics omit the jobs that were submitted in the first {format_duration(warmup)}." if warmup else "",
         analysis_sentences(replay.trials, "queue policies"),

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from importlib import metadata
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab import __version__
 from k8slab.datasets.json_values import from_json
@@ -21,6 +21,7 @@ from k8slab.policies.node_plugins.shipped import SCORES
 from k8slab.policies.plugins import BalancedAllocation, ImageLocality, NodeDeclaredFeatures
 from k8slab.policies.routing import RoutedPolicy
 from k8slab.policies.versions import KubernetesVersion, at_release
+from k8slab.units import joined
 
 if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
@@ -30,6 +31,34 @@ Substitute = Callable[[Mapping[str, Any]], Any] | None
 
 _PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
 _REQUIRED_KEYS: Final = {"versions", "cluster", "workload", "policies", "seeds", "order", "baseline", "result"}
+
+
+class _Repetition(NamedTuple):
+    """A kind of result, the call that repeats it, and the inputs of that call which a manifest does not hold."""
+
+    result: str
+    call: str
+    needs: str
+
+
+_SIMULATION: Final = "the original cluster, workloads, faults and controllers"
+_REPETITIONS: Final = {
+    "replay": _Repetition(
+        "a replay", "k8slab.replay(trace, cluster, queues, ...)", "the original trace, cluster and custom queues"
+    ),
+    "run": _Repetition("a simulation", "k8slab.Simulation(...).run(until), or k8slab simulate,", _SIMULATION),
+    "counterfactual": _Repetition("a counterfactual", "run.counterfactual(...)", f"a run of {_SIMULATION}"),
+    "backtest": _Repetition("a backtest", "k8slab.backtest(...)", "the original demand and autoscalers"),
+    "sweep": _Repetition("a sweep", "k8slab.sweep(...)", "the original function or scenario, grid and seeds"),
+    "placement": _Repetition(
+        "a placement", "k8slab.schedule(cluster, workload, policy, ...)", "the original cluster, workload and policy"
+    ),
+    "variants": _Repetition("variants of a placement", "k8slab.what_if(...)", "the original inputs and changes"),
+    "reproduction": _Repetition("a reproduced study", "k8slab reproduce", "the study's data"),
+}
+# The key that identifies each manifest that names no kind, in the order of the tests.
+_KIND_BY_KEY: Final = {"study": "reproduction", "variants": "variants", "ties": "placement", "policy": "run"}
+_NOT_SETTINGS: Final = ("kind", "format", "versions", "notices", "result")
 
 
 def versions() -> dict[str, str]:
@@ -79,10 +108,26 @@ def read(manifest: Mapping[str, Any] | str | Path) -> dict[str, Any]:
         forget_input(manifest)  # a rerun may be saved over the folder that its manifest came from
     if not isinstance(data, dict):
         raise InputError(f"a comparison manifest must be a JSON object; found a {type(data).__name__}")
+    if (remedy := _other_kind(data)) is not None:
+        raise InputError(remedy)
     missing = _REQUIRED_KEYS - set(data)
     if missing:
         raise InputError(f"the manifest lacks {', '.join(sorted(missing))}; expected a k8slab comparison manifest")
     return data
+
+
+def _other_kind(manifest: Mapping[str, Any]) -> str | None:
+    """Return how to repeat the result of a manifest that is not a comparison's, or None."""
+    kind = manifest.get("kind") or next((kind for key, kind in _KIND_BY_KEY.items() if key in manifest), None)
+    if not isinstance(kind, str) or kind not in _REPETITIONS or "versions" not in manifest:
+        return None
+    repetition = _REPETITIONS[kind]
+    settings = joined([key for key in manifest if key not in _NOT_SETTINGS] or ["none"])
+    return (
+        f"this is the manifest of {repetition.result}, and rerun() repeats only comparisons. To repeat it, call "
+        f"{repetition.call} with {repetition.needs}. The manifest records: {settings}. To read a saved result "
+        "without running it, use k8slab.load(folder)."
+    )
 
 
 def policies(

@@ -6,8 +6,8 @@ import json
 import textwrap
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab.analysis.methods import has_earlier_score
 from k8slab.policies import gpu_policy_names, plugin_policy_names, policy_names
-from k8slab.policies.node_plugins import stranded_0_2
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.comparison import Comparison
@@ -54,8 +54,7 @@ def _current_names(comparison: Comparison) -> dict[str, str]:
     """Map each policy's name to the one that selects it today. They differ for least-stranded in results of 0.2.0."""
     names = {policy.name: policy.name for policy in comparison.policies}
     for policy in comparison.policies:
-        sources = [getattr(score, "source", None) for score, _ in policy.scores]
-        if policy.name == "least-stranded" and stranded_0_2.least_stranded.source in sources:
+        if policy.name == "least-stranded" and has_earlier_score(policy):
             names[policy.name] = "least-stranded-0.2"
     return names
 

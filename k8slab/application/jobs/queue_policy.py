@@ -16,6 +16,7 @@ from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
 from k8slab.application.jobs.baselines.gavel import GavelLas
 from k8slab.application.jobs.baselines.optimus import Optimus
+from k8slab.application.jobs.baselines.papers import PAPERS
 from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.application.jobs.topology import Topology
@@ -182,13 +183,25 @@ class QueuePolicy:
         Returns
         -------
         dict of str to str
-            The name and `when_blocked`. A custom policy also has a hash of the code of each order.
+            The name and `when_blocked`. A custom policy also has a hash of the code of each order, and under
+            `follows` the built-in policy of a paper if it only changes the settings of that.
         """
         functions = () if self in QUEUES.values() else FUNCTIONS
         hashes = {key: lambda_safe_hash(getattr(self, key)) for key in functions if getattr(self, key) is not None}
         used = [key for key in ("preemption", "every", "topology") if getattr(self, key) is not None]
         settings = {key: str(getattr(self, key)) for key in used}
-        return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes}
+        follows = {"follows": paper} if hashes and (paper := self._baseline()) else {}
+        return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes, **follows}
+
+    def _baseline(self) -> str:
+        """Return the name of the built-in queue of which this one changes only the settings, or ""."""
+        if isinstance(self.order, preemptive_orders.TiresiasOrder):
+            return "tiresias"
+        for name, queue in QUEUES.items():
+            has_same_class = queue.allocate is not None and type(self.allocate) is type(queue.allocate)
+            if has_same_class or replace(self, name=name, topology=None) == queue:
+                return name if name in PAPERS else ""
+        return ""
 
     def _repr_html_(self) -> str:
         rows = [("order", _order_text(self.order))]

@@ -218,7 +218,8 @@ def rerun(
     Raises
     ------
     InputError
-        If the manifest is invalid, or an input or policy does not match it.
+        If the manifest is invalid, or an input or policy does not match it. For the manifest of another kind of
+        result, the message says how to repeat that.
     """
     recorded = manifests.read(manifest)
     cluster, workload = recorded_inputs(recorded, cluster, workload)

@@ -15,7 +15,7 @@ import pandas as pd
 
 from k8slab.analysis.frames import percent_column
 from k8slab.analysis.latex import TextTable
-from k8slab.analysis.methods import comparison_methods
+from k8slab.analysis.methods import comparison_methods, earlier_score_sentence, paragraph
 from k8slab.domain.arrays import Ints
 from k8slab.domain.job_columns import ignored_pod_groups
 from k8slab.domain.notices import Notice
@@ -273,7 +273,7 @@ class Comparison(TrialResult):
         """
         from k8slab.experiments.scheduling.answer import answer
 
-        return answer(self)
+        return paragraph(answer(self), earlier_score_sentence(self.policies))
 
     @property
     def plot(self) -> ComparisonPlots:
