@@ -375,7 +375,11 @@ class DisruptionPlanner:
         if (claimed & offerings.spot).any():
             # As upstream, a replacement is spot if a spot option fits, and this is decided before prices.
             claimed = claimed & offerings.spot
-        cheaper = cheaper_options(claimed, offerings.price, offerings.machine, offerings.machine[groups], nodes.price)
+        # A launch may get any allowed zone, so upstream judges a type by its highest price.
+        highest = np.zeros(len(offerings.kinds))
+        np.maximum.at(highest, offerings.kind[claimed], offerings.price[claimed])
+        price = highest[offerings.kind]
+        cheaper = cheaper_options(claimed, price, offerings.machine, offerings.machine[groups], nodes.price)
         options, reason = spot_options(
             cheaper,
             offerings.price,
