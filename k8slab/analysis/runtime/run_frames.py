@@ -198,7 +198,10 @@ def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.Da
             capacity = history.usable(row).means(edges)
             requested = node_load.requested(history, row).means(edges)
             frame[percent_column(resource, "requested")] = _percent(requested, capacity)
-            frame[percent_column(resource, "used")] = _percent(node_load.used(world, history, row, edges), capacity)
+            used = node_load.used(world, history, row, edges)
+            # A load can demand more CPU than the nodes have, and its pods are then throttled.
+            used = np.minimum(used, capacity) if resource == CPU else used
+            frame[percent_column(resource, "used")] = _percent(used, capacity)
     return pd.DataFrame(frame)
 
 

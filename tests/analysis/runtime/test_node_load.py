@@ -85,3 +85,9 @@ def test_changes_outside_outages_match_a_sum_at_each_time(seed):
         out = outages.node[(outages.start_ns <= now) & (now < outages.end_ns)]
         expected.append(changes.change[(changes.at_ns <= now) & ~np.isin(changes.node, out)].sum())
     assert changes.outside(outages).total().value_at(np.arange(30)).tolist() == expected
+
+
+def test_load_that_exceeds_the_remaining_nodes_uses_all_of_them_and_no_more():
+    web = sim.Deployment("web", {"cpu": "2"}, replicas=4, load=sim.Load(cpu=6))
+    run = k8slab.Simulation(nodes(2), web, faults=outage("n0")).run(3360)
+    assert [shares(run, at_s) for at_s in (990, 3350)] == [[4, 100, 75], [2, 100, 100]]
