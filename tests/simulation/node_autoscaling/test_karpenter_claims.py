@@ -122,3 +122,18 @@ def test_fruitless_search_is_repeated_after_five_minutes_and_not_when_a_delay_en
     held = {**early, "budgets": [{"nodes": "0"}]}
     two = {**late, "name": "other", "initial": {"box-2": 1}, "instance_types": [box(2)], "consolidate_after": 0}
     assert command_times(simulate(web(2, 3), held, two, late, until="6m")) == [60 + 15]
+
+
+@pytest.mark.parametrize(
+    ("limits", "reason"),
+    [
+        ({}, "didn't satisfy pod affinity, anti-affinity or topology spread"),
+        ({"cpu": 4}, "didn't satisfy pod affinity, anti-affinity or topology spread"),
+        ({"cpu": 3}, "would exceed the pool's limits"),
+    ],
+)
+def test_pod_without_a_free_zone_is_put_down_to_the_limits_only_if_they_are_reached(limits, reason):
+    rule = {"requiredDuringSchedulingIgnoredDuringExecution": [{"labelSelector": {}, "topologyKey": ZONE}]}
+    apart = web(replicas=2, spec={"affinity": {"podAntiAffinity": rule}})
+    frames = simulate(apart, {"instance_types": [box(2)], "zones": ["a"], "limits": limits})
+    assert set(frames.events.query("controller == 'karpenter'")["detail"]) == {f"no instance type fits: 1 {reason}"}

@@ -23,6 +23,7 @@ _NO_MATCH = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "unavailable"
 _STATIC = "belong to a static pool"
 _LIMITS = "would exceed the pool's limits"
+_TOPOLOGY = "didn't satisfy pod affinity, anti-affinity or topology spread"
 _MIN_VALUES = "are too few for the pool's minValues"
 
 
@@ -112,6 +113,7 @@ class Provisioner:
         lacks_values = {
             pool: not self._offerings.are_enough(fitting & (pool_of == pool)) for pool in {*pool_of.tolist()}
         }
+        by_topology = self._simulator.blocked_by_topology(pod_class)
         counts: Counter[str] = Counter()
         for option in np.flatnonzero(~self._offerings.drifted).tolist():
             short = np.flatnonzero((request > 0) & (request > available[option]))
@@ -123,7 +125,9 @@ class Provisioner:
                 counts[_STATIC] += 1
             elif not usable[option]:
                 counts[_UNAVAILABLE] += 1
+            elif lacks_values[pool_of[option]]:
+                counts[_MIN_VALUES] += 1
             else:
-                counts[_MIN_VALUES if lacks_values[pool_of[option]] else _LIMITS] += 1
+                counts[_TOPOLOGY if by_topology[option] else _LIMITS] += 1
         ranked = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
         return f"no instance type fits: {', '.join(f'{count} {reason}' for reason, count in ranked)}"

@@ -220,6 +220,13 @@ class SchedulingSimulator:
         np.add.at(used, offerings.pool, sizes[:, None] * offerings.capacity)
         return np.where(self._limits < UNLIMITED, self._limits - used, UNLIMITED)
 
+    def blocked_by_topology(self, pod_class: int) -> Mask:
+        """Return the options, bool[G], from which only the inter-pod rules of an unplaced pod can have kept it."""
+        within_limits = (self._offerings.capacity <= self._remaining()[self._offerings.pool]).all(axis=1)
+        # Without limits, the rule can also be the anti-affinity of another pod.
+        has_rules = not self._is_limited or self._feasibility.any_relational(np.array([pod_class]))
+        return np.asarray(within_limits & has_rules)
+
     def is_over_limits(self, options: Mask) -> bool:
         """Return whether the pool of these options already exceeds its limits."""
         return self._is_limited and bool((self._remaining()[self._offerings.pool[np.argmax(options)]] < 0).any())
