@@ -107,6 +107,8 @@ def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     latest = actions[actions["action"].isin(["drain", "uncordon"])].drop_duplicates("node", keep="last")
     for reason, rows in latest[latest["action"] == "drain"].groupby("reason"):
         sentences.append(f"A drain ({reason}) had cordoned {listed(rows['node'])}.")
+    if deleted := [state.node_name(node) for node in fit.unavailable.tolist() if not state.node_alive[node]]:
+        sentences.append(f"No node group replaced {listed(deleted)}, which had been deleted.")
     return sentences
 
 

@@ -16,6 +16,7 @@ from k8slab.analysis.explain.job_queue import PastQueue
 from k8slab.analysis.explain.obstacles import Obstacles
 from k8slab.analysis.explain.scale_ups import PastScaleUps
 from k8slab.analysis.explain.stays import Spans, pod_spans
+from k8slab.application.health.node_changes import DELETED_TAINT
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
@@ -29,9 +30,17 @@ if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.simulation.runtime.history import Outages
 
 # The obstacles that are worth naming beside the node autoscaler, because their removal would make a new node needless.
 _AVOIDABLE: Final = (Cause.UNAVAILABLE, Cause.EXCLUDED, Cause.TOPOLOGY, Cause.CONSTRAINTS)
+
+
+def _deleted_nodes(run: RunRecord) -> Ints:
+    """Return the nodes that were deleted without a drain, and that no node group can replace."""
+    taints, cloud = run.world.state.node_columns().taints, run.world.parts.cloud
+    is_deleted = np.array([*(DELETED_TAINT in item for item in taints.values), False])[taints.codes]
+    return np.setdiff1d(np.flatnonzero(is_deleted), [] if cloud is None else [item.node_row for item in cloud.leases])
 
 
 class Diagnosis:
@@ -45,7 +54,8 @@ class Diagnosis:
     def __init__(self, run: RunRecord) -> None:
         self.run = run
         self.state = PastState(run.world.state)
-        self.filters = PastFilters(self.state, run.world.policy)
+        self._deleted = _deleted_nodes(run)
+        self.filters = PastFilters(self.state, run.world.policy, self._deleted)
         scheduler = run.world.scheduler
         self.queue = PastQueue(run, scheduler, self.filters) if isinstance(scheduler, JobScheduler) else None
         self.checks: dict[str, pd.DataFrame] = {}
@@ -54,6 +64,14 @@ class Diagnosis:
     def spans(self) -> Spans:
         """All waits and stays."""
         return pod_spans(self.run)
+
+    @cached_property
+    def outages(self) -> Outages:
+        """The times at which nodes were not ready or cordoned. The last one of a deleted node never ends."""
+        outages = self.run.history.outages
+        _, removed_ns = self.run.history.node_lifetimes()
+        lasts = np.isin(outages.node, self._deleted) & (outages.end_ns == removed_ns[outages.node])
+        return outages._replace(end_ns=np.where(lasts, NEVER, outages.end_ns))
 
     @cached_property
     def backlogs(self) -> PastBacklogs:
@@ -67,7 +85,8 @@ class Diagnosis:
         return np.array([self.queue.lacks_quota(job) for job in jobs.tolist()], dtype=np.bool_)[job_of_pod]
 
     @cached_property
-    def _scale_ups(self) -> PastScaleUps | None:
+    def scale_ups(self) -> PastScaleUps | None:
+        """The node groups at the time of `state`, or None if the run has none."""
         cloud = self.run.world.parts.cloud
         return None if cloud is None else PastScaleUps(self, cloud)
 
@@ -84,8 +103,8 @@ class Diagnosis:
         others = [0]
         if parts.kueue is not None:
             others += [event.time_ns for event in parts.kueue.kueue.log]
-        if self._scale_ups is not None:
-            others += self._scale_ups.change_ns
+        if self.scale_ups is not None:
+            others += self.scale_ups.change_ns
         if parts.store is not None:
             others += parts.store.asked_ns
         return np.union1d(journal["time_ns"][matters[journal["verb"]]], others)
@@ -162,7 +181,7 @@ class Diagnosis:
         """Say why pods fit no node. If a node group could run them, the lack of room is due to its autoscaler."""
         recovered = self._recovered_nodes(pod, end_ns) if len(fit.unavailable) else fit.unavailable
         obstacle = Obstacles(self, fit, is_brief=is_brief).find(recovered)
-        scale_ups = self._scale_ups
+        scale_ups = self.scale_ups
         if scale_ups is None:
             return obstacle
         awaited = scale_ups.booting_nodes(self._fresh_final_nodes(pod, end_ns))
@@ -170,7 +189,10 @@ class Diagnosis:
             return obstacle
         scale_up = awaited or scale_ups.find(fit, end_ns)
         if scale_up is None:
-            return obstacle
+            too_large = scale_ups.too_large(fit) if obstacle.cause is Cause.NO_MATCHING_NODE else None
+            return too_large or obstacle
+        if scale_up.cause is obstacle.cause:
+            return scale_up
         # Nodes that are down still count against the limits.
         if obstacle.cause is Cause.UNAVAILABLE and scale_up.cause is Cause.SCALE_UP_LIMIT:
             return obstacle.along_with(scale_up)

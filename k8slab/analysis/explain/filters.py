@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from k8slab.application.custom_controllers.node_manager import REMOVAL_TAINT
+from k8slab.application.health.node_changes import DELETED_TAINT
 from k8slab.application.node_autoscaling import node_deletion
 from k8slab.application.node_autoscaling.karpenter import termination
 from k8slab.domain.api_objects import NOTHING
@@ -28,10 +29,9 @@ from k8slab.policies.selection.specs import spec_table
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.state.past import PastState
 
+_REMOVAL_TAINTS: Final = (REMOVAL_TAINT, DELETED_TAINT, node_deletion.TAINT, termination.TAINT)
 # The taints of nodes that are down, cordoned or being removed.
-_UNAVAILABLE: Final = frozenset(
-    (NOT_READY, UNREACHABLE, UNSCHEDULABLE, REMOVAL_TAINT.key, node_deletion.TAINT.key, termination.TAINT.key)
-)
+_UNAVAILABLE: Final = frozenset((NOT_READY, UNREACHABLE, UNSCHEDULABLE, *(taint.key for taint in _REMOVAL_TAINTS)))
 DEVICE_FILTERS: Final = (plugins.GpuDeviceFit, plugins.GpuDevices)
 # For a pod without inter-pod constraints, these depend only on amounts.
 _BY_AMOUNT: Final = (plugins.NodeResourcesFit, *DEVICE_FILTERS, plugins.NodePorts, plugins.InterPodAffinity)
@@ -61,12 +61,14 @@ class Exclusion(NamedTuple):
 class PastFilters:
     """The filters of a policy, at the time of a `PastState`.
 
+    deleted   : the nodes of the initial cluster that count as unavailable once they are gone
     policy    : the policy without scores, sampling or preemption
     by_amount : whether a pod without inter-pod constraints fits wherever it matches and the amounts suffice
     """
 
-    def __init__(self, state: PastState, policy: Policy) -> None:
+    def __init__(self, state: PastState, policy: Policy, deleted: Ints | None = None) -> None:
         self.state = state
+        self._deleted = np.zeros(0, dtype=np.int64) if deleted is None else deleted
         self.policy = policy.map_profiles(lambda profile: replace(profile, scores=(), sampling=None, post_filter=None))
         filters = [item for profile in policy.profiles for item in profile.filters]
         specs = state.node_columns().bound_specs
@@ -175,7 +177,9 @@ class PastFilters:
         if not all_available:
             return nodes
         kept = tuple(tuple(taint for taint in item if taint.key not in _UNAVAILABLE) for item in nodes.taints.values)
-        return replace(nodes, state=np.zeros_like(nodes.state), taints=Codes(nodes.taints.codes, kept))
+        alive = nodes.alive.copy()
+        alive[self._deleted] = True
+        return replace(nodes, alive=alive, state=np.zeros_like(nodes.state), taints=Codes(nodes.taints.codes, kept))
 
     def stuck_pods(self) -> Ints:
         """Return the terminating pods on nodes that are not ready or are cordoned. A node that is down keeps them."""

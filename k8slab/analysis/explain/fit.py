@@ -212,11 +212,19 @@ class Fit:
                 rejected[name] = rejected[name] | nodes if name in rejected else nodes
         return rejected
 
+    @property
+    def largest_request(self) -> Ints:
+        """int64[R]: the amounts of the largest pod that the filters check."""
+        return np.asarray(self._pods.requests[0] * self._filters.is_checked)
+
+    def matching_templates(self, templates: tuple[NodeTemplate, ...]) -> Mask:
+        """Return bool[G]: the templates whose new nodes would match, whatever their size."""
+        return self._filters.on_templates(self._pods, self._kinds, templates)
+
     def on_templates(self, templates: tuple[NodeTemplate, ...]) -> Mask:
         """Return bool[G]: the templates whose new nodes could run the largest pod."""
         available = np.array([template.available for template in templates])
-        suitable = (self._pods.requests[0] * self._filters.is_checked <= available).all(axis=1)
-        suitable &= self._filters.on_templates(self._pods, self._kinds, templates)
+        suitable = (self.largest_request <= available).all(axis=1) & self.matching_templates(templates)
         if key := self.demand.topology_key:
             peer = self.demand.peer_node
             values = [template.labels.get(key) for template in templates]

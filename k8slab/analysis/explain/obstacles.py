@@ -118,7 +118,7 @@ class Obstacles:
 
     def _past_outage(self, finding: Finding) -> Finding | None:
         """Return an outage as the cause if the backlog is mainly work that the unavailable nodes would have done."""
-        outages = self._diagnosis.run.history.outages
+        outages = self._diagnosis.outages
         if finding.cause not in _LACKS_ROOM or not len(outages.node):
             return None
         nodes = self._all_available.matching

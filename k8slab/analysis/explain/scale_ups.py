@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 
 from k8slab.analysis.explain.causes import Cause, Finding
-from k8slab.analysis.explain.fit import Fit, listed
+from k8slab.analysis.explain.fit import Fit, amount_text, listed
 from k8slab.analysis.explain.group_limits import GroupLimit, group_limits
 from k8slab.analysis.explain.packing import can_pack
 from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
 from k8slab.application.node_autoscaling.decision_log import Backoff, DecisionLog
+from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
 from k8slab.application.node_autoscaling.karpenter.launching import UNAVAILABLE_NS
 from k8slab.application.node_autoscaling.karpenter.pools import DRIFTED_LABEL
 from k8slab.domain.arrays import Ints, Mask
@@ -21,7 +22,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation.node_autoscaling.cloud import TIMED_OUT, Cloud
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.simulation.node_autoscaling.karpenter import Karpenter
-from k8slab.units import counted, duration_ns, format_duration
+from k8slab.units import counted, duration_ns, format_duration, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.explain.diagnosis import Diagnosis
@@ -69,6 +70,8 @@ class PastScaleUps:
         self._scaler = node_autoscaler(diagnosis.run)
         self._limits = [] if self._scaler is None else group_limits(self._scaler, cloud, diagnosis.run.world)
         self._can_launch = np.array([DRIFTED_LABEL not in group.template.labels for group in cloud.groups])
+        karpenter = diagnosis.run.world.find_controller(KarpenterLoop)
+        self._avoided = [] if karpenter is None else karpenter.avoided
         self._templates = tuple(group.template for group in cloud.groups)
         rows = [
             (item.group, item.node_row, item.launched_ns, min(item.joined_ns, item.ended_ns), item.ended_ns)
@@ -94,7 +97,7 @@ class PastScaleUps:
         """The times at which a finding can change without a change of the state."""
         launches = self._launches
         times = [*launches.launched_ns.tolist(), *launches.ended_ns[launches.timed_out].tolist()]
-        return times + [at_ns for item in self._backoffs for at_ns in (item.start_ns, item.end_ns)]
+        return times + [at_ns for item in (*self._backoffs, *self._avoided) for at_ns in (item.start_ns, item.end_ns)]
 
     def _booting(self) -> Mask:
         now_ns = self._state.now_ns
@@ -129,9 +132,8 @@ class PastScaleUps:
             return cutoff.along_with(at_limit)
         can_grow = suitable.copy()
         can_grow[list(limits)] = False
-        now_ns = self._state.now_ns
-        backoffs = [item for item in self._backoffs if can_grow[item.group] and item.start_ns <= now_ns < item.end_ns]
-        can_grow[[item.group for item in backoffs]] = False
+        backoffs, avoided = self._current(self._backoffs, can_grow), self._current(self._avoided, can_grow)
+        can_grow[[item.group for item in (*backoffs, *avoided)]] = False
         considered_ns = self._considered_ns(pod)
         booting = self._booting() & suitable[self._launches.group]
         if can_grow.any():
@@ -143,7 +145,37 @@ class PastScaleUps:
             return launch
         if can_grow.any():
             return self._delay(can_grow, considered_ns, end_ns)
-        return self._failure(backoffs[-1]).along_with(self._limit(limits) if limits else None) if backoffs else at_limit
+        if not backoffs and not avoided:
+            return at_limit
+        pause = self._failure(backoffs[-1]) if backoffs else self._interruption(avoided[-1])
+        return pause.along_with(self._limit(limits) if limits else None)
+
+    def too_large(self, fit: Fit) -> Finding | None:
+        """Return a finding if some groups match the largest pod, and the nodes of each are too small for it."""
+        groups = np.flatnonzero(fit.matching_templates(self._templates) & self._can_launch)
+        if self._scaler is None or not len(groups):
+            return None
+        available = np.array([self._templates[group].available for group in groups.tolist()])
+        is_short = available < fit.largest_request
+        if not is_short.any(axis=1).all():
+            return None
+        names = self._state.schema.names
+        lacking = np.flatnonzero(is_short.all(axis=0)).tolist()
+        if not lacking:
+            return Finding(Cause.TOO_LARGE, "No new node that it could use would have had enough of each resource.")
+        request = joined(amount_text(names[row], fit.largest_request.item(row)) for row in lacking)
+        most = joined(amount_text(names[row], int(available[:, row].max())) for row in lacking)
+        subject = "It" if len(fit.demand.pods) == 1 else "Its largest pod"
+        detail = f"{subject} requests {request}. A new node that it could use would have had at most {most} for pods."
+        return Finding(Cause.TOO_LARGE, detail)
+
+    def is_at_a_limit(self) -> bool:
+        """Return whether a limit keeps any group from growing."""
+        return bool(self._reached_limits(self._can_launch))
+
+    def _current(self, backoffs: list[Backoff], groups: Mask) -> list[Backoff]:
+        now_ns = self._state.now_ns
+        return [item for item in backoffs if groups[item.group] and item.start_ns <= now_ns < item.end_ns]
 
     def _cutoff(self, pod: int, suitable: Mask) -> Finding | None:
         scaler, priority = self._scaler, self._state.pod_priority.item(pod)
@@ -214,7 +246,7 @@ class PastScaleUps:
         return "max_node_provision_time" if isinstance(self._scaler, ClusterAutoscaler) else "registration"
 
     def _failure(self, backoff: Backoff) -> Finding:
-        launches, group = self._launches, self._groups[backoff.group].name
+        launches = self._launches
         is_late = launches.timed_out & (launches.group == backoff.group) & (launches.ended_ns == backoff.start_ns)
         if is_late.any():
             what, setting = "a node had not joined in time", self._timeout_setting
@@ -222,11 +254,19 @@ class PastScaleUps:
             what, setting = "the cloud had rejected a launch", "launch_failure"
         else:
             what, setting = "the cloud had no capacity for it during a fault", "faults"
+        return self._unused_group(Cause.LAUNCH_FAILED, backoff, what, setting)
+
+    def _interruption(self, backoff: Backoff) -> Finding:
+        what = "Karpenter avoids the type and zone of an interrupted spot node, and it had no other option"
+        return self._unused_group(Cause.UNAVAILABLE, backoff, what, "faults")
+
+    def _unused_group(self, cause: Cause, backoff: Backoff, what: str, setting: str) -> Finding:
+        group = self._groups[backoff.group].name
         detail = (
             f"Group {group} was not used from {format_duration(backoff.start_ns)} to "
             f"{format_duration(backoff.end_ns)}, because {what}."
         )
-        return Finding(Cause.LAUNCH_FAILED, detail, group, setting)
+        return Finding(cause, detail, group, setting)
 
     def _delay(self, can_grow: Mask, considered_ns: int, end_ns: int) -> Finding | None:
         """Name the autoscaler's timer, unless it goes on launching nothing, as when it has halted."""

@@ -345,6 +345,7 @@ class RunRecord(TextFromAnswer):
         """Return the requests and usage of the pods on each node over time.
 
         A pod counts for as long as it is bound, even while it starts. It uses nothing while its machine is down.
+        Usage is what the pods demand, so it exceeds 100 % on an overloaded node.
 
         Parameters
         ----------
@@ -387,7 +388,7 @@ class RunRecord(TextFromAnswer):
         Returns
         -------
         str
-            The pod counts, wait times and CPU utilization, and any admission rejections.
+            The pod counts, wait times and CPU utilization, and any admission rejections and spot interruptions.
         """
         value = {name: number for name, (number, _) in self._metrics.items()}
         interruption = " before the run was interrupted" if self.interrupted else ""
@@ -409,7 +410,15 @@ class RunRecord(TextFromAnswer):
             f"{counted(int(value['pods_arrived']), 'pod')} arrived in {format_duration(self.until_ns)}{interruption}; "
             f"{running} {'was' if running == '1' else 'were'} running on average. "
             f"{wait_text}.{unscheduled_text if unscheduled else ''} {usage}{self._rejection_summary()}"
+            f"{self._spot_summary()}"
         )
+
+    def _spot_summary(self) -> str:
+        """Describe the spot interruptions; empty without that fault."""
+        if "spot_interruptions" not in self._metrics:
+            return ""
+        nodes, pods = (int(self._metrics[name][0]) for name in ("spot_interruptions", "spot_pods_lost"))
+        return f" Spot interruptions took {counted(nodes, 'node')} with {counted(pods, 'pod')}."
 
     def _rejection_summary(self) -> str:
         """Describe the admission rejections and their most frequent reason; empty if there were none."""

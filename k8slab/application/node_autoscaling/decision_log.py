@@ -10,7 +10,7 @@ from k8slab.domain.arrays import Ints, Mask
 
 
 class Backoff(NamedTuple):
-    """An interval in which no node is launched in a group, given by its index, because a launch has failed."""
+    """An interval in which no node is launched in a group, given by its index, as after a failed launch."""
 
     group: int
     start_ns: int

@@ -17,6 +17,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import PODS
 from k8slab.experiments.explain.kept_nodes import why_kept
 from k8slab.experiments.explain.result import Event, RunExplanation, history_frame
+from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotInterruptions
 from k8slab.simulation.node_autoscaling.cloud import Lease
 from k8slab.units import counted, format_duration, joined
 
@@ -41,7 +42,8 @@ def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExpla
         fate = _removal(diagnosis, node, removed_ns)
     else:
         when = "the end of the run" if at_ns is None else format_duration(at_ns)
-        fate = f"At {when}, {_load(diagnosis, node, when_ns)} {why_kept(diagnosis, node, lease, when_ns)}".rstrip()
+        reasons = _rejected_eviction(diagnosis, node, when_ns), why_kept(diagnosis, node, lease, when_ns)
+        fate = " ".join(filter(None, [f"At {when}, {_load(diagnosis, node, when_ns)}", *reasons]))
     stays = diagnosis.spans.take(diagnosis.spans.node == node)
     details.append(f"Over the run, it had {counted(len(stays.pod), 'binding')}.")
     events = [*_events(diagnosis, name), *([] if removed_ns == NEVER else [(removed_ns, "left the cluster")])]
@@ -97,6 +99,20 @@ def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
     return f"its state was {NODE_STATES[state.node_state[node]].value}, and it held {pods}{requests}.{taints}"
 
 
+def _rejected_eviction(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
+    """Name the eviction that holds up a drain of the node; "" if no drain is in progress."""
+    rows = diagnosis.run.frames.healing
+    rows = rows[(rows["node"] == diagnosis.state.node_name(node)) & (rows["time_ns"] <= at_ns)]
+    steps = rows[rows["action"].isin(list(_DRAIN_STEPS))]
+    if not len(steps) or steps["action"].iloc[-1] != "drain":
+        return ""
+    latest = rows.drop_duplicates("pod", keep="last")
+    rejected = latest[latest["action"] == "refuse"]
+    if not len(rejected):
+        return ""
+    return f"Its drain could not evict {listed(rejected['pod'])}: {rejected['detail'].iloc[-1].rstrip('.')}."
+
+
 def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
     frames = diagnosis.run.frames
 
@@ -110,9 +126,15 @@ def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
         yield row["time_ns"], f"{row['autoscaler']}: {row['action']} ({row['reason']})"
     for row in rows(frames.disruptions):
         yield row["time_ns"], f"{row['autoscaler']}: {row['decision']} ({row['detail'] or row['method']})"
+    spot_faults = {fault.name for fault in diagnosis.run.simulation.faults if isinstance(fault, SpotInterruptions)}
     for row in rows(frames.faults):
         end = format_duration(row["end_ns"])
-        yield row["start_ns"], f"{fault_text(row['fault'])} began, with the effect {row['detail']!r} until {end}"
+        if row["detail"] == SPOT_WARNING:
+            yield row["start_ns"], "got the warning of a spot interruption"
+        elif row["fault"] in spot_faults:
+            yield row["start_ns"], "the cloud terminated its machine"
+        else:
+            yield row["start_ns"], f"{fault_text(row['fault'])} began, with the effect {row['detail']!r} until {end}"
     for row in rows(frames.health):
         yield row["time_ns"], f"detector {row['detector']} reported {row['condition']}"
     for row in rows(frames.healing):

@@ -26,6 +26,7 @@ class Stated(Diagnosis):
             pod_names=Names(["a", "b"]),
             node_names=names,
             node_count=3,
+            node_alive=np.ones(3, dtype=bool),
             node_name=names.__getitem__,
         )
         world = SimpleNamespace(

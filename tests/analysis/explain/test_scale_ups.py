@@ -168,3 +168,41 @@ def test_wait_that_one_setting_removes_is_put_down_to_it(boot, max_size, cause):
     main = hindered.wait_causes(samples=100).iloc[0]
     assert (main["cause"], main["wait_percent"] > 85) == (cause, True)
     assert total_wait(run("1s", 100)) < 0.01 * total_wait(hindered)
+
+
+def test_pod_is_too_large_for_a_group_without_nodes():
+    found = scaled(pods(name=["a"], cpu=5), group={"initial": 0})
+    assert bottlenecks(found) == {"too large": 300}
+    assert "It requests 5 cores. A new node that it could use would have had at most 4 cores" in found.explain().text
+    tainted = scaled(pods(name=["a"], cpu=5), group={"initial": 0, "taints": ["own:NoSchedule"]})
+    assert bottlenecks(tainted) == {"no matching node": 300}
+
+
+def test_pod_is_too_large_if_each_type_lacks_another_resource():
+    wide = replace(MACHINE, name="wide", resources={"cpu": 8, "memory": "2Gi"})
+    karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[MACHINE, wide])])
+    large = pods(name=["a"], cpu=8, memory="8Gi")
+    found = k8slab.Simulation(sim.cluster_of(karpenter.groups), large, autoscalers=[karpenter]).run(60)
+    assert bottlenecks(found) == {"too large": 60}
+    assert "would have had enough of each resource" in found.explain().text
+
+
+def test_deleted_node_is_the_cause_only_if_no_group_replaces_it():
+    def deletion(node):
+        return [sim.ListedFailures(events=[{"node": node, "at": 10, "effect": "delete"}])]
+
+    web = sim.Deployment("web", {"cpu": 3}, replicas=2)
+    # The garbage collector deletes the pod at 60 s.
+    fixed = k8slab.Simulation(nodes(2), web, faults=deletion("n0")).run(300)
+    assert bottlenecks(fixed) == {"nodes unavailable": 240}
+    assert "No node group replaced n0, which had been deleted." in fixed.explain().text
+    replaced = scaled(replace(web, replicas=3), group={"initial": 2}, faults=deletion("g-0"), until=600)
+    assert replaced.explain().cause == "scale-up limit"
+
+
+def test_backlog_after_the_deletion_of_a_node_is_due_to_it():
+    # Two nodes would run these pods without a wait.
+    stream = pods(name=[f"p{n}" for n in range(20)], cpu=4, arrival_s=range(100, 1100, 50), duration_s=100)
+    fault = sim.ListedFailures(events=[{"node": "n0", "at": 10, "effect": "delete"}])
+    found = k8slab.Simulation(nodes(2), stream, faults=[fault]).run(1100)
+    assert bottlenecks(found) == {"nodes unavailable": 4900, "full/cpu": 100}

@@ -137,3 +137,15 @@ def test_expendable_pod_does_not_count_for_the_utilization():
 def test_events_of_pods_are_not_those_of_their_node():
     workload = pods(name=["low", "high"], cpu=4, priority=[0, 9], arrival_s=[0, 10])
     assert k8slab.Simulation(nodes(1), workload).run(20).explain("n0").history.empty
+
+
+def test_drain_that_a_budget_holds_up_names_the_pods_until_it_ends():
+    web = sim.Deployment("web", {"cpu": 2}, replicas=4)
+    budget = sim.DisruptionBudget(name="few", workload="web", max_unavailable=1)
+    health = sim.Health(drains=[sim.Drain(node="n0", at=60, uncordon=240)], budgets=[budget])
+    run = k8slab.Simulation(nodes(2), web, health=health).run(600)
+    (held,) = run.frames.healing.query("action == 'refuse'")["pod"].unique()
+    answer = run.explain("n0", at=200).answer
+    assert f"Its drain could not evict {held}: " in answer
+    assert "few" in answer
+    assert not any("Its drain" in run.explain("n0", at=at).answer for at in (30, 400))

@@ -284,3 +284,23 @@ def test_scenario_file():
     warned = run.frames.faults.query("detail == 'spot interruption'")
     assert len(warned) == run.metrics["spot_interruptions"][0] > 2
     assert (warned["end_ns"] - warned["start_ns"]).max() == 30 * 10**9
+
+
+@pytest.mark.usefixtures("first_node_is_warned")
+def test_wait_for_the_only_offering_is_put_down_to_the_interruption():
+    spot_only = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[SPOT], initial={"box-spot": 1})])
+    run = simulate(spot_only, sim.SpotInterruptions())
+    causes = run.wait_causes().set_index("cause")["wait_s"]
+    assert causes[["nodes unavailable", "node booting"]].tolist() == [180, 60]
+    assert "was not used from 10m to 13m, because Karpenter avoids the type and zone" in run.explain().text
+    assert run.text.endswith("Spot interruptions took 1 node with 1 pod.")
+
+
+@pytest.mark.usefixtures("first_node_is_warned")
+def test_history_of_a_node_has_the_warning_and_the_termination():
+    history = simulate(cluster_autoscaler(), sim.SpotInterruptions()).explain("spot-0").history
+    times_s = history.set_index("event")["time_s"]
+    assert times_s[["got the warning of a spot interruption", "the cloud terminated its machine"]].tolist() == [
+        600,
+        720,
+    ]

@@ -11,6 +11,7 @@ import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.node_autoscaling.decision_log import Backoff
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFinder, Candidates
 from k8slab.application.node_autoscaling.karpenter.disruption import (
@@ -19,7 +20,7 @@ from k8slab.application.node_autoscaling.karpenter.disruption import (
     DisruptionPlanner,
     Method,
 )
-from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, Launcher
+from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, UNAVAILABLE_NS, Launcher
 from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings, PoolConfig
@@ -198,10 +199,13 @@ class Karpenter:
         self._version = state.version
         self._groups = provider.groups
         self._interrupted: list[int] = []
+        # When each option was avoided because of an interruption.
+        self.avoided: list[Backoff] = []
 
     def interrupt(self, node: int, options: Sequence[int], now_ns: int) -> None:
         """Take the warning that a spot node will be reclaimed: drain it, and avoid the options of its type and zone."""
         self._launcher.avoid(options, now_ns)
+        self.avoided += [Backoff(option, now_ns, now_ns + UNAVAILABLE_NS) for option in options]
         self._interrupted.append(node)
 
     # -- controller interface -----------------------------------------------------------------
