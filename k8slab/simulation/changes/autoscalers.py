@@ -67,6 +67,23 @@ def instance_settings(simulation: RunInputs, **settings: Any) -> dict[str, Any]:
     return _changed(simulation, lambda item: _with_types(item, lambda kind: replace(kind, **settings)))
 
 
+def with_larger_types(simulation: RunInputs, factor: float, enlarge: Callable[[str, int], int]) -> dict[str, Any]:
+    """Multiply the price of every instance type, and apply `enlarge` to the name and amount of each resource."""
+
+    def larger(amounts: dict[str, int]) -> dict[str, Quantity]:
+        return {name: _quantity(name, enlarge(name, value)) for name, value in amounts.items()}
+
+    def change_type(kind: InstanceType) -> InstanceType:
+        return replace(
+            kind,
+            resources=larger(kind.amounts()),
+            capacity=kind.capacity and larger(kind.capacity_amounts()),
+            price_per_hour=kind.price_per_hour * factor,
+        )
+
+    return _changed(simulation, lambda item: _with_types(item, change_type))
+
+
 def autoscaler_settings(simulation: RunInputs, **settings: Any) -> dict[str, Any]:
     """Replace arguments of the node autoscaler.
 
@@ -156,8 +173,11 @@ def _with_higher_limits(autoscaler: NodeAutoscaler, factor: float) -> NodeAutosc
 
 
 def _scaled_quantity(resource: str, quantity: Quantity, factor: float) -> Quantity:
-    scaled = math.ceil(amount(resource, quantity) * factor)
-    return f"{scaled}m" if resource in (CPU, GPU) else scaled
+    return _quantity(resource, math.ceil(amount(resource, quantity) * factor))
+
+
+def _quantity(resource: str, base_units: int) -> Quantity:
+    return f"{base_units}m" if resource in (CPU, GPU) else base_units
 
 
 def _scaled_range(limits: str | Sequence[int] | None, factor: float) -> tuple[int, int] | None:

@@ -20,6 +20,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import UnknownName
 from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.specs import DaemonSet, Part, PodStream
+from k8slab.simulation.workloads.updates import WorkloadUpdate
 
 if TYPE_CHECKING:
     from k8slab.simulation.runtime.settings import RunInputs
@@ -67,7 +68,7 @@ def without_constraint(simulation: RunInputs, constraint: str, workloads: Sequen
     Returns
     -------
     dict
-        The arguments `workload` and `cluster`, whose running pods change too.
+        The arguments `workload` and `cluster`, whose running pods change too, and any `updates`.
     """
     if constraint not in list(Constraint):
         raise UnknownName("constraint", constraint, [kind.value for kind in Constraint])
@@ -84,7 +85,13 @@ def without_constraint(simulation: RunInputs, constraint: str, workloads: Sequen
             return replace(part, constraints=relaxed_spec(part.constraints, kind))
         return replace(part, spec=_relaxed_manifest(part.spec, kind))
 
-    return _changed(simulation, workloads, change_pods, change_template)
+    def change_update(update: WorkloadUpdate) -> WorkloadUpdate:
+        labels = update.labels and _without(update.labels, label)
+        changed = replace(update, labels=labels, spec=update.spec and _relaxed_manifest(update.spec, kind))
+        # The rollout takes place even if the constraint was the only change.
+        return update if changed == update else replace(changed, restart=True)
+
+    return _changed(simulation, workloads, change_pods, change_template, change_update)
 
 
 def tolerate(simulation: RunInputs, key: str, workloads: Sequence[str] = ()) -> dict[str, Any]:
@@ -102,16 +109,17 @@ def tolerate(simulation: RunInputs, key: str, workloads: Sequence[str] = ()) -> 
     Returns
     -------
     dict
-        The arguments `workload` and `cluster`, whose running pods change too.
+        The arguments `workload` and `cluster`, whose running pods change too, and any `updates`.
     """
     added = Toleration(key, "Exists")
 
     def change_pods(pods: Workload, chosen: Mask) -> Workload:
         return replace(pods, tolerations=_mapped(pods.tolerations, chosen, lambda own: (*own, added)))
 
-    return _changed(
-        simulation, workloads, change_pods, lambda part: replace(part, tolerations=(*part.tolerations, key))
-    )
+    def change_template(part: Template) -> Template:
+        return part if part.tolerations is None else replace(part, tolerations=(*part.tolerations, key))
+
+    return _changed(simulation, workloads, change_pods, change_template, change_template)
 
 
 def equal_priorities(simulation: RunInputs) -> dict[str, Any]:
@@ -125,13 +133,16 @@ def equal_priorities(simulation: RunInputs) -> dict[str, Any]:
     Returns
     -------
     dict
-        The arguments `workload` and `cluster`, whose running pods change too.
+        The arguments `workload` and `cluster`, whose running pods change too, and any `updates`.
     """
 
     def change_pods(pods: Workload, chosen: Mask) -> Workload:
         return _without_label(replace(pods, priority=np.where(chosen, 0, pods.priority)), chosen, PRIORITY_LABEL)
 
-    return _changed(simulation, (), change_pods, lambda part: replace(part, priority=0))
+    def change_update(update: WorkloadUpdate) -> WorkloadUpdate:
+        return replace(update, priority=0, restart=True) if update.priority else update
+
+    return _changed(simulation, (), change_pods, lambda part: replace(part, priority=0), change_update)
 
 
 def relaxed_spec(spec: PodSpec, kind: Constraint) -> PodSpec:
@@ -191,8 +202,9 @@ def _changed(
     workloads: Sequence[str],
     change_pods: Callable[[Workload, Mask], Workload],
     change_template: Callable[[Template], Template],
+    change_update: Callable[[WorkloadUpdate], WorkloadUpdate],
 ) -> dict[str, Any]:
-    """Change the templates of some workloads, and the pods that the input lists for them."""
+    """Change the templates of some workloads, their updates, and the pods that the input lists for them."""
     names = expect_list(workloads, "workloads", "workload names", str)
     known = [part.name for part in simulation.parts if not isinstance(part, Workload | PodStream | DaemonSet)]
     daemon_sets = [part.name for part in simulation.parts if isinstance(part, DaemonSet)]
@@ -218,4 +230,8 @@ def _changed(
         cluster = replace(cluster, bound=change_listed(cluster.bound))
     if cluster.nominated is not None:
         cluster = replace(cluster, nominated=change_listed(cluster.nominated))
-    return {"workload": [change_part(part) for part in simulation.parts], "cluster": cluster}
+    arguments = {"workload": [change_part(part) for part in simulation.parts], "cluster": cluster}
+    if simulation.updates:
+        chosen = names or known
+        arguments["updates"] = [change_update(item) if item.workload in chosen else item for item in simulation.updates]
+    return arguments

@@ -21,6 +21,7 @@ from k8slab.domain.resources import CPU, GPU, PODS
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
 from k8slab.limits import PODS as MAX_PODS
+from k8slab.simulation.changes.autoscalers import node_autoscalers, with_larger_types
 from k8slab.simulation.health.specs import Health
 from k8slab.validation import check_integer, check_number
 
@@ -68,6 +69,8 @@ def more_nodes(simulation: RunInputs, count: int, like: Sequence[str]) -> dict[s
 def larger_nodes(simulation: RunInputs, factor: float) -> dict[str, Any]:
     """Multiply the allocatable resources of every node, or of the pool of a replay.
 
+    The instance types of a node autoscaler grow too, and so do their prices.
+
     Parameters
     ----------
     simulation : Simulation
@@ -78,15 +81,23 @@ def larger_nodes(simulation: RunInputs, factor: float) -> dict[str, Any]:
     Returns
     -------
     dict
-        The argument `cluster`.
+        The argument `cluster`, and with a node autoscaler `autoscalers`.
     """
     check_number(factor, "factor", 1)
     cluster = simulation.cluster
-    units = np.where(np.isin(cluster.schema.names, (CPU, GPU)), 1000, 1)[:, None]
+    rows = [_enlarged(name, row, factor) for name, row in zip(cluster.schema.names, cluster.allocatable, strict=True)]
+    arguments = {"cluster": replace(cluster, allocatable=np.array(rows))}
+    if not node_autoscalers(simulation):
+        return arguments
+    return arguments | with_larger_types(simulation, factor, lambda name, value: int(_enlarged(name, value, factor)))
+
+
+def _enlarged(resource: str, amounts: Ints | int, factor: float) -> Ints:
+    unit = 1000 if resource in (CPU, GPU) else 1
     # Rounding first keeps 10 * (1.1 - 1) from becoming 2.
-    added = np.ceil(np.round(cluster.allocatable * (factor - 1) / units, 6)) * units
-    largest = np.where(np.array(cluster.schema.names) == PODS, MAX_PODS.maximum, _LARGEST_AMOUNT)[:, None]
-    return {"cluster": replace(cluster, allocatable=np.minimum(cluster.allocatable + added, largest).astype(np.int64))}
+    added = np.ceil(np.round(amounts * (factor - 1) / unit, 6)) * unit
+    largest = MAX_PODS.maximum if resource == PODS else _LARGEST_AMOUNT
+    return np.asarray(np.minimum(amounts + added, largest), dtype=np.int64)
 
 
 def ready_nodes(simulation: RunInputs) -> dict[str, Any]:

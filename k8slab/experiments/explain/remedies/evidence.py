@@ -32,12 +32,14 @@ class Example(NamedTuple):
 
     matching     : bool[N]  the nodes that its selectors and tolerations allow
     large_enough : bool[N]  the nodes that could hold it if they were empty
+    is_at_limit  : whether the node autoscaler had reached one of its limits
     """
 
     row: int
     pod: PodColumns
     matching: Mask
     large_enough: Mask
+    is_at_limit: bool
 
 
 class Evidence:
@@ -70,7 +72,9 @@ class Evidence:
         pod = state.pod_columns(rows)
         matching = Fit(self._diagnosis.filters, Demand(rows), all_available=True).matching
         large_enough = (state.allocatable >= pod.requests[0][:, None]).all(axis=0)
-        return Example(row, pod, matching[:count], large_enough[:count])
+        scale_ups = self._diagnosis.scale_ups
+        is_at_limit = scale_ups is not None and scale_ups.is_at_a_limit()
+        return Example(row, pod, matching[:count], large_enough[:count], is_at_limit)
 
     @cached_property
     def scarce_nodes(self) -> list[Ints]:
@@ -101,6 +105,14 @@ class Evidence:
             for name, used in zip(self.run.world.state.schema.names, requested, strict=True)
             if used and is_gpu(name)
         ]
+
+    @property
+    def needs_missing_resource(self) -> bool:
+        """Whether each waiting pod requests a resource that no node or node group has at all."""
+        world = self.run.world
+        groups = [] if world.parts.cloud is None else world.parts.cloud.groups
+        amounts = np.column_stack([world.state.allocatable, *(group.template.capacity for group in groups)])
+        return all(item.pod.requests[0][~amounts.any(axis=1)].any() for item in self.examples)
 
     @property
     def untolerated_taints(self) -> list[str]:

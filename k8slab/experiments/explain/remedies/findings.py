@@ -69,7 +69,7 @@ class Findings:
         self._has_random_faults = any(fault.enabled and not isinstance(fault, ListedFailures) for fault in faults)
         self._has_claims = bool(simulation.cluster.objects.claims)
         if simulation.namespaces and (rejected := int(run.metrics["pods_refused"][0])):
-            self._notices.append(f"Admission rejected {counted(rejected, 'pod creation')}, which count as no wait.")
+            self._notices.append(f"Admission rejected {counted(rejected, 'pod creation')}. That counts as no wait.")
 
     def add(self, change: Change, cause: Cause, outcome: Outcome) -> float:
         """Record a tested remedy, and return the percentage of the wait that it removed."""

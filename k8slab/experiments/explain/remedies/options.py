@@ -54,7 +54,7 @@ def more_capacity(evidence: Evidence) -> list[Steps]:
             )
         ]
     if not evidence.scarce_nodes:
-        return higher_maximum(evidence)
+        return higher_maximum(evidence) if any(item.is_at_limit for item in evidence.examples) else []
     return [_more_nodes(cluster, rows) for rows in evidence.scarce_nodes]
 
 
@@ -85,7 +85,7 @@ def _models(cluster: Cluster, rows: Ints, count: int) -> list[int]:
 def larger_nodes(evidence: Evidence) -> list[Steps]:
     """Enlarge the nodes, if a waiting pod is too large for each of them."""
     fits_a_node = all((item.matching & item.large_enough).any() for item in evidence.examples)
-    if fits_a_node or _is_pool(evidence.simulation.cluster) or node_autoscalers(evidence.simulation):
+    if fits_a_node or _is_pool(evidence.simulation.cluster) or evidence.needs_missing_resource:
         return []
     return [tuple(Change(f"nodes {n} times as large", changes.larger_nodes, (n,)) for n in _LIMIT_FACTORS)]
 

@@ -153,7 +153,9 @@ def autoscaled(parts=WEB, machine=MACHINE, **settings):
 def test_autoscaler_remedies_follow_the_setting_that_was_the_cause():
     run = autoscaled()
     assert labels(run, Cause.BOOTING) == [["a boot time of 20s", "a boot time of 1s"]]
-    assert first_labels(run, Cause.FULL)[0] == "an autoscaler maximum 2 times as high"
+    higher = "an autoscaler maximum 2 times as high"
+    assert higher not in first_labels(run, Cause.FULL)
+    assert first_labels(autoscaled(max_nodes_total=1), Cause.FULL)[0] == higher
     delays = {"setting": ["scan_interval", "new_pod_delay"]}
     assert first_labels(run, Cause.SCALE_UP_DELAY, [1, 1], weight_ns=[1, 4], **delays) == [
         "new_pod_delay=0",
@@ -211,3 +213,40 @@ def test_quota_grows_with_the_pool_and_for_a_borrower_in_all_queues(quotas, labe
     found = result.remedies()
     assert found.loc[0, ["remedy", "wait_removed_percent", "cost_change_percent"]].tolist() == [label, 100, 100]
     assert np.isnan(found.loc[0, "cost_change"])
+
+
+def test_instance_types_and_their_prices_grow_for_a_pod_that_fits_none():
+    karpenter = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[replace(MACHINE, capacity={"cpu": 5})])])
+    run = run_of(sim.cluster_of(karpenter.groups), replace(WEB, requests={"cpu": 8}), autoscalers=[karpenter])
+    (row,) = run.remedies().itertuples()
+    # Two nodes at twice the price are launched after 1 s, and boot for 100 s.
+    assert (row.remedy, row.wait_s) == ("nodes 2 times as large", 202)
+    assert row.cost_change == pytest.approx(4 * 1799 / 3600)
+    (changed,) = sim.changes.larger_nodes(run.simulation, 2)["autoscalers"]
+    assert changed.groups[0].instance_type.capacity_amounts()["cpu"] == 10_000
+
+
+def test_nodes_do_not_grow_for_a_resource_that_none_has():
+    assert labels(run_of(cluster(), replace(WEB, requests={"example.com/fpga": 1})), Cause.TOO_LARGE) == []
+
+
+def test_constraint_that_an_update_adds_is_removed_from_it():
+    update = sim.WorkloadUpdate("web", at="5m", spec={"nodeSelector": {"disk": "ssd"}})
+    run = run_of(cluster(4), updates=[update])
+    assert best(run) == ["no node selector for web", 100]
+    changed = run.simulation.replaced(**sim.changes.without_constraint(run.simulation, "node selector"))
+    assert changed.run("30m").frames.rollouts["state"].tolist() == ["complete"]
+
+
+def test_only_updates_that_set_the_changed_field_of_a_chosen_workload_change():
+    updates = [
+        sim.WorkloadUpdate("web", at=1, tolerations=(), priority=5),
+        sim.WorkloadUpdate("web", at=2, replicas=1),
+        sim.WorkloadUpdate("api", at=3, tolerations=()),
+    ]
+    simulation = k8slab.Simulation(cluster(), [WEB, replace(WEB, name="api")], updates=updates)
+    tolerant = sim.changes.tolerate(simulation, "own", ["web"])["updates"]
+    assert tolerant == [replace(updates[0], tolerations=("own",)), *updates[1:]]
+    equal = sim.changes.equal_priorities(simulation)["updates"]
+    assert equal == [replace(updates[0], priority=0, restart=True), *updates[1:]]
+    assert sim.changes.without_constraint(simulation, "node selector")["updates"] == updates

@@ -136,7 +136,7 @@ def test_earlier_end_does_not_shorten_the_wait_of_a_pod_that_never_starts():
         found = run.remedies(kind=kind)
         assert found[["wait_s", "wait_removed_percent", "still_waiting"]].iloc[0].tolist() == [1800, 50, 1]
         assert "No tested remedy removes most of it." in found.text
-    assert "No tested remedy removes 5 % of it." in run.remedies("gpu").text
+    assert 'No remedy is known for the cause "too large"' in run.remedies("gpu").text
 
 
 def test_cost_of_autoscaled_nodes_is_in_money():
@@ -167,7 +167,7 @@ def test_rejected_pods_and_random_faults_are_notices():
     faults = [sim.NodeFailures(mtbf="1000d")]
     run = k8slab.Simulation(nodes(), whole_nodes(3), namespaces=[namespace], faults=faults).run("1h")
     assert run.remedies().notices == [
-        "Admission rejected 1 pod creation, which count as no wait.",
+        "Admission rejected 1 pod creation. That counts as no wait.",
         'With "1 more node": Random faults depend on the nodes, so a part of the effect can be chance.',
     ]
 
