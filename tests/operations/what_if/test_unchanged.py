@@ -165,3 +165,12 @@ def test_new_image_is_safe_beside_an_unchanged_scaled_object():
     assert (answer.verdict, len(answer.moved)) == ("safe", 2)
     assert "Found no change in 1 applied object: ScaledObject." in answer.notes
     assert cluster.apply([web, with_spec(SCALER, maxReplicaCount=7)]).verdict == "not evaluated"
+
+
+@pytest.mark.parametrize(
+    ("field", "account"), [("serviceAccountName", "old"), ("serviceAccountName", "new"), ("serviceAccount", "old")]
+)
+def test_deprecated_alias_of_the_service_account_hides_no_change(field, account):
+    live = stored(manifest("Deployment", "web", pod_spec(serviceAccountName="old", serviceAccount="old")))
+    applied = manifest("Deployment", "web", pod_spec(**{field: account}))
+    assert left_out([live], applied) == [account == "old"]

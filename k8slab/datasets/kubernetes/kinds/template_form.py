@@ -62,7 +62,9 @@ def canonical(value: Any, field: str = "spec") -> Any:
         # An empty selector selects everything, and a missing one nothing.
         is_empty_selector = form == {} and key in ("labelSelector", "namespaceSelector")
         if is_empty_selector or not is_unset:
-            fields["serviceAccountName" if key == "serviceAccount" else str(key)] = form
+            fields[str(key)] = form
+    if "serviceAccount" in fields:  # A stored template has this deprecated alias too, and the other field overrides it.
+        fields.setdefault("serviceAccountName", fields.pop("serviceAccount"))
     return fields
 
 
