@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -101,8 +101,8 @@ class Answer(ABC):
         The parts of the input that were skipped or are not modeled.
     unevaluated : tuple of Notice, default ()
         The parts of the change itself that could not be evaluated. If there are any, the answer is not `ok`.
-    platform_findings : tuple, default ()
-        The findings about pods that land on another operating system or architecture, or on a virtual node.
+    other_findings : dict, default {}
+        The findings that do not follow from the tables, such as a move to another platform, each with its reason.
     accepted : tuple of str, default ()
         The applied objects that `accept` names, as KIND [NAMESPACE/]NAME.
     """
@@ -111,7 +111,7 @@ class Answer(ABC):
     inputs: dict[str, Any]
     notices: tuple[Notice, ...]
     unevaluated: tuple[Notice, ...] = field(default=(), kw_only=True)
-    platform_findings: tuple[Finding, ...] = field(default=(), kw_only=True)
+    other_findings: Mapping[Finding, Reason] = field(default_factory=dict, kw_only=True)
     accepted: tuple[str, ...] = field(default=(), kw_only=True)
 
     @property
@@ -214,7 +214,7 @@ class Answer(ABC):
     def _describe_platforms(self) -> list[str]:
         sentences = []
         for kind, place in _PLACES.items():
-            if workloads := [item.workload for item in self.platform_findings if item.finding == kind]:
+            if workloads := [item.workload for item in self.other_findings if item.finding == kind]:
                 sentences.append(f"Pods of {_listed(workloads)} land on {place}.")
         return sentences
 
@@ -227,6 +227,9 @@ class Answer(ABC):
 
     def __repr__(self) -> str:
         return f"<{self.question} {self.text}>"
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        self.__dict__.update({"other_findings": {}, **state})  # Pickles of earlier releases lack that field.
 
     def _repr_html_(self) -> str:
         from k8slab.analysis.what_if.report import notebook_view
@@ -278,8 +281,6 @@ class ChangeAnswer(Answer):
         Adds tested remedies to findings. `findings` calls it on first use.
     pod_outcomes : tuple, optional
         The rows of `pods` and `later_blockers` with their reasons as values, from which the findings follow.
-    other_findings : tuple, default ()
-        The findings that do not follow from the tables, each with its reason.
     """
 
     pods: pd.DataFrame
@@ -296,7 +297,6 @@ class ChangeAnswer(Answer):
     later_blockers: pd.DataFrame | None = None
     find_remedies: Callable[[list[Finding]], list[Finding]] | None = None
     pod_outcomes: tuple[outcomes.Outcome, ...] | None = field(default=None, repr=False)
-    other_findings: tuple[tuple[Finding, Reason], ...] = field(default=(), repr=False)
 
     @property
     def verdict(self) -> str:
@@ -427,6 +427,8 @@ class ChangeAnswer(Answer):
             if pods := [item for item in moved if cause in item.reason.causes]:
                 names = list(dict.fromkeys(item.workload or item.pod for item in pods))
                 sentences.append(f"{what}: {counted(len(pods), 'pod')} of {_listed(names)}.")
+        if any(notice.code == "unknown-kind" for notice in self.unevaluated):
+            sentences.append("To let an object that you have reviewed pass, use --accept KIND/NAME.")
         return [*sentences, *self._describe_time_and_nodes(), *caveats.notes(self.notices)]
 
     @property
@@ -484,21 +486,21 @@ class ChangeAnswer(Answer):
 
 @dataclass(frozen=True, eq=False, repr=False)
 class _PlacementAnswer(Answer):
-    """An answer whose only findings are the `platform_findings`. Those among `fail_on` make it unsafe."""
+    """An answer whose only findings are the `other_findings`. Those among `fail_on` make it unsafe."""
 
     fail_on: tuple[str, ...] = field(default=DEFAULT_FAILURES, kw_only=True)
 
     @property
     def verdict(self) -> str:
-        return UNSAFE if any(item.finding in self.fail_on for item in self.platform_findings) else super().verdict
+        return UNSAFE if any(item.finding in self.fail_on for item in self.other_findings) else super().verdict
 
     @property
     def findings(self) -> pd.DataFrame:
         """The columns of `ChangeAnswer.findings`, without remedy."""
-        return as_frame(list(self.platform_findings), self.fail_on).drop(columns="remedy")
+        return as_frame(list(self.other_findings), self.fail_on).drop(columns="remedy")
 
     def _with_findings(self, tables: dict[str, pd.DataFrame]) -> dict[str, pd.DataFrame]:
-        return {**tables, "findings": self.findings} if self.platform_findings else tables
+        return {**tables, "findings": self.findings} if self.other_findings else tables
 
 
 @dataclass(frozen=True, eq=False, repr=False)

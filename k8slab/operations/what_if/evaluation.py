@@ -279,7 +279,7 @@ class Evaluation:
             count=per_node.total(),
             limit=limit,
             nodes=nodes,
-            platform_findings=platforms.findings_of_replicas(
+            other_findings=platforms.findings_of_replicas(
                 self._baseline.adoption.cluster, after.world.state, target.name, target.pod_spec(), per_node.elements()
             ),
             fail_on=self._fail_on,
@@ -343,10 +343,12 @@ class Evaluation:
             fail_on=self._fail_on,
             later_blockers=outcome_table(later) if after.stopped_at else None,
             pod_outcomes=(*reported, *later),
-            platform_findings=platforms.findings_of_change(
-                self._baseline.adoption.cluster, after.world.state, outcomes, comparison.pods_after
-            ),
-            other_findings=() if self._change.apply is None else undrainable_workloads(before, after),
+            other_findings={
+                **platforms.findings_of_change(
+                    self._baseline.adoption.cluster, after.world.state, outcomes, comparison.pods_after
+                ),
+                **({} if self._change.apply is None else undrainable_workloads(before, after)),
+            },
         )
 
     def _undrained_nodes(self, after: SteadyState) -> list[str]:

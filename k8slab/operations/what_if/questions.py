@@ -432,7 +432,7 @@ class ClusterWhatIf(PlanQuestions):
             nodes=nodes,
             moves=result.moves,
             unevaluated=unevaluated_moves(result.moves, self._dump, self._adoption, scheduler_names([self._policy])),
-            platform_findings=findings_of_removals(self.cluster, result.moves),
+            other_findings=findings_of_removals(self.cluster, result.moves),
             fail_on=failing_kinds(fail_on),
         )
 

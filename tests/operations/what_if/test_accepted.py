@@ -82,3 +82,9 @@ def test_command_lists_the_accepted_objects(tmp_path, monkeypatch):
     document = json.loads(result.stdout)
     assert (result.exit_code, document["accepted"]) == (0, ["ScaledObject shop/a"])
     assert "Accepted 1 object as reviewed" in document["answer"]
+
+
+@pytest.mark.parametrize(("accept", "has_hint"), [((), True), ("ScaledObject", False)])
+def test_answer_names_the_option_for_a_kind_that_is_not_modeled(cluster, accept, has_hint):
+    notes = cluster.apply(scaler("a"), accept=accept).notes
+    assert any("use --accept KIND/NAME" in note for note in notes) == has_hint

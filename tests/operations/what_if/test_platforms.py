@@ -100,3 +100,22 @@ def test_remedy_is_a_selector_if_the_platform_has_room(key, old, new):
     nodes = [node("a", labels={key: old}), node("b", labels={key: old}), node("c", cpu="64", labels={key: new})]
     findings = k8slab.ClusterWhatIf([*nodes, *running("Deployment", "web", ["a", "b"])]).drain("a").findings
     assert findings["remedy"].tolist() == [f"{key}: {old} in its nodeSelector"]
+
+
+def test_remedy_names_the_further_workloads_that_would_take_the_other_platform():
+    nodes = [node("a", labels={OS: "linux"}), node("b", cpu="6", labels={OS: "windows"})]
+    workloads = [manifest("Deployment", name, pod_spec("1"), replicas=1) for name in ("api", "web")]
+    findings = k8slab.ClusterWhatIf(nodes, progress=False).apply(workloads).findings
+    selector = f"{OS}: linux in its nodeSelector"
+    assert findings[["workload", "remedy"]].to_numpy().tolist() == [
+        ["default/api", f"{selector}; for default/web also {selector}"]
+    ]
+
+
+def test_remedy_can_add_two_selectors_to_one_workload():
+    others = [node("c", cpu="64", labels={OS: "windows"}), node("d", cpu="8", labels={OS: "linux", ARCH: "arm64"})]
+    machines = [node(name, labels={OS: "linux", ARCH: "amd64"}) for name in "ab"]
+    cluster = k8slab.ClusterWhatIf([*machines, *others, *running("Deployment", "web", ["a"], pod_spec("3"))])
+    assert cluster.drain("a").findings["remedy"][0] == (
+        f"{OS}: linux in its nodeSelector; for default/web also {ARCH}: amd64 in its nodeSelector"
+    )

@@ -21,17 +21,17 @@ class _Blocker(NamedTuple):
     reason: Reason
 
 
-def undrainable_workloads(before: SteadyState, after: SteadyState) -> tuple[tuple[Finding, Reason], ...]:
+def undrainable_workloads(before: SteadyState, after: SteadyState) -> dict[Finding, Reason]:
     """Return a finding for each workload that blocks every drain of its nodes after a change, but not without it."""
     blockers = _blockers_by_workload(after)
     earlier = _blockers_by_workload(before) if blockers else {}
-    found = []
+    found = {}
     for workload, entries in blockers.items():
         if workload not in earlier:
             nodes = ", ".join(dict.fromkeys(entry.pod.node for entry in entries if entry.pod.node))
             reason = entries[0].reason
-            found.append((Finding(workload, UNDRAINABLE, len(entries), nodes, reason.text), reason))
-    return tuple(found)
+            found[Finding(workload, UNDRAINABLE, len(entries), nodes, reason.text)] = reason
+    return found
 
 
 def _blockers_by_workload(steady: SteadyState) -> dict[str, list[_Blocker]]:

@@ -20,6 +20,7 @@ from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.operations.what_if.findings.table import OTHER_ARCHITECTURE, OTHER_OS, VIRTUAL_NODE, Finding
 from k8slab.operations.what_if.outcomes import MOVED, SCHEDULED, Outcome, Pod
+from k8slab.operations.what_if.reasons import Reason
 from k8slab.simulation.node_autoscaling.node_labels import (
     ARCH,
     LINUX,
@@ -89,7 +90,7 @@ class Origins:
 
 def findings_of_change(
     cluster: Cluster, state: ClusterStatePort, outcomes: Iterable[Outcome], pods: Mapping[str, Pod]
-) -> tuple[Finding, ...]:
+) -> dict[Finding, Reason]:
     """Return the findings of the outcomes of a change to `cluster`. `state` and `pods` are those after it."""
 
     def landings() -> Iterator[Landing]:
@@ -104,13 +105,13 @@ def findings_of_change(
 
 def findings_of_replicas(
     cluster: Cluster, state: ClusterStatePort, workload: str, spec: PodSpec, nodes: Iterable[str]
-) -> tuple[Finding, ...]:
+) -> dict[Finding, Reason]:
     """Return the findings of new replicas, one on each entry of `nodes`."""
     landings = (Landing("", workload, spec, node) for node in nodes)
     return platform_findings(Origins(cluster), state.node_columns(), landings)
 
 
-def findings_of_removals(cluster: Cluster, moves: pd.DataFrame) -> tuple[Finding, ...]:
+def findings_of_removals(cluster: Cluster, moves: pd.DataFrame) -> dict[Finding, Reason]:
     """Return the findings of `RemovalAnswer.moves`."""
     origins = Origins(cluster)
     # These pods are unchanged, so none of them rules out the platform that it runs on.
@@ -123,11 +124,11 @@ def findings_of_removals(cluster: Cluster, moves: pd.DataFrame) -> tuple[Finding
 
 def platform_findings(
     origins: Origins, nodes: Cluster | NodeColumns, landings: Iterable[Landing]
-) -> tuple[Finding, ...]:
+) -> dict[Finding, Reason]:
     """Return one finding for each workload and kind of difference. The pods land on `nodes`."""
     platforms = dict(zip(nodes.names, platforms_of(nodes), strict=True))
     if len({*origins.platforms, *platforms.values()}) < 2:
-        return ()
+        return {}
     causes: dict[tuple[str, str], str] = {}
     targets: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
     for landing in landings:
@@ -144,9 +145,10 @@ def platform_findings(
             key = landing.workload or landing.pod, kind
             causes.setdefault(key, cause)
             targets[key].append(landing.node)
-    return tuple(
-        Finding(*key, len(names), ", ".join(dict.fromkeys(names)), causes[key]) for key, names in targets.items()
-    )
+    return {
+        Finding(*key, len(names), ", ".join(dict.fromkeys(names)), causes[key]): Reason(causes[key])
+        for key, names in targets.items()
+    }
 
 
 def _differences(

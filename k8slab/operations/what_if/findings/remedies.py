@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from functools import partial
@@ -117,10 +117,19 @@ class RemedySearch:
         known = {item.key for item in self._findings}
         # If a series of drains gets further than before, it meets workloads that the remedy has not harmed.
         is_stopped = self._change.one_by_one and any(item.finding == BLOCKED for item in self._findings)
+        # A selector leaves room on the other platform, which further workloads take unless they get one too.
+        adds_selectors = any(kind in _PLATFORM_KEYS for _, kind in proposed)
+        further: dict[Key, Remedy] = {}
         while proposed and self._trials_left:
             self._trials_left -= 1
             distinct = {(remedy.text, remedy.target): remedy for remedy in proposed.values()}
-            remaining = {item.key for item in trial(distinct.values())}
+            findings = trial([*distinct.values(), *further.values()])
+            unseen = [item for item in findings if item.key not in known and item.key not in further]
+            selectors = {item.key: remedy for item in unseen if (remedy := self._platform_selector(item))}
+            if adds_selectors and selectors:
+                further |= selectors
+                continue
+            remaining = {item.key for item in findings}
             new = remaining - known
             harmed = {workload for workload, kind in new if kind != OUTAGE}
             harmless = {key: remedy for key, remedy in proposed.items() if key[0] not in harmed}
@@ -130,7 +139,9 @@ class RemedySearch:
             if harmed and not is_stopped:
                 break
             return {
-                key: remedy.text + (", at the price of an outage" if (key[0], OUTAGE) in new else "")
+                key: remedy.text
+                + _describe_further(further.values())
+                + (", at the price of an outage" if (key[0], OUTAGE) in new else "")
                 for key, remedy in proposed.items()
                 if key not in remaining
             }
@@ -318,8 +329,17 @@ class RemedySearch:
         return workload.controller if workload is not None and workload.controller.kind in kinds else None
 
 
+def _describe_further(remedies: Iterable[Remedy]) -> str:
+    """Return the selectors that a remedy needs besides its own, as the end of a sentence."""
+    workloads: defaultdict[str, list[str]] = defaultdict(list)
+    for remedy in remedies:
+        workloads[remedy.text].append(remedy.target)
+    return "".join(f"; for {joined(sorted(names))} also {text}" for text, names in workloads.items())
+
+
 def _patch(obj: ApiObject, spec: Mapping[str, Any], dump: Dump) -> None:
-    dump.patch(obj, spec)
+    """Patch the present version of an object, which another remedy may have edited."""
+    dump.patch(dump.get(obj.kind, obj.full_name) or obj, spec)
 
 
 def _replicas(controller: ApiObject) -> int:

@@ -90,7 +90,6 @@ def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
         by_workload[row.workload or row.pod].append(row)
     reasons = dict(_of_pods(by_workload))
     reasons.update((item, Reason(item.cause)) for item in _of_controllers(answer))
-    reasons.update((item, Reason(item.cause)) for item in answer.platform_findings)
     reasons.update(_outages(answer.workloads, by_workload))
     reasons.update(answer.other_findings)
     undecided = set(lacking_volumes(rows))
