@@ -183,7 +183,8 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     found = []
     if (unplaced := tables.get("unplaced")) is not None:
         found.append(table_section("Pods without a new node", unplaced[["pod", "from_node"]], unplaced["reason"]))
-        found.append(table_section("New nodes by kind", _nodes_by_kind(tables["nodes"])))
+        needed = [tables[name] for name in ("nodes", "spare") if name in tables]
+        found.append(table_section("New nodes by kind", _nodes_by_kind(pd.concat(needed))))
     moves = table_section("Moves with chosen destinations", tables["moves"][["pod", "from_node", "to_node"]])
     if "placements" in tables:
         found += [moves, table_section("Nodes of the new pods", tables["placements"])]
@@ -195,9 +196,11 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
 
 
 def _nodes_by_kind(nodes: pd.DataFrame) -> pd.DataFrame:
-    groups = nodes.rename(columns={"like": "pool_of"}).groupby(["instance_type", "zone", "pool_of"])["price_per_hour"]
-    kinds = groups.agg(nodes="size", price_per_hour="sum").reset_index().round(3)
-    return kinds[["nodes", "instance_type", "zone", "price_per_hour", "pool_of"]]
+    groups = nodes.rename(columns={"like": "same_pool_as"}).groupby(["instance_type", "zone", "same_pool_as"])[
+        "price_per_hour"
+    ]
+    kinds = groups.agg(nodes="size", total_per_hour="sum").reset_index().round(3)
+    return kinds[["nodes", "instance_type", "zone", "total_per_hour", "same_pool_as"]]
 
 
 def _new_requests(resized: pd.DataFrame) -> pd.DataFrame:

@@ -244,7 +244,11 @@ _MESSAGES: Final = {
     ),
     "booting-node": ("node", "Left out {0} that cluster-autoscaler has requested but that have not joined: {1}."),
     "static-node": ("worker node", "Found no group of cluster-autoscaler for {0}, which it never removes: {1}."),
-    "unmanaged-node": ("node", "Karpenter does not manage {0} whose NodePool or instance type is unknown: {1}."),
+    "unmanaged-node": (
+        "node",
+        "Karpenter does not manage {0} whose NodePool or instance type is unknown, and its costs leave them out: {1}. "
+        "A spot node needs a type with the label karpenter.sh/capacity-type=spot in the catalog.",
+    ),
     "scheduler-alias": (
         "pod", "Treated {0} of {1} as the default scheduler's. Such a profile can prefer other nodes than the policy."
     ),

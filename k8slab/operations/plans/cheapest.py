@@ -23,7 +23,7 @@ from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.migration import Migration
 from k8slab.operations.plans.model import Problem, read_problem
-from k8slab.operations.plans.node_caveats import node_caveats, type_caveats
+from k8slab.operations.plans.node_caveats import node_caveats, price_caveats, type_caveats
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
 from k8slab.operations.plans.spare_nodes import NodeKind
@@ -348,6 +348,7 @@ class CheapestNodes:
                 *self._original.notices(),
                 *self._drain_blockers(),
                 *node_caveats(self._original, offers, after.take(np.arange(len(kinds))), rows),
+                *price_caveats(self._original, self._catalogue, np.flatnonzero(offers.replaced)),
             ),
             unevaluated=tuple(cluster.unevaluated(rows)),
             moves=moves,

@@ -26,6 +26,7 @@ from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.given_up import given_up
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import read_problem
+from k8slab.operations.plans.node_caveats import price_caveats
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.verification import Verifier
@@ -42,6 +43,7 @@ _PREFER_BUSY: Final = 0.05
 _WEAKER_WITH_PRICES: Final = 10
 # The most rejected pods of one verification whose cause is looked up.
 _MAX_EXPLAINED: Final = 50
+_VIRTUAL: Final = Cause("it is a virtual node")
 
 
 class Consolidation:
@@ -51,8 +53,9 @@ class Consolidation:
         self._cluster = cluster
         self._reserves = reserves
         self._effort = effort
+        self._catalogue = prices
         self._has_prices = prices is not None
-        self._is_optional = cluster.nodes.alive.copy()
+        self._is_optional = cluster.machines.copy()
         self._is_optional[[item.node for item in cluster.blockers]] = False
         self._cost = np.where(self._is_optional, 1.0 if prices is None else self._prices(prices), 0.0)
         rows = cluster.relocating[self._is_optional[cluster.state.pod_node[cluster.relocating]]]
@@ -90,7 +93,7 @@ class Consolidation:
         return ConsolidationPlan(
             question="Which nodes can go together?",
             inputs=cluster.baseline.inputs() | {"effort": self._effort.factor},
-            notices=tuple(dict.fromkeys([*cluster.notices(), *drain.notices, *self._caveats()])),
+            notices=tuple(dict.fromkeys([*cluster.notices(), *drain.notices, *self._caveats(drain.nodes)])),
             unevaluated=tuple(dict.fromkeys(cluster.unevaluated(rows) or drain.unevaluated)),
             moves=cluster.moves(rows, [names[node] for node in best.node_of[moved].tolist()]),
             usage=cluster.usage_after(rows, best.node_of[moved], best.is_open),
@@ -227,12 +230,18 @@ class Consolidation:
             causes[item.node] = Cause(
                 item.text_with_hint, cluster.subject(item.pod) if item.pod in cluster.pods else ""
             )
+        causes |= dict.fromkeys(np.flatnonzero(cluster.nodes.alive & ~cluster.machines).tolist(), _VIRTUAL)
         return causes
 
-    def _caveats(self) -> list[Notice]:
+    def _caveats(self, drained: Ints) -> list[Notice]:
         cluster = self._cluster
         found = [] if cluster.baseline.dump.of("PodDisruptionBudget") else [caveats.NO_BUDGETS]
         if count := len(cluster.pending):
             message = f"The plan leaves no room for {counted(count, 'pod')} that cannot be scheduled now."
             found.append(Notice("already-pending", message, count))
+        if self._reserves.survive and (count := int((cluster.nodes.alive & ~cluster.machines).sum())):
+            message = f"The loss of {counted(count, 'virtual node')} is left out, since the provider replaces those."
+            found.append(Notice("virtual-nodes", message, count))
+        if self._catalogue is not None:
+            found += price_caveats(cluster, self._catalogue, drained)
         return found

@@ -10,7 +10,6 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.spot import SPOT_LABELS
 from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.model import Problem
 from k8slab.operations.plans.settled import Settled
@@ -31,13 +30,9 @@ def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -
     ]
 
 
-def _workers(cluster: Settled) -> Mask:
-    return cluster.nodes.alive & ~cluster.control_plane
-
-
 def _lost_zones(cluster: Settled, stays: Mask) -> list[Notice]:
     zones = np.array(cluster.label(ZONE))
-    workers = _workers(cluster)
+    workers = cluster.workers
     lost = sorted(set(zones[workers].tolist()) - set(zones[workers & stays].tolist()) - {""})
     if not lost:
         return []
@@ -64,14 +59,12 @@ def _zones_by_workload(cluster: Settled) -> defaultdict[str, set[str]]:
 
 
 def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask) -> list[Notice]:
-    is_spot = np.zeros(len(stays), dtype=np.bool_)
-    for key, value in SPOT_LABELS.items():
-        is_spot |= np.char.lower(cluster.label(key)) == value
+    is_spot = cluster.spot
 
     def loses_on_demand(usable: Mask) -> bool:
         return bool((usable & ~is_spot).any() and (usable & stays).any() and is_spot[usable & stays].all())
 
-    if loses_on_demand(_workers(cluster)):
+    if loses_on_demand(cluster.workers):
         return [Notice("only-spot-nodes", "It leaves only spot nodes.")]
     model = problem.model
     is_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)

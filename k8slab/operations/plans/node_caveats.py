@@ -1,10 +1,9 @@
-"""What a plan assumes about its new nodes."""
+"""What a plan assumes about its new nodes and their prices."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 
@@ -18,17 +17,12 @@ from k8slab.operations.plans.answers.plan import some
 from k8slab.operations.plans.node_kinds import Offer, devices_of
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.what_if import caveats
 from k8slab.simulation.node_autoscaling import providers
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, region_of_zone
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import ARCH, platforms_of
 from k8slab.units import counted, joined
-
-_SPOT_LABELS: Final = {
-    "karpenter.sh/capacity-type": "spot",
-    "eks.amazonaws.com/capacityType": "SPOT",
-    "cloud.google.com/gke-spot": "true",
-    "kubernetes.azure.com/scalesetpriority": "spot",
-}
 
 
 def node_caveats(original: Settled, offers: Offers, new: NodeColumns, rows: Ints) -> list[Notice]:
@@ -38,7 +32,7 @@ def node_caveats(original: Settled, offers: Offers, new: NodeColumns, rows: Ints
     return [
         *_about_room(original, offers, new, rows),
         *_about_platforms(original, new),
-        *_about_spot_nodes(original, offers),
+        *_about_autoscaler(original),
     ]
 
 
@@ -68,6 +62,15 @@ def _about_platforms(original: Settled, new: NodeColumns) -> Iterator[Notice]:
             f"{ARCH}, or use --allow other-architecture."
         )
         yield Notice("several-architectures", message)
+
+
+def _about_autoscaler(original: Settled) -> Iterator[Notice]:
+    if caveats.node_autoscaler(original.baseline.dump):
+        message = (
+            "The cluster's node autoscaler is left out. It may remove new nodes that are still empty, or launch other "
+            "types, so pause it or limit it to the plan's types."
+        )
+        yield Notice("node-autoscaler", message)
 
 
 def type_caveats(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]:
@@ -102,8 +105,23 @@ def type_caveats(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]
         yield Notice("assumed-attach-limits", message)
 
 
-def _about_spot_nodes(original: Settled, offers: Offers) -> Iterator[Notice]:
-    is_spot = np.any([np.array(original.label(key)) == value for key, value in _SPOT_LABELS.items()], axis=0)
-    if count := int((is_spot & offers.replaced).sum()):
-        message = f"The cost of {counted(count, 'current spot node')} is the catalog's, so the saving may be smaller."
+def price_caveats(cluster: Settled, catalogue: InstanceCatalogue, removed: Ints) -> Iterator[Notice]:
+    """Yield the notices about the saving from the removal of some nodes."""
+    if count := int(cluster.spot[removed].sum()):
+        message = (
+            f"The saving counts {counted(count, 'spot node')} at the catalog's price. If that is the on-demand price, "
+            "the real saving is smaller."
+        )
         yield Notice("spot-prices", message, count)
+    listed = _regions(zone for item in catalogue.values() for zone in item.zones)
+    own = _regions(cluster.label(ZONE))
+    if listed and own and listed.isdisjoint(own):
+        message = (
+            f"The catalog lists zones of {some(sorted(listed))}, but the nodes are in {some(sorted(own))}, "
+            "where prices may differ."
+        )
+        yield Notice("other-region", message)
+
+
+def _regions(zones: Iterable[str]) -> set[str]:
+    return set(filter(None, map(region_of_zone, zones)))

@@ -15,7 +15,6 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
 from k8slab.operations.what_if.new_nodes import attached_objects
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
-from k8slab.simulation.node_autoscaling.node_labels import virtual_nodes
 
 
 class Offers:
@@ -28,10 +27,7 @@ class Offers:
     """
 
     def __init__(self, original: Settled, catalogue: InstanceCatalogue, headroom: float) -> None:
-        machines = original.nodes.alive & ~virtual_nodes(original.nodes)
-        self.replaced = machines & ~original.control_plane
-        if not self.replaced.any():
-            self.replaced = machines
+        self.replaced = original.workers
         kinds = NodeKinds(original, self.replaced, catalogue).offers()
         offers = {f"offer-{number}": offer for number, offer in enumerate(kinds)}
         self.cluster = _with_nodes(original, offers)

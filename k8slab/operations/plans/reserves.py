@@ -31,7 +31,7 @@ class Reserves:
     """The requirements `headroom` and `survive` for one cluster. Raises InputError if it has no second zone to keep.
 
     amounts   : int64[2, N]  the CPU and memory that must stay free on a node that gets pods
-    domain_of : int64[N]     nodes with one number may be lost together; -1 if the node is never lost
+    domain_of : int64[N]     nodes with one number may be lost together; -1 if the node is never lost, or is virtual
     """
 
     def __init__(self, cluster: Settled, headroom: float = 0.0, survive: str | None = None) -> None:
@@ -47,6 +47,7 @@ class Reserves:
             if len(set(zones.tolist()) - {""}) < 2:
                 raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
             self.domain_of = np.where(zones == "", -1, np.unique(zones, return_inverse=True)[1])
+        self.domain_of[~cluster.machines] = -1
 
     @property
     def is_empty(self) -> bool:
@@ -68,8 +69,7 @@ class Reserves:
         free = nodes.allocatable[self._resources] - nodes.requested[self._resources] - self.amounts
         moving = cluster.relocating[~is_open[cluster.state.pod_node[cluster.relocating]]]
         arriving = cluster.state.pod_request[moving][:, self._resources].sum(axis=0)
-        is_worker = ~cluster.control_plane | cluster.control_plane.all()
-        return bool((free[:, is_open & is_worker].sum(axis=1) >= arriving).all())
+        return bool((free[:, is_open & cluster.workers].sum(axis=1) >= arriving).all())
 
     def check(self, end: SteadyState) -> list[Harm]:
         """Return the requirements that the cluster misses after a drain, but did not miss before."""

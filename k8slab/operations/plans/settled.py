@@ -21,6 +21,7 @@ from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.spot import SPOT_LABELS
 from k8slab.operations.plans.allowances import MOVES, Allow
 from k8slab.operations.plans.same_platform import with_same_platform
 from k8slab.operations.removal.drain_blockers import BUDGET, BlockCause, Blocker, DrainBlockers
@@ -35,8 +36,10 @@ from k8slab.policies.feasibility import GpuConstraints, with_required_filters
 from k8slab.policies.routing import scheduler_names
 from k8slab.policies.trials.inputs import filters_only, without_pods
 from k8slab.policies.versions import version_notices
+from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import virtual_nodes
 from k8slab.units import counted, joined
 
 _MAX_NAMED: Final = 3
@@ -88,6 +91,8 @@ class Settled:
         rows = self.relocating
         causes = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), BlockCause.SEVERAL_BUDGETS)
         found = [item for item in rules if item.held_by != BUDGET or item.pod not in causes]
+        lenient = self._lenient_new_budgets()
+        found = [item for item in found if item.cause is not BlockCause.BUDGET_EXHAUSTED or item.subject not in lenient]
         missing = self.missing_objects(rows)
         # A later cause replaces an earlier one of the same pod.
         causes |= {row: BlockCause.NO_CONTROLLER for row in rows.tolist() if not self.pods[row].workload}
@@ -107,6 +112,23 @@ class Settled:
             np.arange(len(self.nodes)), [item.node for item in self.blockers if item.cause is BlockCause.CONTROL_PLANE]
         )
 
+    @cached_property
+    def machines(self) -> Mask:
+        """bool[N]: the nodes other than virtual ones, such as those of Fargate."""
+        return self.nodes.alive & ~virtual_nodes(self.nodes)
+
+    @cached_property
+    def workers(self) -> Mask:
+        """bool[N]: the machines outside the control plane, or all machines if there are none."""
+        workers = self.machines & ~self.control_plane
+        return workers if workers.any() else self.machines
+
+    @cached_property
+    def spot(self) -> Mask:
+        """bool[N]: the spot nodes."""
+        has_label = [np.char.lower(self.label(key)) == value for key, value in SPOT_LABELS.items()]
+        return np.asarray(np.any(has_label, axis=0))
+
     def missing_objects(self, rows: Ints) -> dict[int, str]:
         """Return, for the pods whose claims need objects that the dump lacks, the first such object."""
         claiming = claiming_pods(self.state.pod_columns(rows))
@@ -121,6 +143,19 @@ class Settled:
         """Return those of the pods whose gang must share a topology domain, which plans do not model."""
         column = self.state.pod_columns(rows).labels.get(TOPOLOGY_KEY)
         return rows[:0] if column is None else rows[column.codes >= 0]
+
+    def _lenient_new_budgets(self) -> set[str]:
+        """Return the budgets without a status, as in a manifest, whose simulated status allows a disruption."""
+        names = {item.full_name for item in self.baseline.dump.of("PodDisruptionBudget") if not item.status.content}
+        if not names:
+            return set()
+        world = self.baseline.steady_state().world
+        _, budgets = ensure_evictor(world)
+        return {
+            budget.name
+            for number, budget in enumerate(budgets.budgets)
+            if budget.name in names and budgets.status(number, world.clock.now()).disruptions_allowed
+        }
 
     def _pinned(self, rows: Ints) -> list[int]:
         """Return those of the running pods whose replacements would bypass the scheduler, by `spec.nodeName`."""

@@ -46,6 +46,13 @@ class Comment:
         """A comment changes nothing."""
 
 
+# A node group that is only scaled down chooses the nodes itself, and may keep the drained ones.
+REMOVE_DRAINED: Final = Comment(
+    "When the evicted pods are ready again, terminate the drained nodes by name, and lower the size of their node "
+    "groups. With Karpenter, use kubectl delete node."
+)
+
+
 @dataclass(frozen=True)
 class Cordon:
     """Close nodes to new pods."""
@@ -102,7 +109,7 @@ class Evict:
         path = f"/api/v1/namespaces/{namespace}/pods/{name}/eviction"
         return [
             f"echo {shlex.quote(body)} | kubectl create --raw {shlex.quote(path)} -f -",
-            _pause(f"its replacement runs on {self.to_node}"),
+            *_pause(f"its replacement runs on {self.to_node}"),
         ]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
@@ -118,12 +125,13 @@ class MoveByHand:
     def lines(self) -> list[str]:
         return [
             *Comment(f"Move these pods yourself, or let their Jobs finish: {' '.join(self.pods)}").lines(),
-            _pause("these pods have left their nodes"),
+            *_pause("these pods have left their nodes"),
         ]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         cluster.recreate(self.pods)
 
 
-def _pause(condition: str) -> str:
-    return f"read -p {shlex.quote(f'Press Enter when {condition}: ')}"
+def _pause(condition: str) -> list[str]:
+    """Return the lines that wait for the operator. `read -p` would fail in zsh and dash, and the script would go on."""
+    return [f"echo {shlex.quote(f'Press Enter when {condition}.')}", "read -r reply"]

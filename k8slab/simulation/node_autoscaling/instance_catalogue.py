@@ -272,11 +272,17 @@ def _read(path: str | PathLike[str], region: str | None, *, has_nodes: bool) -> 
     return types, str(file)
 
 
+def region_of_zone(zone: str) -> str:
+    """Return the name of a zone without its last letter, or "" if it has another form, such as the ID use1-az1."""
+    match = re.fullmatch(r"(.+\d)-?[a-z]", zone)
+    return match[1] if match else ""
+
+
 def _region_of(dump: Dump) -> str | None:
-    """Return the region of the nodes, if they have one. Without its label, it is the zone without the last letter."""
+    """Return the region of the nodes, if they have one. Without its label, it follows from the zone."""
     labels = [node.labels for node in dump.of("Node")]
     regions = {item[REGION] for item in labels if REGION in item}
-    regions = regions or {match[1] for item in labels if (match := re.fullmatch(r"(.+\d)-?[a-z]", item.get(ZONE, "")))}
+    regions = regions or {region_of_zone(item.get(ZONE, "")) for item in labels} - {""}
     return regions.pop() if len(regions) == 1 else None
 
 

@@ -97,12 +97,12 @@ def test_headline_of_cheapest_nodes(fields, ending, ok):
         ({"current_cost_per_hour": None}, ["The catalog lacks types of the current nodes, so the saving is unknown."]),
         ({"kept": ["k"]}, ["The plan and its costs leave out 1 node whose pods no new node suits: k."]),
         ({"headroom": 0.25}, ["Each node keeps 25% of its CPU and memory free."]),
-        ({"survive": "node"}, ["If any one node is lost, the pods of its new nodes fit on the remaining ones."]),
+        ({"survive": "node"}, ["If any one node is lost, its pods fit on the remaining new nodes."]),
         (
             {"survive": "zone", "stranded": ["p"]},
             [
                 "Volumes, selectors, spread or affinity tie p to their zone.",
-                "If any one zone is lost, the other pods of its new nodes fit on the remaining ones.",
+                "If any one zone is lost, its other pods fit on the remaining new nodes.",
             ],
         ),
         ({"not_recreated": ["p"]}, ["No controller would recreate p."]),
@@ -128,9 +128,10 @@ def test_only_a_running_pod_without_a_node_prevents_the_commands():
     notices = Notice("drain-blocker", "Waits."), Notice("other", "Unrelated.")
     plan = cheapest(unplaced=unplaced(""), by_hand=["p"], notices=notices)
     assert plan.ok
-    assert [line.split()[1] for line in plan.commands] == ["Create", "Waits.", "cordon", "Move", "-p", "drain"]
+    words = [line.split()[1] for line in plan.commands]
+    assert words == ["Create", "Waits.", "cordon", "Move", "'Press", "-r", "drain", "When"]
     assert plan.headline.endswith("You must first move 1 pod by hand.")
-    assert len(cheapest().commands) == 2
+    assert len(cheapest().commands) == 3
 
 
 @pytest.mark.parametrize(
@@ -160,7 +161,7 @@ def test_consolidation_tells_of_outages_and_of_the_current_requests(saving, endi
     current = consolidation(drainable=["a"], drain_saving_per_hour=saving)
     assert consolidation(drain=drain, with_current_requests=current).notes == [
         "In a simulation of that drain, 3 evicted pods ran again.",
-        "For a moment, db had no ready pod; a disruption budget prevents that.",
+        "For a moment, db had no ready pod; two replicas and a disruption budget would prevent that.",
         "No plan removes more.",
         f"With the current requests, 1 node can be drained{ending}",
     ]

@@ -256,7 +256,7 @@ def test_walk_ends_after_its_effort_and_leaves_out_the_spare_nodes(search, monke
 
 def test_bound_adds_the_gap_of_the_search_to_the_saving(full, monkeypatch):
     record_calls(monkeypatch, full, "_search", [(Solution(full._problem.model.home, mask("1111111")), 5)])
-    assert (full.plan().bound, [notice.code for notice in full._caveats()]) == (2, [NO_BUDGETS.code])
+    assert (full.plan().bound, [notice.code for notice in full._caveats([])]) == (2, [NO_BUDGETS.code])
 
 
 @pytest.mark.parametrize(("second", "removed"), [("011", ["a"]), ("111", [])])

@@ -1,12 +1,15 @@
 """The drain to the cheapest nodes: its spare nodes, its order, and the pods that must be moved by hand."""
 
+import shutil
+import subprocess
 from dataclasses import replace
 
 import pytest
 
+from k8slab.analysis.what_if.text import sections
 from k8slab.operations.plans import spare_nodes
 from k8slab.operations.plans.migration import Migration
-from k8slab.operations.plans.steps import DRAIN
+from k8slab.operations.plans.steps import DRAIN, MoveByHand
 from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.cluster_objects import budget
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
@@ -35,6 +38,10 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
     assert "that costs 0.190 per hour (139 per month) more" in plan.headline
     assert "2 nodes for 0.380 per hour (277 per month) would hold them, but there are no commands" in plan.text
     assert "`spare`" in plan.commands[0]
+    assert plan.commands[0].startswith("# Create the 3 new nodes")
+    assert "terminate the drained nodes" in plan.commands[-1]
+    (table,) = [section for section in sections(plan) if section.title == "New nodes by kind"]
+    assert [(row[0], row[3]) for row in table.groups[0].rows] == [("3", "0.57")]
 
 
 def test_there_are_no_commands_if_the_catalog_allows_no_spare_node():
@@ -45,7 +52,7 @@ def test_there_are_no_commands_if_the_catalog_allows_no_spare_node():
 
 def test_node_with_the_largest_pod_is_drained_first():
     plan = cheapest(case_of("xxx", app("small", 2000, "aa"), app("large", 4000, "c")))
-    assert (plan.commands[-1], len(plan.spare), plan.replaced) == (f"{DRAIN} c a b", 0, ["a", "b", "c"])
+    assert (plan.commands[-2], len(plan.spare), plan.replaced) == (f"{DRAIN} c a b", 0, ["a", "b", "c"])
 
 
 @pytest.mark.parametrize(("retries", "of_job"), [(1, ["default/train-0", "default/train-1"]), (2, [])])
@@ -54,3 +61,10 @@ def test_pods_that_a_drain_would_refuse_or_harm_are_moved_by_hand(retries, of_jo
     strict = budget("db", maxUnavailable=0) | {"status": {"disruptionsAllowed": 0}}
     plan = cheapest(case, strict, *job("aa", backoffLimit=retries))
     assert (plan.ok, sorted(plan.by_hand)) == (True, ["default/db-0", "default/shell-0", *of_job])
+
+
+@pytest.mark.parametrize("shell", [name for name in ("sh", "bash", "zsh") if shutil.which(name)])
+def test_pause_reads_one_line_in_any_shell(shell):
+    script = "\n".join([*MoveByHand(["default/db-0"]).lines(), "cat"])
+    done = subprocess.run([shell, "-c", script], input="first\nsecond\n", capture_output=True, text=True, check=True)
+    assert (done.stdout, done.stderr) == ("Press Enter when these pods have left their nodes.\nsecond\n", "")

@@ -9,7 +9,7 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab.operations.plans.answers.plan import Plan, money, some
-from k8slab.operations.plans.steps import Comment, Cordon, Drain, MoveByHand, Step
+from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Cordon, Drain, MoveByHand, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
@@ -112,12 +112,14 @@ class CheapestNodesPlan(Plan):
     def _steps(self) -> list[Step]:
         if self._left_behind:
             return []
-        tables = "tables `nodes` and `spare`" if self._spare_count else "table `nodes`"
+        tables = "`nodes` and `spare`" if self._spare_count else "`nodes`"
+        nodes = counted(len(self.nodes) + self._spare_count, "new node")
         return [
             *self._resize_first(),
-            Comment(f"Create the nodes of the {tables} with your provider, and wait until they are Ready."),
+            Comment(f"Create the {nodes} ({tables}) with your provider, and wait until all are Ready."),
             *(Comment(notice.message) for notice in self.notices if notice.code == "drain-blocker"),
             *migration_steps(self.drain_order or self.replaced, self.by_hand),
+            REMOVE_DRAINED,
         ]
 
     @property
@@ -173,9 +175,7 @@ class CheapestNodesPlan(Plan):
             )
         if self.survive:
             pods = "other pods" if self.stranded else "pods"
-            sentences.append(
-                f"If any one {self.survive} is lost, the {pods} of its new nodes fit on the remaining ones."
-            )
+            sentences.append(f"If any one {self.survive} is lost, its {pods} fit on the remaining new nodes.")
         if self.orders and (self.headroom or self.survive):
             sentences.append("That holds for the chosen destinations; in the drain, single nodes can get more pods.")
         if self.not_recreated:

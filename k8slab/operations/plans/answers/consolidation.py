@@ -10,7 +10,7 @@ import pandas as pd
 
 from k8slab.domain.notices import Notice
 from k8slab.operations.plans.answers.plan import Plan, money, some
-from k8slab.operations.plans.steps import Comment, Drain, Step
+from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Drain, Step
 from k8slab.operations.what_if.answers import UNSAFE, ChangeAnswer
 from k8slab.units import counted
 
@@ -20,8 +20,7 @@ _TOLERANCE: Final = 1e-6
 def drain_steps(nodes: Sequence[str]) -> list[Step]:
     """Return the steps that empty some nodes for good."""
     order = [Comment("Keep the order of the nodes, because it decides where their pods go.")] if len(nodes) > 1 else []
-    removal = Comment("When the evicted pods are ready again, remove the drained nodes from their node groups.")
-    return [*order, Drain(nodes), removal]
+    return [*order, Drain(nodes), REMOVE_DRAINED]
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -135,7 +134,10 @@ class ConsolidationPlan(Plan):
                 f"In a simulation of that drain, {counted(len(self.drain.moved), 'evicted pod')} ran again."
             )
             if outages := self.drain.workloads.loc[self.drain.workloads["outage"], "workload"].tolist():
-                sentences.append(f"For a moment, {some(outages)} had no ready pod; a disruption budget prevents that.")
+                sentences.append(
+                    f"For a moment, {some(outages)} had no ready pod; "
+                    "two replicas and a disruption budget would prevent that."
+                )
         sentences += self._reserves()
         saving = "" if self.saving_per_hour is None else f" and save {money(self.saving_per_hour)}"
         if self._removes_more:
