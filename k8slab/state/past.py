@@ -165,7 +165,7 @@ class PastState(ResourceAccounting):
         self.journal.append_many(np.append(start, entries) - start, time_ns, event, pod, node, value)
 
         def rows_of(*event_types: str) -> Ints:
-            return _type_mask(event_types).take(event).nonzero()[0]
+            return np.flatnonzero(_type_mask(event_types).take(event))
 
         # Where an index repeats, NumPy keeps the last value, which is that of the latest event.
         rows = rows_of("NODE_ADDED", "NODE_REMOVED")
