@@ -18,6 +18,7 @@ _COMMANDS: Final = {
     # At the start of a row, these would be read as arguments of the preceding command.
     "[": "{[}", "*": "{*}",
     "−": "$-$", "×": r"$\times$", "±": r"$\pm$", "≤": r"$\le$", "≥": r"$\ge$", "\u00a0": "~",
+    "†": r"\dag{}",
 }  # fmt: skip
 _GREEK: Final = re.compile(r"GREEK SMALL LETTER (?!OMICRON)([A-Z]+)")
 # A caption is LaTeX. Outside commands, formulas and arguments, four characters can only be meant literally.
@@ -42,15 +43,23 @@ def _escape_character(character: str) -> str:
 
 
 def latex_table(
-    table: pd.DataFrame, path: str | Path | None, caption: str | None, label: str | None, *, text_columns: int = 1
+    table: pd.DataFrame,
+    path: str | Path | None,
+    caption: str | None,
+    label: str | None,
+    *,
+    text_columns: int = 1,
+    note: str = "",
 ) -> str:
     """Return a frame of text as a booktabs table, and write it to `path` if that is given.
 
-    The first `text_columns` columns are aligned left, and the others right.
+    The first `text_columns` columns are aligned left, and the others right. A `note` goes below the last row.
     """
     alignment = "l" * text_columns + "r" * (len(table.columns) - text_columns)
     heading, *rows = (" & ".join(map(escape, row)) + r" \\" for row in (table.columns, *table.to_numpy(object)))
     lines = [rf"\begin{{tabular}}{{{alignment}}}", r"\toprule", heading, r"\midrule", *rows, r"\bottomrule"]
+    if note:
+        lines.append(rf"\multicolumn{{{len(table.columns)}}}{{p{{0.9\linewidth}}}}{{\footnotesize {escape(note)}}} \\")
     lines.append(r"\end{tabular}")
     if caption is not None or label is not None:
         opening = [r"\begin{table}", r"\centering", rf"\caption{{{_escape_caption(caption or '')}}}"]

@@ -225,7 +225,9 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
     if trials.blocks:
         return (
             "We report means over the samples, with 95 % confidence intervals from Student's t and the bootstrap "
-            f"standard error. Differences between {compared} are paired by sample, and count as significant if the "
+            "standard error. To allow for skew, the half-width h on the side away from zero is multiplied by "
+            "1 + min(h / |mean|, 1). "
+            f"Differences between {compared} are paired by sample, and count as significant if the "
             "corresponding two-sided test gives p ≤ 0.05 after Holm's correction within each metric."
         )
     seeds = int(trials.finished.all(axis=0).sum())

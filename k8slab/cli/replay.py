@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from k8slab.datasets import Trace
     from k8slab.simulation.kueue.settings import Kueue
 
+_INTERVAL_METRICS: Final = ("jct_mean", "wait_mean", "wait_p50")
 _SHOWN_METRICS: Final = (
     "jobs_completed", "jobs_unfinished", "wait_mean", "wait_p95", "jct_mean", "jct_p95", "bounded_slowdown_mean",
     "makespan",
@@ -292,6 +293,7 @@ def replay_command(
       2   an error, or Ctrl-C; the tables of the finished queues are saved
     """
     from k8slab.analysis.jobs.report import metric_table
+    from k8slab.analysis.jobs.sample_tables import narrow_table
     from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queue_tables
     from k8slab.application.jobs.progress import Checkpoints
     from k8slab.application.jobs.queue_policy import load_queue
@@ -386,8 +388,9 @@ def replay_command(
                 print_table(table, text_columns=2)
         if resample:
             print()
-            print_table(comparison.table(["jct_mean", "wait_mean"]))
-            Console().print(plain("95 % confidence intervals are in parentheses. The report has paired differences."))
+            print_table(narrow_table(comparison, _INTERVAL_METRICS))
+            legend = "95 % confidence intervals are in parentheses, and † marks unreliable ones."
+            Console().print(plain(f"{legend} The report has paired differences."))
         for text in explanations:
             Console().print(plain(f"\n{text}"))
         print_remedies(tested)

@@ -121,8 +121,12 @@ class TrialResult(TextFromAnswer):
         -------
         str
         """
-        table = self.table(self.main_metrics[:3] if metrics is None else metrics)
-        return latex_table(table, path, caption, label, text_columns=self.trials.keys.shape[1])
+        table, note = self._page_table(self.main_metrics[:3] if metrics is None else metrics)
+        return latex_table(table, path, caption, label, text_columns=self.trials.keys.shape[1], note=note)
+
+    def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
+        """Return `table` in a layout for a page, and the note to print below it."""
+        return self.table(metrics), ""
 
     def to_html(self, path: str | Path) -> Path:
         """Write the report as one self-contained HTML file.
@@ -158,5 +162,6 @@ class TrialResult(TextFromAnswer):
             return self.write_tables(output)
 
     def _repr_html_(self) -> str:
-        table: str = self.table().to_html(index=False, border=0, max_rows=40)
+        cells, note = self._page_table(None)
+        table: str = cells.to_html(index=False, border=0, max_rows=40) + (f"<p>{escape(note)}</p>" if note else "")
         return f"<p><b>{escape(self.answer())}</b></p>" + table.replace("<td>", "<td style='white-space:nowrap'>")

@@ -157,7 +157,7 @@ def resampled_mean(values: npt.ArrayLike, blocks: int, *, confidence: float = CO
     Returns
     -------
     Interval
-        Student's t interval.
+        Student's t interval, which is symmetric. Replays report `skewed_mean`.
     """
     from scipy.special import stdtrit
 
@@ -170,10 +170,27 @@ def resampled_mean(values: npt.ArrayLike, blocks: int, *, confidence: float = CO
     return Interval(mean, mean - half, mean + half)
 
 
+def skewed_mean(values: Floats, blocks: int, *, confidence: float = CONFIDENCE) -> Interval:
+    """Return `resampled_mean` with its bound that is farther from zero moved out, to allow for skew.
+
+    The spread of waits grows with their mean, so a trace that understates the mean also understates its error. The
+    half-width h is therefore scaled from the mean m to the far bound, by (|m| + h) / |m|, but at most doubled. The
+    other bound stays, so the interval of paired differences agrees with `resampled_p`.
+    """
+    plain = resampled_mean(values, blocks, confidence=confidence)
+    if plain.mean == 0:
+        return plain
+    half = plain.high - plain.mean
+    extra = half * min(half / abs(plain.mean), 1.0)
+    if plain.mean > 0:
+        return Interval(plain.mean, plain.low, plain.high + extra)
+    return Interval(plain.mean, plain.low - extra, plain.high)
+
+
 def mean_interval(values: Floats, blocks: int, *, confidence: float = CONFIDENCE) -> Interval:
-    """Return `resampled_mean` if the values come from samples of that many blocks, or else `bootstrap_mean`."""
+    """Return `skewed_mean` if the values come from samples of that many blocks, or else `bootstrap_mean`."""
     if blocks:
-        return resampled_mean(values, blocks, confidence=confidence)
+        return skewed_mean(values, blocks, confidence=confidence)
     return bootstrap_mean(values, confidence=confidence)
 
 
@@ -301,7 +318,7 @@ def paired_differences(
         True where the seed affects neither the policy nor the baseline. These differences are not tested and do
         not count in Holm's correction. Their interval bounds and p-value are NaN.
     blocks : int, default 0
-        If the seeds draw samples of one trace, its number of blocks; see `resampled_mean`.
+        If the seeds draw samples of one trace, its number of blocks; see `skewed_mean`.
 
     Returns
     -------

@@ -104,7 +104,10 @@ def test_doubtful_blocks_are_reported():
 
 def test_replay_reports_a_queue_that_grows_across_blocks():
     trace = load_trace(daily(duration=DAY))
-    with pytest.warns(InputWarning, match="Under fcfs, jobs wait 3d.* and a block lasts 1d"):
+    with (
+        pytest.warns(InputWarning, match="Unreliable intervals"),
+        pytest.warns(InputWarning, match="Under fcfs, jobs wait 3d.* and a block lasts 1d"),
+    ):
         result = k8slab.replay(trace, processors=1, queues="fcfs", resample=2, workers=1)
     assert "a trace of this length" in result.notices[-1].message
 
@@ -145,7 +148,7 @@ def coverage(traces, samples=10, days=14):
     for seed in range(traces):
         blocks = Blocks.of(markov_trace(seed, days), DAY * 10**9)
         waits = np.array([mean_wait_s(blocks.sample(seed * samples + number)) for number in range(samples)])
-        intervals = statistics.resampled_mean(waits, blocks.count), statistics.bootstrap_mean(waits)
+        intervals = statistics.skewed_mean(waits, blocks.count), statistics.bootstrap_mean(waits)
         held += [interval.holds(TRUE_WAIT_S) for interval in intervals]
     return held / traces
 
@@ -163,7 +166,7 @@ def test_replay_pairs_the_queues_on_each_sample_and_keeps_the_intervals_when_sav
     result = k8slab.replay(trace, queues=["fcfs", "sjf"], processors=SERVERS, resample=6, workers=1)
     waits = [mean_wait_s(trace.resample(seed)) for seed in range(6)]
     assert result.frame.query("queue == 'fcfs'")["wait_mean"].tolist() == pytest.approx(waits)
-    expected = statistics.resampled_mean(waits, 8)
+    expected = statistics.skewed_mean(np.array(waits), 8)
     assert result.trials.intervals("wait_mean").loc[0, "high"] == pytest.approx(expected.high)
     assert result.differences(metric="jobs_submitted")["verdict"].tolist() == ["equal"]
     assert result.differences(metric="wait_mean")["verdict"].tolist() == ["lower"]

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis import style
 from k8slab.analysis.explain.sections import causes_section, longest_section
 from k8slab.analysis.jobs import job_plots
+from k8slab.analysis.jobs.sample_tables import MARK, OWN, narrow_table, table_note
 from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.methods import seeds_text
 from k8slab.analysis.page import embed_plot, section
@@ -23,6 +25,8 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.units import counted, format_duration
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
+
     from k8slab.experiments.jobs.replay import QueueComparison
 
 _GANTT_JOBS: Final = 100
@@ -39,9 +43,22 @@ class ReplayPlots(TrialPlots):
         The replay to plot.
     """
 
+    _result: QueueComparison
+
     def __init__(self, result: QueueComparison) -> None:
         self._result = result
         self.cdf = result.cdf
+
+    def _annotate(self, ax: Axes, metric: str) -> str:
+        own = self._result.own_summary
+        if own is None:
+            return ""
+        rows = np.arange(len(own))
+        ax.scatter(own[metric], rows - 0.28, s=22, marker="D", color=style.COLORS[1], linewidths=0)
+        doubts = self._result.doubts(metric)
+        ax.set_yticks(rows, [f"{queue} {MARK}" if queue in doubts else queue for queue in own["queue"]])
+        samples = counted(len(self._result.trials.seeds), "sample")
+        return f"95 % intervals from {samples} (gray). Diamonds: {OWN}." + (f" {MARK} Unreliable." if doubts else "")
 
 
 def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequence[dict[str, Any]] = ()) -> str:
@@ -67,6 +84,10 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         text += " Each seed drew one sample of the trace."
     table = metric_table(comparison, comparison.trials.metrics)
     sections = [section("Metrics", text, table=table), *differences_sections(comparison, comparison.main_metrics)]
+    if comparison.trials.blocks:
+        shown = ["jct_mean", "wait_mean", "wait_p50", "bounded_slowdown_mean"]
+        legend = f"Means over the samples, with 95 % confidence intervals. {table_note(comparison, shown)}"
+        sections.insert(1, section("Intervals", legend, table=narrow_table(comparison, shown)))
     if comparison.kueue_frames:
         sections += render_sections(kueue_sections(comparison.kueue_frames))
     distributions = _distributions(comparison) if len(jobs) else []

@@ -59,9 +59,14 @@ class TrialPlots(PlotNamespace):
         heading = style.sentence(result.heading(metric))
         note = seeds_note(intervals["seeds"].to_numpy(), "sample" if trials.blocks else "seed")
         note += ", with 95 % confidence intervals. Gray points are runs." if values.shape[1] > 1 else "."
+        note = self._annotate(ax, metric) or note
         return style.finish(ax, heading, heading, "", note=note, grid="x")
 
     __call__ = means
+
+    def _annotate(self, ax: Axes, metric: str) -> str:
+        """Draw what one kind of experiment adds to `means`, and return a note if it replaces the usual one."""
+        return ""
 
     def __repr__(self) -> str:
         return f"<plots: {' '.join(f'.{name}()' for name in dir(self) if name[0] != '_')}>"

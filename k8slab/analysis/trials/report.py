@@ -74,7 +74,7 @@ def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Se
                 number(row.difference, signed=True),
                 number.interval(row, signed=True),
                 "" if math.isnan(row.p_value) else f"{row.p_value:.3g}",
-                verdict_text(row),
+                verdict_text(row) + (" (unreliable interval)" if getattr(row, "unreliable", False) else ""),
             ]
             for cells, row in zip(key_cells(frame.iloc[:, : keys.shape[1]]), values.itertuples(), strict=True)
         ]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
@@ -108,6 +108,14 @@ def work_seconds(trace: Trace) -> dict[str, Floats]:
     }
 
 
+class Draw(NamedTuple):
+    """The jobs of a sample: each one's row in the trace, its new submit time, and the position of its block."""
+
+    rows: Ints
+    submit_s: Floats
+    slots: Ints
+
+
 @dataclass(frozen=True, eq=False)
 class Blocks:
     """A trace that is cut into blocks of equal length, from which samples are drawn with replacement.
@@ -147,14 +155,18 @@ class Blocks:
         numbers = np.floor((first_s - start_s) / length_s + 1e-9).astype(np.int64)
         return cls(trace, block_ns, length_s, start_s, count, numbers)
 
-    def sample(self, seed: int) -> Trace:
-        """Return a trace of as many blocks, each drawn from all of them."""
+    def draw(self, seed: int) -> Draw:
+        """Return the jobs of as many blocks, each drawn from all of them."""
         drawn = np.random.default_rng(seed).integers(self.count, size=self.count)
         rows, slots = _members(self.numbers, drawn)
         if not len(rows):
             raise InputError(f"{self.trace.card.file}: the sample of seed {seed} has no jobs. Choose a longer block")
         submit_s = self.trace.jobs["submit_s"].to_numpy()[rows] + (slots - drawn[slots]) * self.length_s
-        sample = with_jobs_at(self.trace, rows, np.maximum(submit_s, 0.0), slots)
+        return Draw(rows, np.maximum(submit_s, 0.0), slots)
+
+    def sample(self, seed: int) -> Trace:
+        """Return the jobs of `draw` as a trace."""
+        sample = with_jobs_at(self.trace, *self.draw(seed))
         return with_note(sample, f"resampled in {self.count:,} blocks of {format_duration(self.block_ns)}")
 
     def notices(self) -> list[Notice]:

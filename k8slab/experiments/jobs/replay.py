@@ -14,8 +14,9 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
+from k8slab.analysis.jobs.sample_tables import narrow_table, table_note, wide_table
 from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
-from k8slab.analysis.methods import replay_methods
+from k8slab.analysis.methods import paragraph, replay_methods
 from k8slab.analysis.runtime.input_summary import input_rows
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.text import run_heading
@@ -29,6 +30,8 @@ from k8slab.errors import InputError, InputWarning, Interrupted
 from k8slab.experiments import statistics
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute_all
+from k8slab.experiments.jobs import samples
+from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, doubt_about
 from k8slab.experiments.jobs.samples import Resampling, backlog_notices, blocks_of, sample_seeds, sample_speeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
@@ -46,6 +49,7 @@ if TYPE_CHECKING:
 
     from k8slab.analysis.explorer.view import Explorer
     from k8slab.analysis.jobs.report import ReplayPlots
+    from k8slab.analysis.latex import TextTable
     from k8slab.experiments.explain.remedies.result import Remedies
     from k8slab.experiments.runtime.run import Metrics, Run
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
@@ -57,6 +61,7 @@ _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
     "--resample 20."
 )
+_WARNED_METRICS: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
 _MAX_CORES_PER_POD: Final = 16
 _MAX_ADDED_NODES: Final = 512  # per node group, for sizing pods
 
@@ -117,7 +122,8 @@ def replay(
     resample : int or bool, default False
         Run every queue on this many samples of the trace, each drawn by one seed; see `Trace.resample`. True means one
         for each of `seeds`, or else 20. The intervals then show how far the result could differ on another trace of
-        this length, so more samples do not narrow them.
+        this length, so more samples do not narrow them. Each queue also runs on the trace itself, and an
+        `InputWarning` names the intervals that the trace cannot support.
     block : str or float, optional
         The length of the blocks that `resample` draws; by default one day.
     workers : int, optional
@@ -171,6 +177,7 @@ def replay(
     runs: dict[str, Run] = {}
     chosen = seed_list(sample_seeds(resample, seeds), base.seed)
     resampling = None
+    block_s = 0.0 if blocks is None else blocks.length_s / base.load_factor
     if blocks is not None:
         resampling = Resampling(workload.content_hash(), blocks.block_ns, blocks.count, tuple(blocks.notices()))
         emit_warnings(resampling.notices)
@@ -179,11 +186,13 @@ def replay(
     if "seed" in settings and chosen[0] != base.seed:
         raise InputError(f"seed={base.seed}, but seeds starts with {chosen[0]}; give only one of them")
 
-    def simulate(policy: QueuePolicy, seed: int, show: bool = False) -> Run:
+    def simulate(policy: QueuePolicy, seed: int, show: bool = False, *, sampled: bool = True) -> Run:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", InputWarning)  # issued below, once for all runs
-            # A sample runs on the pool of the whole trace, even if it lacks the largest job.
-            sample = base if blocks is None else Simulation(nodes, inputs_of(blocks.sample(seed))[1], **settings)
+            sample = base
+            if blocks is not None and sampled:
+                # A sample runs on the pool of the whole trace, even if it lacks the largest job.
+                sample = Simulation(nodes, inputs_of(blocks.sample(seed))[1], **settings)
             simulation = sample.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name))
             return copy_for_run(simulation).run(until, progress=show)
 
@@ -191,6 +200,10 @@ def replay(
         policy, seed = task
         run = simulate(policy, seed)
         return Repeat(policy.name, seed, _metrics(run, warmup), run.end_notices)
+
+    def run_trace(policy: QueuePolicy) -> OwnRun:
+        run = simulate(policy, chosen[0], sampled=False)
+        return samples.own_run(_metrics(run, warmup), run.frames.jobs, duration_ns(warmup), block_s)
 
     for policy in policies:
         try:
@@ -206,11 +219,19 @@ def replay(
         raise Interrupted(f"{error} of further seeds", partial=finished) from None
     ends = [*(run.end_notices for run in runs.values()), *(item.notices for item in repeats)]
     emit_warnings(dict.fromkeys(notice for notices in ends for notice in notices))
-    result = QueueComparison(runs, warmup, repeats, resampling)
-    if blocks is not None:
-        backlog = backlog_notices(result.frame, blocks.length_s / base.load_factor)
-        emit_warnings(backlog)
-        result.notices += backlog
+    if resampling is None:
+        return QueueComparison(runs, warmup, repeats)
+    try:
+        own = execute_all(run_trace, policies, list, "replaying the trace itself", workers=workers, progress=progress)
+    except Interrupted as error:
+        finished = QueueComparison(runs, warmup, repeats, resampling)
+        raise Interrupted(f"{error} of the trace itself", partial=finished) from None
+    result = QueueComparison(runs, warmup, repeats, resampling._replace(own=dict(zip(runs, own, strict=True))))
+    notices = backlog_notices(result.frame, block_s)
+    if caution := result.caution():
+        notices = (Notice(samples.UNRELIABLE_INTERVAL, f"{caution} {result._own_sentence()}"), *notices)
+    emit_warnings(notices)
+    result.notices += notices
     return result
 
 
@@ -295,6 +316,11 @@ def _metrics(run: Run, warmup: str | float) -> Metrics:
     """Return the job metrics, and those of custom reporters, which cover the whole run."""
     custom = run.custom_metrics if run.simulation.reporters else []
     return run.job_metrics(warmup) | {name: run.metrics[name] for name in custom}
+
+
+def _by_queue_text(summary: pd.DataFrame, metric: str) -> str:
+    times = summary[["queue", metric]].to_numpy()
+    return ", ".join(f"{format_metric(seconds, 's')} under {queue}" for queue, seconds in times)
 
 
 def _stacked(frames: Mapping[str, pd.DataFrame]) -> pd.DataFrame:
@@ -406,20 +432,130 @@ class QueueComparison(TrialResult):
             return self.frame.drop(columns="seed")
         return self.trials.keys.assign(**{name: self.trials.intervals(name)["mean"] for name in self.trials.metrics})
 
+    @cached_property
+    def own_summary(self) -> pd.DataFrame | None:
+        """With `resample`, the `summary` of the runs on the trace itself. Otherwise None."""
+        if not self._own_runs:
+            return None
+        rows = [{"queue": queue, **own.metrics} for queue, own in self._own_runs.items()]
+        return pd.DataFrame(rows, columns=["queue", *self.trials.metrics])
+
+    @cached_property
+    def _own_runs(self) -> dict[str, OwnRun]:
+        saved = self._about.get("own", {})
+        return {queue: OwnRun(own["metrics"], list(map(Doubt, own["doubts"]))) for queue, own in saved.items()}
+
+    def doubts(self, metric: str) -> dict[str, Doubt]:
+        """Return the queues whose interval from samples is unreliable.
+
+        Parameters
+        ----------
+        metric : str
+            The metric.
+
+        Returns
+        -------
+        dict of str to Doubt
+            The main reason for each such queue. It is empty if `own_summary` is None.
+        """
+        rows = self.trials.intervals(metric)[["mean", "low", "high"]].to_numpy()
+        intervals = {queue: statistics.Interval(*row) for queue, row in zip(self.runs, rows, strict=True)}
+        found = {queue: doubt_about(metric, intervals[queue], own) for queue, own in self._own_runs.items()}
+        return {queue: doubt for queue, doubt in found.items() if doubt is not None}
+
+    def caution(self, metrics: Sequence[str] = _WARNED_METRICS, queues: Sequence[str] | None = None) -> str:
+        """Put `doubts` into words, with a remedy.
+
+        Parameters
+        ----------
+        metrics : sequence of str, optional
+            By default, the means of JCT, wait and bounded slowdown.
+        queues : sequence of str, optional
+            By default, all queues.
+
+        Returns
+        -------
+        str
+            Empty without `resample`, or if no interval is in doubt.
+        """
+        if not self._own_runs:
+            return samples.UNCHECKED if self.trials.blocks else ""
+        chosen = set(self.runs if queues is None else queues)
+        doubts = {
+            metric: {queue: doubt for queue, doubt in self.doubts(metric).items() if queue in chosen}
+            for metric in self.trials.select(metrics)
+        }
+        return samples.caution_text(doubts, supports_median=chosen.isdisjoint(self.doubts(MEDIAN_WAIT)))
+
+    def differences(self, baseline: Any = None, metric: str | None = None) -> pd.DataFrame:
+        """Return each queue's difference from a baseline, paired by seed; see `TrialResult.differences`.
+
+        Parameters
+        ----------
+        baseline : str, optional
+            The name of a queue; by default the first.
+        metric : str, optional
+            A metric; by default all.
+
+        Returns
+        -------
+        DataFrame
+            With `resample`, the last column, `unreliable`, says whether the interval of either queue is in `doubts`.
+        """
+        frame = super().differences(baseline, metric)
+        if not self._own_runs:
+            return frame
+        doubts = {name: self.doubts(name) for name in frame["metric"].unique()}
+        pairs = frame[["queue", "baseline", "metric"]].to_numpy()
+        unreliable = [queue in doubts[name] or other in doubts[name] for queue, other, name in pairs]
+        return frame.assign(unreliable=np.array(unreliable, dtype=np.bool_))
+
+    def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
+        """Return means and confidence intervals as text, with one row per queue.
+
+        Parameters
+        ----------
+        metrics : str or iterable of str, optional
+            The columns; by default `main_metrics`.
+
+        Returns
+        -------
+        DataFrame
+            With `resample`, further columns give the trace's own results, and explain a † after an unreliable interval.
+        """
+        return wide_table(self, self._selected(metrics))
+
+    def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
+        names = self._selected(metrics)
+        return narrow_table(self, names), table_note(self, names)
+
+    def _selected(self, metrics: str | Iterable[str] | None) -> list[str]:
+        return self.main_metrics if metrics is None else self.trials.select(metrics)
+
+    def _own_sentence(self) -> str:
+        """Give the mean JCT and wait of each queue on the trace itself, beside the mean wait of the samples."""
+        if self.own_summary is None:
+            return ""
+        sampled = self.summary.sort_values("jct_mean", kind="stable")
+        jct, wait = (_by_queue_text(self.own_summary.loc[sampled.index], name) for name in ("jct_mean", "wait_mean"))
+        return (
+            f"On the trace itself, the mean completion time was {jct}. Its mean wait was {wait}; that of the samples "
+            f"was {_by_queue_text(sampled, 'wait_mean')}."
+        )
+
     def answer(self) -> str:
         """Summarize the comparison in a few sentences.
 
         Returns
         -------
         str
-            The mean JCT of each queue policy, lowest first, and the number of unfinished jobs.
+            The mean JCT of each queue policy, lowest first, and the number of unfinished jobs. With `resample`, also
+            the trace's own results and any `caution`.
         """
         rows = self.summary.sort_values("jct_mean", kind="stable")
         if not rows["jobs_completed"].any():
             return f"None of the {counted(int(rows['jobs_submitted'].max()), 'job')} completed."
-        means = ", ".join(
-            f"{format_metric(seconds, 's')} under {queue}" for queue, seconds in rows[["queue", "jct_mean"]].to_numpy()
-        )
+        means = _by_queue_text(rows, "jct_mean")
         seeds = len(self.trials.seeds)
         if self.trials.blocks:
             means += f", over {counted(seeds, 'sample')} of the trace"
@@ -434,6 +570,7 @@ class QueueComparison(TrialResult):
         if most:
             left_out = f"It leaves out {unfinished} of {total} that did not complete."
             text = f"The mean job completion time was {means}. {left_out}"
+        text = paragraph(text, self._own_sentence(), self.caution())
         return f"{text} {_EQUAL_SEEDS}" if seeds > 1 and self.trials.seed_independent.all() else text
 
     def cdf(self, metric: str = "jct", *, ax: Axes | None = None) -> Axes:
@@ -607,7 +744,7 @@ class QueueComparison(TrialResult):
         return {
             **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
             "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
-            **({} if self._resampling is None else {"blocks": self._resampling.blocks}),
+            **({} if self._resampling is None else self._resampling.about()),
             "deterministic": no_choice and not has_draws,
             "nodes": run.nodes_text(),
             "cores": float(simulation.cluster.totals()[0] / 1000),

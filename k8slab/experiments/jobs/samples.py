@@ -1,34 +1,52 @@
-"""The argument `resample` of `replay`: which samples of a trace are drawn, and from which blocks."""
+"""The argument `resample` of `replay`: which samples of a trace are drawn, and the warnings about them."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from k8slab.analysis.jobs.job_frames import after_warmup
 from k8slab.application.jobs.speed import Speed, SpeedLike, SpeedTable, as_speeds
 from k8slab.datasets import Trace, Workload
 from k8slab.datasets.traces.resampling import DOUBTFUL_BLOCKS, Blocks
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.units import duration_ns, format_duration
+from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, wait_doubts
+from k8slab.units import duration_ns, format_duration, joined
 from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
     import pandas as pd
 
+    from k8slab.experiments.runtime.run import Metrics
+
 DEFAULT_SAMPLES: Final = 20
+UNRELIABLE_INTERVAL: Final = "unreliable-interval"
+UNCHECKED: Final = "The intervals were not checked against a run of the trace itself. Replay it again to check them."
 # With a mean wait above this part of a block, much of one block's queue is left to the next.
 _LONG_WAIT_BLOCKS: Final = 0.25
 
 
 class Resampling(NamedTuple):
-    """How the samples of a replay were drawn. `trace` is the checksum of the pods of the whole trace."""
+    """How the samples of a replay were drawn.
+
+    trace : the checksum of the pods of the whole trace
+    own   : each queue's run on the trace itself; None after an interruption, and in the results of release 0.3.0
+    """
 
     trace: str
     block_ns: int
     blocks: int
     notices: tuple[Notice, ...]
+    own: Mapping[str, OwnRun] | None = None
+
+    def about(self) -> dict[str, Any]:
+        """Return what a saved result keeps, as JSON."""
+        own = {
+            queue: {"metrics": dict(run.metrics), "doubts": list(run.doubts)} for queue, run in (self.own or {}).items()
+        }
+        return {"blocks": self.blocks, "own": own}
 
 
 def sample_seeds(resample: int | bool, seeds: Iterable[int] | int) -> Iterable[int] | int:
@@ -57,6 +75,36 @@ def blocks_of(source: Trace | Workload, resample: int | bool, block: str | float
 def sample_speeds(speed: SpeedLike) -> list[Speed]:
     """Return the speeds for samples. A table finds each copy of a job under its name in the trace."""
     return [item.for_sample() if isinstance(item, SpeedTable) else item for item in as_speeds(speed)]
+
+
+def own_run(metrics: Metrics, jobs: pd.DataFrame, warmup_ns: int, block_s: float) -> OwnRun:
+    """Summarize a run of the trace itself. The waits of a preempted job count as one wait from its submission."""
+    started = after_warmup(jobs, warmup_ns).dropna(subset="start_s")
+    submit_s, wait_s, duration_s = started[["submit_s", "total_wait_s", "duration_s"]].to_numpy(float).T
+    values = {name: float(value) for name, (value, _) in metrics.items()}
+    return OwnRun(values, wait_doubts(submit_s, wait_s, duration_s, block_s))
+
+
+def caution_text(doubts: Mapping[str, Mapping[str, Doubt]], supports_median: bool) -> str:
+    """Say which intervals are unreliable, why, and what to do. `doubts` is keyed by metric and then by queue."""
+    metrics_by_cause: dict[tuple[Doubt, Sequence[str]], list[str]] = {}
+    for metric, by_queue in doubts.items():
+        for doubt in dict.fromkeys(by_queue.values()):
+            queues = tuple(queue for queue, found in by_queue.items() if found is doubt)
+            metrics_by_cause.setdefault((doubt, queues), []).append(metric)
+    if not metrics_by_cause:
+        return ""
+    causes = [
+        f"for {joined(metrics)} under {joined(queues)}, {doubt.text}"
+        for (doubt, queues), metrics in metrics_by_cause.items()
+    ]
+    remedy = (
+        f"Report the median wait ({MEDIAN_WAIT}), which depends less on rare events, or use a longer trace and blocks."
+        if supports_median
+        else f"The median wait ({MEDIAN_WAIT}) usually needs less data, but is unreliable here too. Report the trace's "
+        "own results, or use a longer trace and blocks."
+    )
+    return f"Unreliable intervals: {'; '.join(causes)}. {remedy}"
 
 
 def backlog_notices(runs: pd.DataFrame, block_s: float) -> tuple[Notice, ...]:

@@ -1,0 +1,60 @@
+"""The tables of a resampled replay, which add the trace's own results and mark unreliable intervals."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from k8slab.analysis.latex import TextTable
+from k8slab.analysis.trials.text import NumberFormat, table
+
+if TYPE_CHECKING:
+    from k8slab.experiments.jobs.replay import QueueComparison
+
+MARK: Final = "†"
+OWN: Final = "trace itself"
+
+
+def wide_table(result: QueueComparison, metrics: Sequence[str]) -> TextTable:
+    """Return one row per queue. The trace's own results and the reasons for any marks are the last columns."""
+    wide = _marked_table(result, metrics)
+    if result.own_summary is not None:
+        for metric in metrics:
+            wide[f"{result.heading(metric)}, {OWN}"] = _own_cells(result, metric)
+    if table_note(result, metrics):
+        wide["note"] = [table_note(result, metrics, [queue]) for queue in result.runs]
+    return wide
+
+
+def narrow_table(result: QueueComparison, metrics: Sequence[str]) -> TextTable:
+    """Return two rows per queue, for the samples and for the trace itself. `table_note` explains the marks."""
+    marked = _marked_table(result, metrics)
+    if result.own_summary is None:
+        return marked
+    own = [_own_cells(result, metric) for metric in metrics]
+    rows = []
+    for number, queue in enumerate(result.runs):
+        rows.append(marked.iloc[number].tolist())
+        rows.append([f"{queue}, {OWN}", *(cells[number] for cells in own)])
+    return TextTable(rows, columns=marked.columns)
+
+
+def table_note(result: QueueComparison, metrics: Sequence[str], queues: Sequence[str] | None = None) -> str:
+    """Explain the marks in the rows of some queues, by default all. The text is empty if there are none."""
+    caution = result.caution(metrics, queues)
+    return f"{MARK} {caution}" if caution and result.own_summary is not None else caution
+
+
+def _marked_table(result: QueueComparison, metrics: Sequence[str]) -> TextTable:
+    marked = table(result, metrics)
+    for column, metric in enumerate(metrics, start=1):
+        doubts = result.doubts(metric)
+        for row, queue in enumerate(result.runs):
+            if queue in doubts:
+                marked.iloc[row, column] = f"{marked.iloc[row, column]} {MARK}"
+    return marked
+
+
+def _own_cells(result: QueueComparison, metric: str) -> list[str]:
+    assert result.own_summary is not None
+    return list(map(NumberFormat(result.trials.intervals(metric)), result.own_summary[metric]))

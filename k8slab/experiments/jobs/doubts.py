@@ -1,0 +1,137 @@
+"""Detect the intervals that the samples of one trace cannot support.
+
+A sample contains only what its trace contains. If rare events determine a metric, most traces have too few of them, so
+their intervals are too low and too narrow. The rules therefore examine the run of the trace itself, and not the spread
+of the samples. `benchmarks/interval_coverage.py` measures them on queues whose true waits are known.
+
+A backlog is a period throughout which at least one job waits.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Mapping
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.experiments.statistics import Interval
+
+MEDIAN_WAIT: Final = "wait_p50"
+_LONGEST_JOBS: Final = 5
+# Among exponential run times, the longest jobs exceed their expected share by this factor in about one trace of 50.
+_TAIL_FACTOR: Final = 1.5
+_LEAST_TAIL_SHARE: Final = 0.05
+_LARGEST_BACKLOGS: Final = 3
+_LONG_BACKLOG_SHARE: Final = 1 / 3
+# If waiting is a smaller part of the mean completion time, the doubts about waits do not extend to completion times.
+_LEAST_WAIT_SHARE: Final = 0.05
+_DISAGREEMENT_FACTOR: Final = 2.0
+_WAIT_METRICS: Final = ("wait_", "total_wait_", "jct_", "bounded_slowdown_", "finish_time_fairness_")
+
+
+class Doubt(StrEnum):
+    """A reason why an interval from samples is unreliable."""
+
+    DISAGREEMENT = "disagreement"
+    HEAVY_TAIL = "heavy-tail"
+    FEW_BACKLOGS = "few-backlogs"
+    LONG_BACKLOGS = "long-backlogs"
+    SATURATION = "saturation"
+    MAXIMUM = "maximum"
+
+    @property
+    def text(self) -> str:
+        """The reason in words."""
+        return _REASONS[self]
+
+
+_REASONS: Final = {
+    Doubt.DISAGREEMENT: "the samples disagree with the trace's own result",
+    Doubt.HEAVY_TAIL: "a few very long jobs dominate the run times",
+    Doubt.FEW_BACKLOGS: "at most three backlogs carry most of the wait",
+    Doubt.LONG_BACKLOGS: "much of the wait is in backlogs that outlast half a block",
+    Doubt.SATURATION: "most jobs wait in backlogs that outlast a block",
+    Doubt.MAXIMUM: "a maximum depends on one job",
+}
+
+
+class OwnRun(NamedTuple):
+    """The metrics of a queue's run on the trace itself, and the doubts that its waits raise."""
+
+    metrics: Mapping[str, float]
+    doubts: Collection[Doubt]
+
+
+class _Backlogs(NamedTuple):
+    """The length, total wait and number of waiting jobs of each backlog."""
+
+    length_s: Floats
+    wait_s: Floats
+    jobs: Ints
+
+
+def wait_doubts(submit_s: Floats, wait_s: Floats, duration_s: Floats, block_s: float) -> list[Doubt]:
+    """Return the doubts that the jobs of a run raise about the intervals of waits. There are none if no job waited."""
+    waited = wait_s > 0
+    if not waited.any():
+        return []
+    backlogs = _backlogs(submit_s[waited], wait_s[waited])
+    total_s = backlogs.wait_s.sum()
+    applies = {
+        Doubt.HEAVY_TAIL: _has_heavy_tail(duration_s[np.isfinite(duration_s)]),
+        Doubt.FEW_BACKLOGS: np.sort(backlogs.wait_s)[-_LARGEST_BACKLOGS:].sum() > total_s / 2,
+        Doubt.LONG_BACKLOGS: backlogs.wait_s[backlogs.length_s > block_s / 2].sum() > _LONG_BACKLOG_SHARE * total_s,
+        Doubt.SATURATION: backlogs.jobs[backlogs.length_s > block_s].sum() > len(wait_s) / 2,
+    }
+    return [doubt for doubt, is_found in applies.items() if is_found]
+
+
+def _backlogs(submit_s: Floats, wait_s: Floats) -> _Backlogs:
+    order = np.argsort(submit_s, kind="stable")
+    submit_s, wait_s = submit_s[order], wait_s[order]
+    cleared_s = np.maximum.accumulate(submit_s + wait_s)
+    first = np.flatnonzero(np.append(True, submit_s[1:] > cleared_s[:-1]))
+    last = np.append(first[1:], len(submit_s)) - 1
+    return _Backlogs(cleared_s[last] - submit_s[first], np.add.reduceat(wait_s, first), last - first + 1)
+
+
+def _has_heavy_tail(duration_s: Floats) -> bool:
+    """Return whether the longest jobs have a much larger share of the squared run times than exponential ones have.
+
+    Squares count because the mean wait is proportional to their mean (the Pollaczek-Khinchine formula).
+    """
+    count = len(duration_s)
+    if count <= _LONGEST_JOBS:
+        return False
+    squares = np.sort(duration_s**2)
+    # With a mean of 1, the k-th longest exponential run time is about log(count / (k - 1/2)), and the mean square is 2.
+    exponential_share = (np.log(count / (np.arange(_LONGEST_JOBS) + 0.5)) ** 2).sum() / (2 * count)
+    limit = max(_TAIL_FACTOR * exponential_share, _LEAST_TAIL_SHARE)
+    return bool(squares[-_LONGEST_JOBS:].sum() > limit * squares.sum())
+
+
+def doubt_about(metric: str, interval: Interval, own: OwnRun) -> Doubt | None:
+    """Return the main reason why the interval of a metric is unreliable, or None."""
+    if _disagrees(metric, interval, own.metrics.get(metric, math.nan)):
+        return Doubt.DISAGREEMENT
+    if not metric.startswith(_WAIT_METRICS):
+        return None
+    if metric.endswith("_max"):
+        return Doubt.MAXIMUM
+    if metric.startswith("jct_") and own.metrics["total_wait_mean"] < _LEAST_WAIT_SHARE * own.metrics["jct_mean"]:
+        return None
+    if metric.endswith("_p50"):
+        return Doubt.SATURATION if Doubt.SATURATION in own.doubts else None
+    return next(iter(own.doubts), None)
+
+
+def _disagrees(metric: str, interval: Interval, own: float) -> bool:
+    if math.isclose(own, interval.mean):
+        return False
+    smaller, larger = sorted((abs(own), abs(interval.mean)))
+    # Samples that are far from the trace also differ widely, so their interval alone can be wide enough to hide that.
+    is_far = metric.endswith("_mean") and larger > _DISAGREEMENT_FACTOR * smaller
+    return is_far or not interval.holds(own)

@@ -1,0 +1,211 @@
+"""The intervals that one trace cannot support, and how a resampled replay reports them."""
+
+import math
+import warnings
+
+import numpy as np
+import pandas as pd
+import pytest
+from scipy import stats
+
+import k8slab
+from benchmarks import interval_coverage as coverage
+from k8slab.datasets import load_trace
+from k8slab.errors import InputWarning, Interrupted
+from k8slab.experiments.jobs.doubts import Doubt, OwnRun, doubt_about, wait_doubts
+from k8slab.experiments.jobs.samples import caution_text, own_run
+from k8slab.experiments.statistics import Interval
+from tests.support.paths import ROOT
+
+HOUR, DAY = 3600, 86_400
+
+
+def doubts(waits, submit=None, durations=None, block=1000):
+    """By default, each job has a backlog of its own, and all run equally long."""
+    submit = np.arange(len(waits)) * 10_000 if submit is None else submit
+    durations = np.ones(len(waits)) if durations is None else durations
+    return wait_doubts(*(np.array(values, dtype=float) for values in (submit, waits, durations)), block)
+
+
+def test_three_backlogs_may_carry_half_of_the_wait():
+    assert doubts([10] * 6) == []
+    assert doubts([10] * 5 + [11]) == [Doubt.FEW_BACKLOGS]
+
+
+def test_backlog_lasts_until_its_longest_wait_ends():
+    # The job at 4 s joins the backlog of those at 0 s and 1 s, which then lasts 5 s and has 6 s of the 15 s of waiting.
+    waits = [1, 4, 1] + [1] * 9
+    later = list(range(100, 1000, 100))
+    assert Doubt.LONG_BACKLOGS in doubts(waits, [4, 0, 1, *later], block=9)
+    assert Doubt.LONG_BACKLOGS not in doubts(waits, [4.5, 0, 1, *later], block=9)
+
+
+def test_a_third_of_the_wait_may_be_in_backlogs_that_outlast_half_a_block():
+    assert doubts([501] + [1] * 1003) == []
+    assert doubts([501] + [1] * 1001) == [Doubt.LONG_BACKLOGS]
+    assert doubts([500] + [1] * 900) == []
+
+
+def test_queue_is_saturated_if_most_jobs_wait_in_backlogs_that_outlast_a_block():
+    assert Doubt.SATURATION in doubts([1001, 1, 0], [0, 1, 5000])
+    assert Doubt.SATURATION not in doubts([1000, 1, 0], [0, 1, 5000])
+    assert Doubt.SATURATION not in doubts([1001, 1, 0, 0], [0, 1, 5000, 6000])
+
+
+# Of 1,200 exponential run times, the five longest have 8.7 % of the squares, so the limit is 13.0 %. Of 10,000, they
+# have 1.8 %, so the limit is the least one, 5 %.
+@pytest.mark.parametrize(("count", "limit"), [(1200, 0.1304), (10_000, 0.05)])
+def test_tail_is_heavy_if_five_jobs_have_too_much_of_the_squared_run_times(count, limit):
+    for share, expected in (limit - 0.002, []), (limit + 0.002, [Doubt.HEAVY_TAIL]):
+        longest = math.sqrt(share / (1 - share) * (count - 5) / 5)
+        durations = [longest] * 5 + [1] * (count - 5) + [math.inf]
+        assert doubts([1] * (count + 1), durations=durations) == expected
+        assert doubts([0] * (count + 1), durations=durations) == []
+
+
+def test_own_run_leaves_out_the_warmup_and_the_jobs_that_never_started():
+    jobs = pd.DataFrame({"submit_s": np.arange(8) * 1000.0, "total_wait_s": [99, *[1] * 6, 99], "duration_s": 1})
+    jobs["start_s"] = [*jobs["submit_s"][:-1], math.nan]
+    assert own_run({"wait_mean": (1, "s")}, jobs, 10**9, DAY) == OwnRun({"wait_mean": 1}, [])
+    assert own_run({}, jobs, 0, DAY).doubts == [Doubt.FEW_BACKLOGS]
+
+
+@pytest.mark.parametrize(
+    ("metric", "own", "expected"),
+    [
+        ("makespan", 9, Doubt.DISAGREEMENT),
+        ("makespan", 10, None),
+        ("makespan", math.nan, None),
+        ("overhead_mean", 49, Doubt.DISAGREEMENT),
+        ("overhead_mean", 50, None),
+        ("overhead_mean", 200, None),
+        ("overhead_mean", 201, Doubt.DISAGREEMENT),
+        ("wait_max", 100, Doubt.MAXIMUM),
+        ("wait_p95", 100, Doubt.HEAVY_TAIL),
+        ("bounded_slowdown_mean", 100, Doubt.HEAVY_TAIL),
+        ("wait_p50", 100, None),
+    ],
+)
+def test_doubt_depends_on_the_metric_and_the_own_result(metric, own, expected):
+    assert doubt_about(metric, Interval(100, 10, 300), OwnRun({metric: own}, [Doubt.HEAVY_TAIL])) is expected
+
+
+def test_rounding_is_no_disagreement_and_saturation_affects_medians():
+    own = OwnRun({"makespan": 0.1 + 0.2}, [Doubt.LONG_BACKLOGS, Doubt.SATURATION])
+    assert doubt_about("makespan", Interval(0.3, 0.3, 0.3), own) is None
+    assert doubt_about("wait_p50", Interval(1, 0, 2), own) is Doubt.SATURATION
+
+
+def test_completion_times_are_in_doubt_only_if_waiting_is_a_twentieth_of_them():
+    for wait, expected in (4.9, None), (5, Doubt.FEW_BACKLOGS):
+        own = OwnRun({"jct_mean": 100, "total_wait_mean": wait}, [Doubt.FEW_BACKLOGS])
+        assert doubt_about("jct_mean", Interval(100, 90, 110), own) is expected
+
+
+@pytest.fixture(scope="module")
+def night_jobs():
+    """The night job and the morning jobs never meet in the trace, but they do in its samples."""
+    rows = []
+    for day in range(0, 10, 2):
+        rows += [(day * DAY + minute * 60, 300, 1) for minute in (0, 30, 60)]
+        rows += [(day * DAY + 20 * HOUR, 9 * HOUR, 8), ((day + 1) * DAY + 23 * HOUR, 300, 1)]
+    trace = load_trace(pd.DataFrame(rows, columns=["submit", "duration", "cpu"]))
+    with pytest.warns(InputWarning, match="disagree with the trace's own result.*Its mean wait was 0s under fcfs"):
+        return k8slab.replay(trace, queues=["fcfs", "sjf"], processors=8, resample=4, workers=1)
+
+
+def test_samples_that_disagree_with_the_trace_are_reported_everywhere(night_jobs):
+    assert night_jobs.own_summary["wait_mean"].tolist() == [0, 0]
+    assert night_jobs.summary["wait_mean"].min() > 600
+    assert night_jobs.doubts("wait_mean") == dict.fromkeys(["fcfs", "sjf"], Doubt.DISAGREEMENT)
+    assert "On the trace itself" in night_jobs.answer()
+    assert "Unreliable intervals" in night_jobs.answer()
+    table = night_jobs.table(["wait_mean", "jobs_too_large"])
+    assert [cell.endswith(") †") for cell in table.iloc[0, 1:3]] == [True, False]
+    assert table.columns[3].endswith("trace itself")
+    assert float(table.iloc[0, 3]) == 0
+    assert table["note"][1].startswith("† Unreliable intervals: for wait_mean under sjf, the samples disagree")
+    assert "note" not in night_jobs.table("jobs_too_large")
+    latex = night_jobs.to_latex(metrics="wait_mean")
+    assert r") \dag{} \\" in latex
+    assert r"sjf, trace itself & 0 \\" in latex
+    assert r"\dag{} Unreliable intervals" in latex
+    assert r"median wait (wait\_p50)" in latex
+    unreliable = night_jobs.differences().set_index("metric")["unreliable"]
+    assert unreliable[["wait_mean", "jobs_too_large"]].tolist() == [True, False]
+
+
+@pytest.mark.long
+def test_doubts_are_saved_and_shown_in_the_report(night_jobs, tmp_path, undrawn):
+    night_jobs.save(tmp_path)
+    loaded = k8slab.load(tmp_path)
+    assert loaded.answer() == night_jobs.answer()
+    assert loaded.to_latex() == night_jobs.to_latex()
+    assert loaded.own_summary.equals(night_jobs.own_summary)
+    report = (tmp_path / "report.html").read_text()
+    assert "fcfs, trace itself" in report
+    assert "(unreliable interval)" in report
+    assert [label.get_text() for label in night_jobs.plot.means("wait_mean").get_yticklabels()] == ["fcfs †", "sjf †"]
+
+
+def test_caution_groups_equal_causes_and_recommends_the_median_only_if_it_holds():
+    found = {"a": {"x": Doubt.HEAVY_TAIL, "y": Doubt.MAXIMUM}, "b": {"x": Doubt.HEAVY_TAIL}, "c": {}}
+    assert caution_text(found, supports_median=True).startswith(
+        "Unreliable intervals: for a and b under x, a few very long jobs dominate the run times; for a under y, a "
+        "maximum depends on one job. Report the median wait"
+    )
+    assert "is unreliable here too" in caution_text(found, supports_median=False)
+    assert caution_text({"c": {}}, supports_median=True) == ""
+
+
+def test_interrupted_run_of_the_trace_itself_keeps_the_samples_as_unchecked(monkeypatch):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("k8slab.experiments.jobs.samples.own_run", interrupt)
+    trace = load_trace(pd.DataFrame({"submit": np.arange(21) * 6 * HOUR, "duration": 60, "cpu": 1}).iloc[:-1])
+    with warnings.catch_warnings(action="ignore"), pytest.raises(Interrupted, match="of the trace itself") as caught:
+        k8slab.replay(trace, queues="fcfs", processors=1, resample=2, block="12h", workers=1)
+    assert len(caught.value.partial.frame) == 2
+    assert "were not checked" in caught.value.partial.answer()
+
+
+def test_result_of_an_earlier_release_says_that_its_intervals_are_unchecked():
+    result = k8slab.load(ROOT / "tests/compat/67d890e7/stored/replay")
+    assert result.own_summary is None
+    for text in result.answer(), result.to_latex(), result.table()["note"][0]:
+        assert "were not checked against a run of the trace itself" in text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("case", "flagged"), [(coverage.CASES[0], False), (coverage.CASES[4], True)])
+def test_coverage_experiment_equals_replay(case, flagged):
+    trace = case.trace(0)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", InputWarning)
+        result = k8slab.replay(trace, queues=["fcfs", "sjf"], processors=1, resample=4, workers=1)
+    assert any("Unreliable intervals" in str(item.message) for item in caught) == flagged
+    assert ("Report the median wait (wait_p50)" in result.answer()) == flagged
+    expected = coverage.estimate(trace, 4)
+    for metric in "wait_mean", "wait_p50":
+        found = result.trials.intervals(metric).loc[0]
+        interval = expected[metric].interval
+        assert (found.low, found.high) == pytest.approx((interval.low, interval.high))
+        assert ("fcfs" in result.doubts(metric)) == expected[metric].flagged
+    found = result.differences(metric="wait_mean").loc[0]
+    interval = expected["difference"].interval
+    assert (found.low, found.high) == pytest.approx((interval.low, interval.high))
+    assert found.unreliable == expected["difference"].flagged == flagged
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "case",
+    [*coverage.CASES[:6], coverage.Case("Log-normal, sigma 1.8", stats.lognorm(1.8), 0.5)],
+    ids=lambda case: f"{case.name} at {case.load}",
+)
+def test_true_wait_is_covered_or_the_interval_is_flagged(case):
+    is_easy = case is coverage.CASES[0]
+    found = coverage.measure(case, traces=60 if is_easy else 20, samples=8)
+    assert found.loc[["wait_mean", "difference"], "either"].min() >= 90
+    assert not is_easy or found["flagged"].max() <= 15
