@@ -197,7 +197,8 @@ def replay_command(
             rich_help_panel=_TRACE_PANEL,
             help="swf, batsim, evalys, sacct, slurm-db, wfformat, philly, pollux, tiresias, chronus, shockwave, "
             "helios, acme, alibaba-pai, alibaba-2018, alibaba-dlrm, alibaba-spot, azure-vm, azure-functions, huawei, "
-            "google-2011, opendc, workload (one row per pod) or table (one row per job). Default: detected.",
+            "google-2011, opendc, opendc-vm, wta, workload (one row per pod) or table (one row per job). "
+            "Default: detected.",
         ),
     ] = None,
     column: Annotated[
