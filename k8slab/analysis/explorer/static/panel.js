@@ -162,7 +162,9 @@ class Panel {
       const middle = this.visibleMiddle(lane);
       if (lane.bottom - lane.top < MIN_NAMED_LANE_PIXELS || middle - previous < NAME_PIXELS - 3) continue;
       previous = middle;
-      const name = element("div", "name", nodes.name[lane.node]);
+      // The nodes of an autoscaler differ only in their zone and number, so that end of a long name stays visible.
+      const [, start, end] = nodes.name[lane.node].match(/^(.*?)(\w{0,2}-\d+)?$/s);
+      const name = element("div", "name", element("span", "", start), end ?? "");
       name.classList.toggle("found", this.found?.nodes.has(lane.node) ?? false);
       name.classList.toggle("absent", !covers(nodes, lane.node, this.view.cursor));
       elements.push(positioned(name, middle - NAME_PIXELS / 2, NAME_PIXELS));
