@@ -304,3 +304,11 @@ def test_history_of_a_node_has_the_warning_and_the_termination():
         600,
         720,
     ]
+
+
+def test_launches_for_interrupted_pods_are_no_consolidation_loop():
+    scaler = sim.Karpenter(node_pools=[sim.NodePool(instance_types=[ON_DEMAND, SPOT], zones=["a", "b"])])
+    web = sim.Deployment("web", {"cpu": 1}, replicas=12)
+    run = simulate(scaler, sim.SpotInterruptions(per_hour=30), workload=web, until="1h")
+    assert (run.frames.disruptions["decision"] == "replace").sum() >= 3
+    assert "ConsolidationLoop" not in set(run.frames.events["event"])

@@ -285,6 +285,7 @@ class Karpenter:
         if self._interrupted:
             interrupted, self._interrupted = self._interrupted, []
             nodes = [node for node in interrupted if not self._termination.is_terminating(node)]
+            self._recorder.interrupted(self._pods.reschedulable_pods(np.array(nodes, dtype=np.int64))[0])
             self._force_removal(self._finder.among(nodes), "interruption", "SpotInterrupted", now_ns)
         self._check_pending()
         if self._has_new_pods or self._next_retry_ns() <= now_ns:

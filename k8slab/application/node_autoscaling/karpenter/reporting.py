@@ -159,6 +159,10 @@ class DecisionRecorder:
         """Note that a consolidation starts to evict these pods."""
         self._loops.consolidated(self._workloads(pods), savings, now_ns)
 
+    def interrupted(self, pods: Ints) -> None:
+        """Note that these pods lose their spot node."""
+        self._loops.interrupted(self._workloads(pods))
+
     def check_for_loop(self, option: int, pods: Ints, now_ns: int) -> None:
         """Record it if a launch for these pods has once more undone a consolidation."""
         group = self._provider.groups[option]

@@ -41,6 +41,11 @@ class LoopDetector:
             undone = last.undone_before + 1 if last is not None and last.is_undone else 0
             self._last[workload] = _Consolidation(now_ns, savings, undone)
 
+    def interrupted(self, workloads: Collection[int]) -> None:
+        """Record that pods of these workloads lose a spot node, so that their next launch undoes nothing."""
+        for workload in workloads:
+            self._last.pop(workload, None)
+
     def launched(self, workloads: Collection[int], price: float, now_ns: int) -> bool:
         """Record a launch for pods of these workloads, and return whether it continues a loop.
 
