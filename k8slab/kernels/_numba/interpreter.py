@@ -26,7 +26,7 @@ INTERPRETED: Final = (
     "choice", "groups", "jobs", "runtime", "node_autoscaling.cluster_snapshot", "node_autoscaling.repacking",
     "node_autoscaling.scale_down", "scheduling.fused_score", "scheduling.gpu_fit", "scheduling.inter_pod",
     "scheduling.node_plugins", "scheduling.preemption", "scheduling.scan", "scheduling.score_index",
-    "scheduling.scores", "scheduling.spreading", "trials.placement", "trials.tables", "utilization.usage",
+    "scheduling.scores", "trials.placement", "trials.tables", "utilization.usage",
 )  # fmt: skip
 # The modules whose unsigned arithmetic is meant to wrap around.
 _WRAPPING: Final = ("choice", "runtime.keyed_random")
