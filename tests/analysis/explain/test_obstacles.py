@@ -144,6 +144,12 @@ def test_job_is_overtaken_by_the_order_of_its_queue():
     assert bottlenecks(run(nodes(1), workload, queue="fcfs"), "long") == {"full/cpu": 90}
 
 
+def test_first_job_of_a_run_can_be_overtaken_too():
+    # s0 arrives with the long job, so only s1 overtakes it, from 100 s to 200 s.
+    workload = pods(name=["long", "s0", "s1"], cpu=4, arrival_s=[0, 0, 50], duration_s=[200, 100, 100])
+    assert bottlenecks(run(nodes(1), workload, queue="sjf"), "long") == {"overtaken/queue/full": 100, "full/cpu": 100}
+
+
 def test_overtaking_counts_in_the_total_only_for_the_oldest_pod_and_needs_room_for_all_older_ones():
     # From 100 s to 200 s, e holds the room of b and c, but not that of d too.
     workload = pods(

@@ -39,6 +39,13 @@ def test_many_sizes_are_rounded_down_but_keep_their_total():
     assert [can_pack(np.array([[size]]), small) for size in (1652, 1653)] == [False, True]
 
 
+@pytest.mark.parametrize(("smallest", "count", "expected"), [(867, 32, False), (867, 33, True), (900, 33, False)])
+def test_more_than_32_sizes_are_rounded_down_to_sixteenths_of_the_largest_node(smallest, count, expected):
+    # Two pods must share a node of 1,600. They do only if sizes up to 899 count as 800.
+    requests = smallest + np.arange(count)[:, None]
+    assert can_pack(np.full((1, count - 1), 1600), requests) == expected
+
+
 @pytest.mark.parametrize(
     ("units", "expected"),
     [([600, 600, 600, 600], False), ([600, 400, 2000], True), ([600, 600, 2000], False), ([300, 300, 600, 600], True)],

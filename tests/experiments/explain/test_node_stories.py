@@ -149,3 +149,14 @@ def test_drain_that_a_budget_holds_up_names_the_pods_until_it_ends():
     assert f"Its drain could not evict {held}: " in answer
     assert "few" in answer
     assert not any("Its drain" in run.explain("n0", at=at).answer for at in (30, 400))
+
+
+def test_each_node_names_only_the_pods_that_hold_up_its_own_drain():
+    web = sim.Deployment("web", {"cpu": 4}, replicas=3)
+    budget = sim.DisruptionBudget(name="none", workload="web", max_unavailable=0)
+    health = sim.Health(drains=[sim.Drain(node="n0", at=60), sim.Drain(node="n1", at=60)], budgets=[budget])
+    run = k8slab.Simulation(nodes(3), web, health=health).run(100)
+    pod_on = run.frames.pods.set_index("node")["pod"]
+    for name in ("n0", "n1"):
+        assert f"Its drain could not evict {pod_on[name]}: " in run.explain(name).answer
+    assert "Its drain" not in run.explain("n2").answer

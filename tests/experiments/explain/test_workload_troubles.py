@@ -64,6 +64,13 @@ def test_pods_are_unready_while_they_start_and_while_their_node_is_down():
     assert said(result, 100).startswith("had 1 unready pod, on a node that was down (api-")
 
 
+def test_node_is_no_longer_down_at_the_time_of_its_recovery():
+    result = run(faults=[sim.ListedFailures(events=[{"node": "n0", "at": 100, "duration": 10}])], until=220)
+    assert said(result, 109).startswith("had 1 unready pod, on a node that was down (api-")
+    assert said(result, 110).startswith("had 1 unready pod, still starting (api-")
+    assert said(result, 130) == HEALTHY
+
+
 def test_pod_that_becomes_ready_as_the_run_ends_is_ready():
     assert said(run(until=20)) == HEALTHY
 

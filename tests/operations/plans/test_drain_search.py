@@ -240,6 +240,15 @@ def test_no_walk_starts_without_effort_or_after_ctrl_c(walks, interrupted, calls
     assert len(walked) == calls
 
 
+@pytest.mark.parametrize(("walks", "drain"), [(0, [0]), (1, [2, 3])])
+def test_search_without_walks_gives_up_a_node_instead_of_looking_for_another_drain(walks, drain, search, monkeypatch):
+    # The drain of a and b passes the plain orders, but a pod of b fails in the first shuffled one.
+    passes, fails = np.zeros(2), np.array([0, 1.0])
+    record_calls(monkeypatch, search._estimate, "blame", [passes, fails, *[passes] * 5])
+    record_calls(monkeypatch, search, "_walk", [ints(2, 3)])
+    assert search._promising(ints(0, 1), 2.0, walks).tolist() == drain
+
+
 def test_drain_that_costs_nearly_the_ceiling_is_not_enlarged(search, monkeypatch):
     calls = record_calls(monkeypatch, search, "_walk", [None])
     assert (search._enlarged(ints(0), 1 + 1e-7, 1).tolist(), calls) == ([0], [])

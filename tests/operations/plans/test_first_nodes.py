@@ -154,6 +154,14 @@ def test_exempt_pods_need_no_room_in_the_other_zone(cluster):
     assert supplies == [[0, 2], [2, 0]]
 
 
+@pytest.mark.parametrize(("count", "share"), [(1, 4 / 4), (2, 4 / 6)])
+def test_search_must_keep_room_for_exactly_the_pods_that_the_first_nodes_hold(count, share, cluster):
+    # A node holds four of the six pods.
+    search, _ = search_of(cluster, MEDIUM)
+    fleet = search._filled(np.zeros(count, dtype=np.int64), ints(count, 0), np.ones(2)).fleet
+    assert fleet.supply.min(axis=1) == pytest.approx([share] * count)
+
+
 def test_first_placements_take_the_largest_pods_first_with_growing_noise(monkeypatch):
     apps = [app(f"app{number}", 500 - 20 * number, "a") for number in range(8)]
     search, _ = search_of(Settled(what_if(case_of("x", *apps))._baseline()), MEDIUM)

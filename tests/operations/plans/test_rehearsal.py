@@ -7,11 +7,12 @@ import pandas as pd
 import pytest
 
 import k8slab
+from k8slab.experiments.progress import progress_bar
 from k8slab.operations.plans import rehearsal
 from k8slab.operations.plans.answers.room import move_steps
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.simulated_cluster import Harm, harms_of
+from k8slab.operations.plans.simulated_cluster import Harm, SimulatedCluster, harms_of
 from k8slab.operations.plans.steps import Comment, Cordon, Drain, MoveByHand
 from k8slab.operations.what_if.outcomes import MOVED, Outcome
 from k8slab.operations.what_if.reasons import Cause, Reason
@@ -60,6 +61,18 @@ def test_stateful_pod_comes_first_only_if_it_stops_at_once():
     result = rehearsed(cluster, Cordon("b"), Drain("a"))
     assert result.orders in (4, 6)
     assert result.harms == [Harm("default/large-0 stays Pending", "a", lacks_room=True)]
+
+
+@pytest.mark.parametrize(
+    ("order", "shuffles", "waits"), [(1, False, True), (3, True, False), (4, True, True), (5, True, False)]
+)
+def test_pods_use_their_grace_period_except_in_every_other_shuffled_order(order, shuffles, waits):
+    baseline = what_if(case_of("xx"), *running("StatefulSet", "db", "a"))._baseline()
+    with progress_bar("draining", 1, show=False) as bar:
+        cluster = SimulatedCluster(baseline, order, bar, shuffles=shuffles)
+        start_ns = cluster._now()
+        cluster.drain("a")
+    assert (cluster._now() - start_ns >= 30 * 10**9) == waits
 
 
 @pytest.mark.parametrize(

@@ -68,6 +68,17 @@ def test_job_without_quota_is_explained_and_fits_after_a_raise():
     assert what_if.apply([job("new", "b", "500m"), team("b", group(spot=4))[0]]).ok
 
 
+@pytest.mark.parametrize(("priority", "expected"), [(0, ["not admitted"]), (-1, ["admitted", "preempted"])])
+def test_applied_job_is_newer_than_the_latest_workload_of_the_dump(priority, expected):
+    *objects, workload = dump()
+    workload["metadata"]["creationTimestamp"] = "2026-01-02T00:00:00Z"
+    workload["spec"]["priority"] = priority
+    queue = next(item for item in objects if (item["kind"], item["metadata"]["name"]) == ("ClusterQueue", "b"))
+    queue["spec"]["preemption"] = {"withinClusterQueue": "LowerOrNewerEqualPriority"}
+    answer = ClusterWhatIf([*objects, workload]).apply(job("new", "b", "1"))
+    assert answer.admissions["decision"].tolist() == expected
+
+
 def test_answer_is_not_confirmed_without_the_usage_or_with_partial_admission():
     assert (
         "lacks the Workload of Job default/old"

@@ -103,6 +103,15 @@ def test_admission_is_ok_only_for_resources_that_are_not_modeled(kind, group, re
 
 
 @pytest.mark.parametrize(
+    ("groups", "ok"),
+    [(["cert-manager.io", "apps"], False), (["", "cert-manager.io"], False), (["cert-manager.io", "acme.io"], True)],
+)
+def test_one_modeled_group_among_others_makes_a_webhook_unevaluated(groups, ok):
+    webhooks = [{"rules": [{"apiGroups": groups, "resources": ["*"]}]}]
+    assert (unevaluated(obj(f"{ADMISSION_GROUP}/v1", "MutatingWebhookConfiguration", webhooks=webhooks)) == {}) == ok
+
+
+@pytest.mark.parametrize(
     ("data", "ok"),
     [
         ({"nginx.conf": "worker_processes 4;"}, True),
