@@ -174,6 +174,21 @@ def test_invalid_annotations_are_an_error(annotations):
         ClusterWhatIf(racks()).apply(job(2, request=annotations))
 
 
+def test_slices_have_one_to_three_layers():
+    def with_layers(count):
+        sizes = {"hall": 8, "block": 4, "rack": 2, HOST: 1}
+        layers = [{"topology": level, "size": size} for level, size in sizes.items()][:count]
+        return job(8, cpu=1, request={"slice-required-topology-constraints": json.dumps(layers)})
+
+    only_node = node("n", labels={"hall": "h", "block": "b", "rack": "r", "pool": "main"}, cpu="8")
+    what_if = ClusterWhatIf([only_node, *topology_queue("hall", "block", "rack", HOST)])
+    for count in (1, 3):
+        assert nodes_of(what_if.apply(with_layers(count))) == ["n"] * 8
+    for count in (0, 4):
+        with pytest.raises(InputError, match="a JSON list of 1 to 3 objects"):
+            what_if.apply(with_layers(count))
+
+
 def test_misplaced_or_misspelled_request_is_unevaluated_with_a_hint():
     as_label = job(2)
     metadata = as_label["spec"]["template"]["metadata"]

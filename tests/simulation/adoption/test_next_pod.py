@@ -56,3 +56,13 @@ def test_unchanged_template_gets_the_present_defaults_of_its_namespace():
     for objects, cores in (([], 1), ([limit_range], 2)):
         (container,) = next_pod(template, model, template, Admission(dump_of(*objects))).pod.spec.items("containers")
         assert container.inside("resources").quantities("requests") == {"cpu": cores}
+
+
+@pytest.mark.parametrize(
+    ("owner", "expected"), [(("ReplicaSet", "x-5d9"), ("ReplicaSet", "x-5d9")), (None, ("Deployment", "x"))]
+)
+def test_next_pod_has_the_owner_of_the_running_pod_or_else_of_its_template(owner, expected):
+    template = template_pod(parsed(manifest("Deployment", "x", pod_spec("1"))))
+    model = parsed(live_pod("p", "n", pod_spec("3"), owner=owner))
+    owners = next_pod(template, model, template, Admission(dump_of())).pod.metadata.items("ownerReferences")
+    assert [(item.text("kind"), item.text("name")) for item in owners] == [expected]

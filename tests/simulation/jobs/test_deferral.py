@@ -50,6 +50,15 @@ def test_run_does_not_wait_for_jobs_that_are_too_large():
         assert run(clean_power, gpu=2, queue="fcfs").until_ns < 1e9
 
 
+@pytest.mark.parametrize("settings", [{"queue": "kubernetes"}, {}])
+def test_run_waits_for_a_deferred_job_beside_one_that_is_too_large(settings):
+    policy = k8slab.policy("first-fit").with_filter(clean_power.with_parameters(from_s=3600))
+    simulation = k8slab.Simulation(nodes_of([1]), pods_of(duration=30, gpu=[1, 2]), policy=policy, **settings)
+    with pytest.warns(InputWarning):
+        result = simulation.run("completion", progress=False)
+    assert starts(result) == pytest.approx([3600, float("nan")], abs=330, nan_ok=True)
+
+
 def deferring(period_s, from_s):
     def later(jobs, capacity):
         if capacity.now_s >= from_s:

@@ -140,6 +140,32 @@ def test_long_backfill_avoids_the_node_that_the_policy_prefers_if_the_head_needs
         assert result.frames.pods["node"].tolist() == ["n0", "n1", "n0", "n1"]
 
 
+@pytest.mark.parametrize("simulate", [run, run_stepwise])
+@pytest.mark.parametrize(("head_cores", "long_start_s"), [([3, 3], 2), ([2, 4], 2), ([3, 2, 1], 100)])
+def test_long_backfill_needs_a_head_of_equal_pods_and_one_smaller(simulate, head_cores, long_start_s):
+    jobs = [job("a", 0, 100, 4), job("head", 1, 10, head_cores), job("long", 2, 1000, 1), job("short", 3, 50, 1)]
+    result = simulate(nodes(8), trace(*jobs), queue="easy")
+    assert result.frames.jobs["start_s"].tolist() == [0, 100, long_start_s, 3]
+
+
+@pytest.mark.parametrize("simulate", [run, run_stepwise])
+def test_long_job_beyond_the_spare_capacity_waits_without_a_scheduling_attempt(simulate):
+    # The head leaves one of the eight cores free at time 100.
+    jobs = [job("a", 0, 100, pods=3), job("head", 1, 10, pods=7), job("two", 2, 1000, pods=2), job("one", 3, 1000)]
+    result = simulate(nodes(8), trace(*jobs), queue="easy")
+    assert result.frames.jobs["start_s"].tolist() == [0, 100, 110, 3]
+    assert result.metrics["attempts"][0] == 3 + 7 + 2 + 1
+
+
+def test_one_instant_may_have_more_events_than_the_limit_of_a_compiled_call(monkeypatch):
+    monkeypatch.setattr(fast_forward, "MAX_EVENTS", 2)
+    # At time 5, each of ten pods arrives, starts and ends.
+    inputs = nodes(10), trace(*(job(f"j{number}", 5, 0) for number in range(10)), job("last", 9, 1))
+    compiled = run(*inputs, queue="fcfs")
+    assert compiled.frames.jobs["end_s"].tolist() == [5] * 10 + [10]
+    assert_equal_runs(compiled, run_stepwise(*inputs, queue="fcfs"))
+
+
 def recorded_cases():
     if not CASES.exists():
         pytest.skip("the recorded cases are not available")

@@ -14,7 +14,9 @@ from k8slab import Kueue
 from k8slab import simulation as sim
 from k8slab.cli import app
 from k8slab.datasets import load_trace
+from k8slab.domain.columns import Codes
 from k8slab.domain.kueue.config import FAIR_STRATEGIES
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError, InputWarning
 from k8slab.experiments.runtime.scenario import load_scenario
 from k8slab.kernels._numba.interpreter import _writable_arrays
@@ -86,6 +88,23 @@ def test_flavor_selects_the_nodes_and_a_job_can_have_quota_but_no_room():
     assert result.frames.pods["node"].tolist() == ["spot", "spot", "fixed"]
     assert result.frames.kueue_jobs["node_wait_s"].tolist() == [0, 99, 0]
     assert "has quota in flavor spot" in result.explain_job("j1")
+
+
+@pytest.mark.parametrize(
+    ("selector", "expected"),
+    [({}, "x1"), ({"disk": "ssd"}, "x2"), ({"pool": "y"}, "y1")],
+    ids=["none", "node", "flavor"],
+)
+def test_node_selector_of_a_job_limits_its_flavor_and_its_nodes(selector, expected):
+    objects = [kueue_object("ResourceFlavor", name, nodeLabels={"pool": name}) for name in "xy"]
+    objects += team("a", group(x=4, y=4))
+    labels = {"label:pool": ["x", "x", "y"], "label:disk": ["hdd", "ssd", "hdd"]}
+    cluster = k8slab.Cluster.from_frame({"node": ["x1", "x2", "y1"], "cpu": [4] * 3, "memory": ["1Gi"] * 3, **labels})
+    spec = PodSpec(node_selector=tuple(selector.items()))
+    workload = k8slab.Workload.of(
+        ["j"], [[1000, 0, 1]], namespaces=Codes.of(["a"]), specs=Codes.of([spec]), duration_ns=[10**9]
+    )
+    assert run(objects, workload, cluster, policy="first-fit").frames.pods["node"].tolist() == [expected]
 
 
 def test_nodes_of_a_flavor_stay_usable_after_its_first_job_has_moved_to_another():

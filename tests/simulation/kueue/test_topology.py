@@ -11,6 +11,8 @@ from k8slab import QueuePolicy, Topology
 from k8slab.errors import InputError, InputWarning
 from k8slab.simulation import ListedFailures, LocalitySpeed
 from tests.support.kueue.manifests import configuration, group, team, topology_queue
+from tests.support.simulation.jobs import job
+from tests.support.simulation.jobs import trace as job_trace
 
 HOST = "kubernetes.io/hostname"
 NAMES = ["a0", "a1", "b0", "b1"]
@@ -84,6 +86,18 @@ def test_smaller_last_pod_stays_with_its_gang(either):
 def test_invalid_request_is_an_error(either, columns, message):
     with pytest.raises(InputError, match=message):
         run(trace(("x", 0, 1, 3), **columns), **either)
+
+
+def test_kueue_requires_a_level_only_for_equal_pods_and_one_other():
+    def run_gang(cores, level):
+        gang = job_trace(job("x", cores=cores, tenant="a", topology=level))
+        return k8slab.Simulation(cluster(), gang, kueue=kueue()).run("completion", progress=False)
+
+    assert run_gang([2, 2, 1], "rack").frames.jobs["start_s"].tolist() == [0]
+    assert run_gang([2, 2, 1, 1], None).frames.jobs["start_s"].tolist() == [0]
+    for cores in ([2, 2, 1, 1], [3, 2, 1]):
+        with pytest.raises(InputError, match="job x: Kueue keeps only equal pods and one other in one domain"):
+            run_gang(cores, "rack")
 
 
 def test_kueue_and_the_queue_policy_give_the_same_run():

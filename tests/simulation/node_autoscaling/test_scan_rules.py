@@ -103,6 +103,15 @@ def test_system_pod_of_a_dump_blocks_for_an_hour_from_its_creation(created, remo
     assert first_s(frame, "scale-down") == removed_s
 
 
+@pytest.mark.parametrize(("created", "removed_s"), [("10:00", 80), ("11:30", None)])
+def test_system_pod_that_started_late_counts_from_its_creation_beside_an_old_one(created, removed_s):
+    old = replicas("dns", ["n0"], {"cpu": "500m"}, namespace="kube-system", created="2026-06-01T10:00:00Z")
+    old[1]["status"]["startTime"] = "2026-06-01T10:00:00Z"
+    late = replicas("metrics", ["n0"], {"cpu": "500m"}, namespace="kube-system", created=f"2026-06-01T{created}:00Z")
+    frame = scaling_of_dump([node("n0", IN_POOL), node("spare"), *old, *late], **QUICK)
+    assert first_s(frame, "scale-down") == removed_s
+
+
 @pytest.mark.parametrize(("created", "added_s"), [("11:00", 10), ("11:59", 70)])
 def test_delay_of_a_pending_pod_counts_from_its_creation(created, added_s):
     pending = replicas("web", [None], {"cpu": "3"}, created=f"2026-06-01T{created}:00Z")

@@ -151,6 +151,20 @@ def test_manifest_of_a_default_run_has_the_released_keys():
     ]  # fmt: skip
 
 
+def test_manifest_has_the_load_of_a_stateful_set_and_the_sync_offset_only_if_they_are_set():
+    def manifest(workload, **settings):
+        return json.dumps(k8slab.Simulation(cluster(1), workload, **settings).manifest())
+
+    def with_offset(offset):
+        autoscaler = sim.HorizontalAutoscaler("web", 1, 5, flags=sim.AutoscalerFlags(sync_offset=offset))
+        return manifest(sim.Deployment("web", {"cpu": 1}), autoscalers=[autoscaler])
+
+    assert "load=" not in manifest(sim.StatefulSet("db", {"cpu": 1}))
+    assert "load=Load(cpu=2," in manifest(sim.StatefulSet("db", {"cpu": 1}, load=sim.Load(2)))
+    assert "sync_offset" not in with_offset("7s")
+    assert "sync_offset='3s'" in with_offset("3s")
+
+
 def test_fields_of_a_new_class_are_shown_with_units():
     @dataclass
     class Cache:
