@@ -16,6 +16,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 from PIL import Image
 from sphinx.application import Sphinx
 
@@ -46,6 +47,11 @@ RESULT_CLASSES = (
     "k8slab.operations.what_if.answers.ReplicasAnswer",
     "k8slab.operations.what_if.answers.RemovalAnswer",
 )
+# The members that classes inherit from these are documented elsewhere.
+UNDOCUMENTED_BASES = (
+    "BaseException", "tuple", "str", "int", "dict", "Env", "VectorEnv",
+    *(base.__name__ for base in pd.DataFrame.__mro__),
+)  # fmt: skip
 
 project = "k8slab"
 release = k8slab.__version__
@@ -109,9 +115,7 @@ def write_reference(title: str, page: str, paths: list[str], seen: set[int]) -> 
         if not (inspect.isclass(value) or inspect.isfunction(inspect.unwrap(value))) or id(value) in seen:
             continue
         seen.add(id(value))
-        members = (
-            "\n   :members:\n   :inherited-members: BaseException, tuple, str, int, dict, Env, VectorEnv, DataFrame"
-        )
+        members = f"\n   :members:\n   :inherited-members: {', '.join(UNDOCUMENTED_BASES)}"
         directive = f"autoclass:: {path}{members}" if inspect.isclass(value) else f"autofunction:: {path}"
         # Names that differ only in case would be one file on Windows and macOS.
         children.append(f"{path}-class" if inspect.isclass(value) else path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import json
 import lzma
 
@@ -76,7 +77,7 @@ def test_each_question_has_a_json_answer(options, summary, tmp_path):
     answer = json.loads(result.stdout)
     assert (result.exit_code, answer["ok"], answer["version"]) == (0, True, 1)
     assert answer["summary"].items() >= summary.items()
-    assert answer["answer"] in (tmp_path / "answer.html").read_text()
+    assert answer["answer"] in html.unescape((tmp_path / "answer.html").read_text())
 
 
 @pytest.mark.long

@@ -102,10 +102,13 @@ def test_size_limits_of_the_compiled_tables_do_not_change_placements(monkeypatch
                 parallelism=4,
                 durations=sim.Exponential("2m"),
                 spec=constraint(kind, kind),
+                at="1m",
             )
             for kind in ("soft-spread", "hard-spread", "soft-anti")
         ]
-        run = k8slab.Simulation.from_kubernetes(dump(15), workload=jobs).run("1h", progress=False)
+        # Only pods without such constraints can use the score index, so these come first.
+        plain = sim.StatefulSet("plain", {"cpu": "10m"}, replicas=40, startup="1s")
+        run = k8slab.Simulation.from_kubernetes(dump(15), workload=[plain, *jobs]).run("1h", progress=False)
         assert run.metrics["pods_placed"][0] >= 180
         return run.frames.pods[["pod", "node", "bound_s"]].to_csv(), run.placement_paths
 
