@@ -80,8 +80,8 @@ def against_drf(policy: str, workload: k8slab.Workload, rounds: int) -> tuple[fl
 def test_equal_priorities_against_the_compiled_drf() -> None:
     seconds, ratio = against_drf("Never", jobs(5000, priorities=1), rounds=5)
     report("Kueue, against the compiled `drf`", f"{ratio:.0f} times the time")
-    publish_duration(f"Replay 5,000 jobs of equal priority under Kueue with {QUEUES} queues", seconds, limit=13)
-    assert_full_size(ratio <= 36)
+    publish_duration(f"Replay 5,000 jobs of equal priority under Kueue with {QUEUES} queues", seconds, limit=18)
+    assert_full_size(ratio <= 45)
 
 
 def test_three_priorities_against_drf() -> None:

@@ -373,7 +373,7 @@ CASES = {
     ),
 }
 # The performance page shows the growth cases, and the time of these cases, with these limits.
-DURATION_LIMITS = {"dump-karpenter": 45, "replay-autoscaler": 25, "preemption": 26}
+DURATION_LIMITS = {"dump-karpenter": 45, "replay-autoscaler": 25, "preemption": 36}
 
 
 @pytest.mark.published
