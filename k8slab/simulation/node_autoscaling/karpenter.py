@@ -293,8 +293,9 @@ class NodePool:
             if name not in known:
                 raise UnknownName("instance type", name, known, f"In {self}, initial.")
         described = {TYPE_LABEL, *PLATFORM_LABELS}.union(*(instance_type.labels for instance_type in types))
-        for key in sorted({*(self.min_values or ())} - described) if types else ():
-            raise UnknownName("instance type label", key, sorted(described), f"In {self}, min_values.")
+        unknown = set(self.min_values or ()) - described
+        if types and unknown:
+            raise UnknownName("instance type label", min(unknown), sorted(described), f"In {self}, min_values.")
         drifted_names = {instance_type.name for instance_type in drifted}
         current = {name: count for name, count in self.initial.items() if name not in drifted_names}
         groups = self._groups_of(types, current)

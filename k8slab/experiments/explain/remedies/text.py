@@ -23,8 +23,8 @@ def answer(found: RunRemedies) -> str:
     prefix = "" if found.queue is None else f"Under {found.queue}: "
     subject = found.subject
     if not found.wait_s:
-        nobody = f"No {subject.unit} waited" if subject.name is None else f"The {subject} did not wait"
-        return f"{prefix}{nobody}, so there is nothing to remedy."
+        no_wait = f"No {subject.unit} waited" if subject.name is None else f"The {subject} did not wait"
+        return f"{prefix}{no_wait}, so there is nothing to remedy."
     sentences = [f"{prefix}The total wait of {subject} was {format_metric(found.wait_s, 's')}."]
     helpful = [row for row in found.rows if row.wait_removed_percent >= _NEGLIGIBLE_PERCENT]
     if not found.rows:
