@@ -63,6 +63,12 @@ def test_tail_is_heavy_if_five_jobs_have_too_much_of_the_squared_run_times(count
         assert doubts([0] * (count + 1), durations=durations) == []
 
 
+def test_median_is_in_doubt_if_five_jobs_have_an_eighth_of_the_run_time():
+    for longest, expected in (28, None), (29, Doubt.DOMINANT_JOBS):
+        found = doubts([1] * 1005, durations=[longest] * 5 + [1] * 1000)
+        assert doubt_about("wait_p50", Interval(1, 0, 2), OwnRun({}, found)) is expected
+
+
 def test_own_run_leaves_out_the_warmup_and_the_jobs_that_never_started():
     jobs = pd.DataFrame({"submit_s": np.arange(8) * 1000.0, "total_wait_s": [99, *[1] * 6, 99], "duration_s": 1})
     jobs["start_s"] = [*jobs["submit_s"][:-1], math.nan]
@@ -88,6 +94,14 @@ def test_own_run_leaves_out_the_warmup_and_the_jobs_that_never_started():
 )
 def test_doubt_depends_on_the_metric_and_the_own_result(metric, own, expected):
     assert doubt_about(metric, Interval(100, 10, 300), OwnRun({metric: own}, [Doubt.HEAVY_TAIL])) is expected
+
+
+def test_answer_repeats_an_assumed_pool_if_jobs_do_little_but_wait():
+    for gap_s, is_repeated in (1, True), (90, False):
+        jobs = pd.DataFrame({"submit": np.arange(40) * gap_s, "duration": 100, "cpu": 1})
+        with pytest.warns(InputWarning, match="states no machine size"):
+            result = k8slab.replay(load_trace(jobs), queues="fcfs", workers=1)
+        assert ("the pool may be too small" in result.answer()) is is_repeated
 
 
 def test_rounding_is_no_disagreement_and_saturation_affects_medians():
@@ -178,14 +192,17 @@ def test_result_of_an_earlier_release_says_that_its_intervals_are_unchecked():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("case", "flagged"), [(coverage.CASES[0], False), (coverage.CASES[4], True)])
-def test_coverage_experiment_equals_replay(case, flagged):
+@pytest.mark.parametrize(
+    ("case", "flagged", "advises_median"),
+    [(coverage.CASES[0], False, False), (coverage.CASES[5], True, True), (coverage.CASES[4], True, False)],
+)
+def test_coverage_experiment_equals_replay(case, flagged, advises_median):
     trace = case.trace(0)
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always", InputWarning)
         result = k8slab.replay(trace, queues=["fcfs", "sjf"], processors=1, resample=4, workers=1)
     assert any("Unreliable intervals" in str(item.message) for item in caught) == flagged
-    assert ("Report the median wait (wait_p50)" in result.answer()) == flagged
+    assert ("Report the median wait (wait_p50)" in result.answer()) == advises_median
     expected = coverage.estimate(trace, 4)
     for metric in "wait_mean", "wait_p50":
         found = result.trials.intervals(metric).loc[0]
@@ -208,4 +225,5 @@ def test_true_wait_is_covered_or_the_interval_is_flagged(case):
     is_easy = case is coverage.CASES[0]
     found = coverage.measure(case, traces=60 if is_easy else 20, samples=8)
     assert found.loc[["wait_mean", "difference"], "either"].min() >= 90
+    assert case is not coverage.CASES[4] or found.loc["wait_p50", "flagged"] >= 90
     assert not is_easy or found["flagged"].max() <= 15

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from typing import Final
 
 from k8slab.datasets.suites.suite import REPORT, Suite
@@ -12,7 +13,7 @@ SuiteLike = Suite | str | os.PathLike[str]
 
 # A name without a version keeps its meaning, so that programs keep their results.
 _VERSIONS: Final = {"gpu": "gpu-v1", "packing": "packing-v1", "services": "services-v1", "queues": "queues-v1"}
-_SUFFIX: Final = ".toml"
+_FILE: Final = re.compile(r"(?P<file>.*?\.toml)(:(?P<selection>.*))?", re.IGNORECASE)
 
 
 def load_suite(suite: SuiteLike) -> Suite:
@@ -47,9 +48,8 @@ def load_suite(suite: SuiteLike) -> Suite:
     if not isinstance(suite, str | os.PathLike):
         raise InputError(f"suite has type {type(suite).__name__}; expected a name such as 'gpu', or a .toml file")
     text = os.fspath(suite)
-    stem, is_file, selection = f"{text}:".partition(f"{_SUFFIX}:")
-    if is_file:
-        return read_suite(stem + _SUFFIX, selection.removesuffix(":") or REPORT)
+    if found := _FILE.fullmatch(text):
+        return read_suite(found["file"], found["selection"] or REPORT)
     name, _, selection = text.partition(":")
     built_in = {module.SUITE.name: module.SUITE for module in (gpu_v1, packing_v1, queues_v1, services_v1)}
     if _VERSIONS.get(name, name) not in built_in:

@@ -156,9 +156,12 @@ def pool_jobs(trace: Trace, processors: int | None, gpus: int | None) -> tuple[C
         assumed["gpus"] = counted(gpus, "GPU")
     if assumed:
         cause = f"{file} states no machine size, so the pool fits the largest job: {joined(assumed.values())}"
-        messages.append(f"{cause}. Set the size with {joined(f'--{name} N' for name in assumed)}.")
+        options = joined(f"--{name} N" for name in assumed)
+        messages.append(f"{cause}. Set the size with {options}, or {joined(assumed)} in Python or in a suite file.")
     if processors is None and gpus is None:
-        messages.append(f"{file} states no requests, so no job waits. With --processors N, each job takes one.")
+        messages.append(
+            f"{file} states no requests, so no job waits. With processors (--processors N), each job takes one."
+        )
     notices = [Notice("assumed-pool", message) for message in messages]
     emit_warnings(notices)
     names = Names([f"job-{identifier}" for identifier in jobs["job"].tolist()])

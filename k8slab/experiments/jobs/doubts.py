@@ -24,6 +24,8 @@ _LONGEST_JOBS: Final = 5
 # Among exponential run times, the longest jobs exceed their expected share by this factor in about one trace of 50.
 _TAIL_FACTOR: Final = 1.5
 _LEAST_TAIL_SHARE: Final = 0.05
+# Above this share of all run time, the longest jobs determine the load, and with it even the median wait.
+_DOMINANT_SHARE: Final = 1 / 8
 _LARGEST_BACKLOGS: Final = 3
 _LONG_BACKLOG_SHARE: Final = 1 / 3
 # If waiting is a smaller part of the mean completion time, the doubts about waits do not extend to completion times.
@@ -40,6 +42,7 @@ class Doubt(StrEnum):
     FEW_BACKLOGS = "few-backlogs"
     LONG_BACKLOGS = "long-backlogs"
     SATURATION = "saturation"
+    DOMINANT_JOBS = "dominant-jobs"
     MAXIMUM = "maximum"
 
     @property
@@ -54,6 +57,7 @@ _REASONS: Final = {
     Doubt.FEW_BACKLOGS: "at most three backlogs carry most of the wait",
     Doubt.LONG_BACKLOGS: "much of the wait is in backlogs that outlast half a block",
     Doubt.SATURATION: "most jobs wait in backlogs that outlast a block",
+    Doubt.DOMINANT_JOBS: "five jobs have over an eighth of all run time",
     Doubt.MAXIMUM: "a maximum depends on one job",
 }
 
@@ -80,11 +84,14 @@ def wait_doubts(submit_s: Floats, wait_s: Floats, duration_s: Floats, block_s: f
         return []
     backlogs = _backlogs(submit_s[waited], wait_s[waited])
     total_s = backlogs.wait_s.sum()
+    finite_s = duration_s[np.isfinite(duration_s)]
     applies = {
-        Doubt.HEAVY_TAIL: _has_heavy_tail(duration_s[np.isfinite(duration_s)]),
+        # Squares count because the mean wait is proportional to their mean (the Pollaczek-Khinchine formula).
+        Doubt.HEAVY_TAIL: _has_heavy_tail(finite_s, power=2, least_share=_LEAST_TAIL_SHARE),
         Doubt.FEW_BACKLOGS: np.sort(backlogs.wait_s)[-_LARGEST_BACKLOGS:].sum() > total_s / 2,
         Doubt.LONG_BACKLOGS: backlogs.wait_s[backlogs.length_s > block_s / 2].sum() > _LONG_BACKLOG_SHARE * total_s,
         Doubt.SATURATION: backlogs.jobs[backlogs.length_s > block_s].sum() > len(wait_s) / 2,
+        Doubt.DOMINANT_JOBS: _has_heavy_tail(finite_s, power=1, least_share=_DOMINANT_SHARE),
     }
     return [doubt for doubt, is_found in applies.items() if is_found]
 
@@ -98,19 +105,17 @@ def _backlogs(submit_s: Floats, wait_s: Floats) -> _Backlogs:
     return _Backlogs(cleared_s[last] - submit_s[first], np.add.reduceat(wait_s, first), last - first + 1)
 
 
-def _has_heavy_tail(duration_s: Floats) -> bool:
-    """Return whether the longest jobs have a much larger share of the squared run times than exponential ones have.
-
-    Squares count because the mean wait is proportional to their mean (the Pollaczek-Khinchine formula).
-    """
+def _has_heavy_tail(duration_s: Floats, power: int, least_share: float) -> bool:
+    """Return whether the longest jobs have a much larger share of `duration_s ** power` than exponential ones have."""
     count = len(duration_s)
     if count <= _LONGEST_JOBS:
         return False
-    squares = np.sort(duration_s**2)
-    # With a mean of 1, the k-th longest exponential run time is about log(count / (k - 1/2)), and the mean square is 2.
-    exponential_share = (np.log(count / (np.arange(_LONGEST_JOBS) + 0.5)) ** 2).sum() / (2 * count)
-    limit = max(_TAIL_FACTOR * exponential_share, _LEAST_TAIL_SHARE)
-    return bool(squares[-_LONGEST_JOBS:].sum() > limit * squares.sum())
+    values = np.sort(duration_s**power)
+    # With a mean of 1, the k-th longest exponential run time is about log(count / (k - 1/2)).
+    longest = np.log(count / (np.arange(_LONGEST_JOBS) + 0.5))
+    exponential_share = (longest**power).sum() / (math.factorial(power) * count)
+    limit = max(_TAIL_FACTOR * exponential_share, least_share)
+    return bool(values[-_LONGEST_JOBS:].sum() > limit * values.sum())
 
 
 def doubt_about(metric: str, interval: Interval, own: OwnRun) -> Doubt | None:
@@ -124,7 +129,7 @@ def doubt_about(metric: str, interval: Interval, own: OwnRun) -> Doubt | None:
     if metric.startswith("jct_") and own.metrics["total_wait_mean"] < _LEAST_WAIT_SHARE * own.metrics["jct_mean"]:
         return None
     if metric.endswith("_p50"):
-        return Doubt.SATURATION if Doubt.SATURATION in own.doubts else None
+        return next((doubt for doubt in (Doubt.SATURATION, Doubt.DOMINANT_JOBS) if doubt in own.doubts), None)
     return next(iter(own.doubts), None)
 
 

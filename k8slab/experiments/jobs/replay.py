@@ -60,6 +60,7 @@ if TYPE_CHECKING:
 Jobs = Trace | Workload | str | PathLike[str]
 
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
+_MOSTLY_WAITING: Final = 0.9
 _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
     "--resample 20."
@@ -366,6 +367,14 @@ def _metrics(run: Run, warmup: str | float) -> Metrics:
     return run.job_metrics(warmup) | {name: run.metrics[name] for name in custom}
 
 
+def _assumed_pool_sentences(result: QueueComparison) -> list[str]:
+    """Repeat that the size of the pool is an assumption, if jobs do little but wait for it."""
+    messages = [notice.message for notice in result.notices if notice.code == "assumed-pool"]
+    if messages and (result.summary["wait_mean"] > _MOSTLY_WAITING * result.summary["jct_mean"]).all():
+        return ["Nearly all of that time is waiting, and the pool may be too small:", *messages]
+    return []
+
+
 def _by_queue_text(summary: pd.DataFrame, metric: str) -> str:
     times = summary[["queue", metric]].to_numpy()
     return ", ".join(f"{format_metric(seconds, 's')} under {queue}" for queue, seconds in times)
@@ -618,7 +627,7 @@ class QueueComparison(TrialResult):
         if most:
             left_out = f"It leaves out {unfinished} of {total} that did not complete."
             text = f"The mean job completion time was {means}. {left_out}"
-        text = paragraph(text, self._own_sentence(), self.caution())
+        text = paragraph(text, self._own_sentence(), self.caution(), *_assumed_pool_sentences(self))
         return f"{text} {_EQUAL_SEEDS}" if seeds > 1 and self.trials.seed_independent.all() else text
 
     def cdf(self, metric: str = "jct", *, ax: Axes | None = None) -> Axes:

@@ -204,7 +204,7 @@ class SuiteComparison(TrialResult):
 
     @cached_property
     def cautions(self) -> tuple[Notice, ...]:
-        """The notices that the answer and the tables repeat: too few seeds, failed runs and missing seeds."""
+        """The notices that the answer and the tables repeat, such as too few seeds or failed runs."""
         found, seeds = [], counted(len(self.seeds), "seed")
         needed = statistics.seeds_needed(len(self.policies) - 1)
         if len(self.seeds) < needed and not self._exact.all():
@@ -218,7 +218,27 @@ class SuiteComparison(TrialResult):
             found.append(Notice("failed-runs", message, count))
         if len(self.seeds) < len(self._plan["seeds"]):
             found.append(Notice("unfinished", f"Only {len(self.seeds)} of {len(self._plan['seeds'])} seeds finished."))
-        return tuple(found)
+        return (*found, *self._ranking_cautions())
+
+    def _ranking_cautions(self) -> list[Notice]:
+        """Say if the order of the interquartile means is arbitrary, or contradicts most inputs."""
+        if (self._values == self._values[0]).all():
+            message = (
+                f"All policies have the same {self.metric} in every run, so these inputs cannot rank them. "
+                "Use inputs with a higher load, or another metric."
+            )
+            return [Notice("equal-policies", message)]
+        first = self.ranked()[0]
+        scores = self._values.mean(axis=2).round(9) * (1 if self.higher_is_better else -1)
+        inputs_ahead = (scores > scores[self.policies.index(first)]).sum(axis=1)
+        if inputs_ahead.max() <= len(self.inputs) / 2:
+            return []
+        message = (
+            f"{first} has the best interquartile mean, but {self.policies[inputs_ahead.argmax()]} has the better mean "
+            f"on {inputs_ahead.max()} of {counted(len(self.inputs), 'input')}. Large values weigh more in the "
+            "interquartile mean, so rank these two by the performance profile."
+        )
+        return [Notice("ranking-disagrees", message)]
 
     @cached_property
     def _values(self) -> Floats:

@@ -13,7 +13,7 @@ from k8slab.analysis.methods import short_source
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
 from k8slab.datasets.suites.suite import Suite, input_notice
 from k8slab.domain.notices import Notice, emit_warnings
-from k8slab.errors import InputError, Interrupted, K8slabError, UnknownName
+from k8slab.errors import InputError, Interrupted, K8slabError, PluginError, UnknownName
 from k8slab.experiments import manifest as manifests
 from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.progress import progress_bar
@@ -109,6 +109,8 @@ def run_suite(
             return _checked(suite, run(*task))
         except InputError as error:
             raise InputError(f"suite {suite.name}, input {task[0]!r}: {error}") from error
+        except PluginError as error:
+            raise PluginError(f"suite {suite.name}, input {task[0]!r}, seed {task[1]}: {error}") from error
 
     try:
         with progress_bar(f"running {suite.name}", len(tasks), show=progress) as bar:

@@ -15,7 +15,7 @@ import k8slab
 from k8slab.analysis.suites.text import input_table
 from k8slab.cli import app
 from k8slab.datasets import load_suite
-from k8slab.errors import InputError, InputWarning, Interrupted
+from k8slab.errors import InputError, InputWarning, Interrupted, PluginError
 
 QUIET = {"progress": False, "workers": 1}
 POLICIES = ["worst-fit", "best-fit"]
@@ -126,13 +126,42 @@ def test_policy_cannot_win_on_nodes_by_leaving_pods_out():
 
 def test_input_on_which_all_pods_fit_is_named():
     with pytest.warns(InputWarning, match="roomy: every policy placed all pods"):
-        k8slab.compare(suite=write_suite("seeds = 1", {"roomy": [1]}), policies=POLICIES, **QUIET)
+        k8slab.compare(suite=write_suite("seeds = 1", {**CORES, "roomy": [1]}), policies=POLICIES, **QUIET)
+
+
+def test_answer_says_that_no_input_tells_the_policies_apart():
+    with pytest.warns(InputWarning, match="cannot rank them"):
+        result = k8slab.compare(suite=write_suite("seeds = 1", {"too large": [9]}), policies=POLICIES, **QUIET)
+    assert "cannot rank them" in result.text
+
+
+def test_answer_says_that_one_input_decides_the_interquartile_mean():
+    """best-fit leads by 80 on one input, and worst-fit by 1 on two."""
+    by_placed = {2: 10.0, 3: 90.0, 4: 91.0}
+    metrics = {"gain_allocated_percent": lambda placement: by_placed[placement.placed]}
+    cores = {"whole node": [1, 1, 4], "pairs": [1, 1, 3, 3], "more pairs": [1, 1, 3, 3]}
+    suite = write_suite('metric = "gain_allocated_percent"\nbetter = "higher"\nseeds = 1', cores)
+    with pytest.warns(InputWarning, match="best-fit has the best .* but worst-fit has the better mean on 2 of 3"):
+        result = k8slab.compare(suite=suite, policies=POLICIES, metrics=metrics, **QUIET)
+    assert result.summary()[["policy", "wins"]].values.tolist() == [["best-fit", 1], ["worst-fit", 2]]
+    assert "rank these two by the performance profile" in result.text
+    assert "rank these two" in result.to_latex()
+
+
+def test_error_of_a_custom_queue_names_the_input_and_the_seed():
+    def broken(job):
+        raise ZeroDivisionError
+
+    with pytest.raises(PluginError, match=r"input 'p1', seed 0: .*ZeroDivisionError"):
+        k8slab.replay(suite=write_queue_suite(), queues=["fcfs", broken], **QUIET)
 
 
 def test_only_the_files_of_the_selected_inputs_are_read():
     suite = write_suite()
     Path("pairs.csv").unlink()
     assert list(load_suite(f"{suite}:equal").inputs) == ["equal"]
+    Path(suite).rename("MINE.TOML")
+    assert list(load_suite("MINE.TOML:equal").inputs) == ["equal"]
 
 
 def test_warning_about_a_file_is_issued_once_with_its_input():
