@@ -3,7 +3,9 @@
 Importing this package loads neither matplotlib nor jinja2. The plot and report modules load them.
 """
 
-from k8slab._lazy import lazy_getattr
+from typing import TYPE_CHECKING
+
+from k8slab._lazy import lazy_dir, lazy_getattr
 from k8slab.analysis.frames import FRAMES, Column, check_frame, describe
 from k8slab.analysis.utilization import (
     imbalance_percent,
@@ -13,9 +15,16 @@ from k8slab.analysis.utilization import (
     utilization_quantiles,
 )
 
+if TYPE_CHECKING:
+    from k8slab.analysis.measures.response_time import ResponseTime
+
+_EXPORTS = {
+    "k8slab.analysis.measures.response_time": ["ResponseTime"],
+}
 __all__ = [
     "FRAMES",
     "Column",
+    "ResponseTime",
     "check_frame",
     "describe",
     "imbalance_percent",
@@ -24,4 +33,5 @@ __all__ = [
     "utilization_over_time",
     "utilization_quantiles",
 ]
-__getattr__ = lazy_getattr(__name__)
+__getattr__ = lazy_getattr(__name__, _EXPORTS)
+__dir__ = lazy_dir(__name__)

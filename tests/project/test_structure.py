@@ -32,6 +32,7 @@ IMPORTS = {
     "health": "disruption runtime scheduling storage workloads",
     "jobs": "explain explorer kueue node_autoscaling readers runtime saved scheduling suites sweeps topology workloads",
     "kueue": "jobs readers runtime saved scheduling topology workloads",
+    "measures": "runtime",
     "node_autoscaling": (
         "admission claims custom_controllers disruption health jobs pod_autoscaling readers runtime saved scheduling "
         "sweeps trials workloads"

@@ -22,6 +22,7 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, K8slabError, UnknownName
 from k8slab.experiments.runtime.scenario_health import FAULTS, check_faults, read_health
+from k8slab.experiments.runtime.scenario_reporters import read_reporter
 from k8slab.experiments.runtime.scenario_usage import read_usage
 from k8slab.experiments.runtime.simulation import Simulation, continuing_dump
 from k8slab.files.documents import parse_toml
@@ -67,7 +68,7 @@ _ARGUMENT_KEYS: Final = (
 )  # fmt: skip
 TOP_LEVEL_KEYS: Final = ("seed", "until", "policy", "gpu_model", "cluster", "trace", "stream", *WORKLOADS,
               "autoscaler", "fault", "health", "budget", "drain", "namespace", "priority_classes", "store",
-              *_ARGUMENT_KEYS, "update")  # fmt: skip
+              *_ARGUMENT_KEYS, "update", "reporter")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -180,6 +181,7 @@ def build_scenario(
         autoscalers=autoscalers,
         faults=faults,
         updates=[reader.build(WorkloadUpdate, *entry) for entry in reader.tables(settings, "update")],
+        reporters=[read_reporter(reader, *entry) for entry in reader.tables(settings, "reporter")],
         health=read_health(reader, settings, cluster, parts),
         store=reader.build(Store, settings["store"], "[store]") if "store" in settings else None,
         policy=chosen,

@@ -80,7 +80,7 @@ SCENARIO_KEYS = {
     "namespaces": "namespace",
     "updates": "update",
     "controllers": None,
-    "reporters": None,
+    "reporters": "reporter",
 }
 NEED_A_DEPLOYMENT = ("updates", "loads", "startups")
 ARGUMENTS = list(inspect.signature(k8slab.Simulation).parameters)

@@ -1,0 +1,22 @@
+"""The tables [[reporter]] of a scenario file."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from k8slab import analysis
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.reporter import Reporter
+    from k8slab.experiments.runtime.scenario import Table, _Reader
+
+# kind -> the name of the class in `k8slab.analysis`. The other keys of the table are its arguments.
+REPORTERS: Final = {"response-time": "ResponseTime"}
+
+
+def read_reporter(reader: _Reader, table: Table, where: str) -> Reporter:
+    """Build the reporter that one table describes."""
+    kind = getattr(analysis, REPORTERS[reader.kind_name(table, where, REPORTERS)])
+    arguments = {key: value for key, value in table.items() if key != "kind"}
+    reporter: Reporter = reader.build(kind, arguments, where, extra=("kind",))
+    return reporter

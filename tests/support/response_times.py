@@ -1,0 +1,56 @@
+"""Runs in which `ResponseTime` and the SimPy model of single requests see the same load and the same replicas."""
+
+import warnings
+from typing import NamedTuple
+
+import pandas as pd
+
+import k8slab
+from k8slab.analysis import ResponseTime
+from k8slab.errors import InputWarning
+from k8slab.simulation import Deployment, HorizontalAutoscaler, RecordedLoad
+from tests.reference.request_queues import simulate_requests
+
+STARTUP_S, WARMUP_S, STEP_S, UNTIL_S = 120, 180, 300, 600
+
+
+class Case(NamedTuple):
+    """A load step on 2 replicas. The utilizations are those of the replicas' requests before any scale-up."""
+
+    cores: float
+    before: float
+    after: float
+    cpu_time_s: float = 0.02
+    limit: float | None = None
+    node_cores: int = 64
+
+
+def compare_with_requests(case, seeds):
+    """Return the mean, p95, p99 and missed share by both models, and the reporter's unchecked share in percent."""
+    load = {0: 0.0, WARMUP_S: 2 * case.cores * case.before, STEP_S: 2 * case.cores * case.after}
+    series = pd.Series(load).reindex(range(0, UNTIL_S, 60)).ffill()
+    limit, goal_s = case.limit or case.cores, 5 * case.cpu_time_s / min(case.cores, 1)
+    web = Deployment(
+        "web", {"cpu": case.cores}, limits={"cpu": limit}, replicas=2, startup=STARTUP_S, load=RecordedLoad(series)
+    )
+    simulation = k8slab.Simulation(
+        k8slab.Cluster.from_frame({"node": ["a"], "cpu": case.node_cores, "memory": "64Gi"}),
+        web,
+        autoscalers=[HorizontalAutoscaler("web", min_replicas=2, max_replicas=8, metrics=[{"utilization": 55}])],
+        reporters=[ResponseTime("web", case.cpu_time_s, goal_s)],
+    )
+    with warnings.catch_warnings(action="ignore", category=InputWarning):
+        run = simulation.run(UNTIL_S, progress=False)
+    bound = run.frames.pods.dropna(subset="bound_s")
+    pods = list(zip(bound["node"], bound["bound_s"] + STARTUP_S, strict=True))
+    assert STEP_S + STARTUP_S <= pods[-1][1] < UNTIL_S
+    runs = [simulate_requests(pods, case.node_cores, limit, load, UNTIL_S, case.cpu_time_s, seed) for seed in seeds]
+    times_ms = pd.concat(runs)["response_ms"]
+    simulated = {
+        "mean": times_ms.mean(),
+        "p95": times_ms.quantile(0.95),
+        "p99": times_ms.quantile(0.99),
+        "missed_percent": 100 * (times_ms > 1000 * goal_s).mean(),
+    }
+    modeled = {name: run.metrics[f"response_time_{name}"][0] for name in simulated}
+    return pd.DataFrame({"modeled": modeled, "simulated": simulated}), run.metrics["response_time_unchecked_percent"][0]
