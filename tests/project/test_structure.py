@@ -30,16 +30,19 @@ IMPORTS = {
     "explorer": "explain runtime saved scheduling",
     "fgd": "saved scheduling sweeps",
     "health": "disruption runtime scheduling storage workloads",
-    "jobs": "explain explorer kueue node_autoscaling readers runtime saved scheduling suites sweeps topology workloads",
+    "jobs": (
+        "explain explorer health kueue node_autoscaling overcommit readers runtime saved scheduling suites sweeps "
+        "topology workloads"
+    ),
     "kueue": "jobs readers runtime saved scheduling topology workloads",
     "measures": "runtime",
     "node_autoscaling": (
         "admission claims custom_controllers disruption health jobs pod_autoscaling readers runtime saved scheduling "
         "sweeps trials workloads"
     ),
-    "overcommit": "pod_autoscaling runtime workloads",
+    "overcommit": "disruption health pod_autoscaling runtime scheduling workloads",
     "plans": "admission adoption claims disruption node_autoscaling readers removal scheduling trials what_if",
-    "pod_autoscaling": "admission disruption runtime storage workloads",
+    "pod_autoscaling": "admission disruption overcommit runtime storage workloads",
     "prometheus": "",
     "raft": "health runtime storage sweeps workloads",
     "readers": "admission claims disruption kueue node_autoscaling",

@@ -21,6 +21,7 @@ class Cause(StrEnum):
     LAUNCH_FAILED = "launch failed"
     PRIORITY_CUTOFF = "priority cutoff"
     UNAVAILABLE = "nodes unavailable"
+    MEMORY_PRESSURE = "memory pressure"
     NO_MATCHING_NODE = "no matching node"
     TOO_LARGE = "too large"
     EXCLUDED = "excluded nodes"
@@ -49,6 +50,7 @@ MEANINGS: Final = {
     Cause.LAUNCH_FAILED: "the launch of a node for it had failed",
     Cause.PRIORITY_CUTOFF: "its priority was below the cutoff, so the node autoscaler launched no node for it",
     Cause.UNAVAILABLE: "nodes that it needed were down, cordoned or being removed",
+    Cause.MEMORY_PRESSURE: "nodes that had room for its requests were tainted, after running short of memory",
     Cause.NO_MATCHING_NODE: "the cluster had no node that matched its node selector, node affinity and tolerations",
     Cause.TOO_LARGE: "the matching nodes were too small for it, even with only their DaemonSet pods",
     Cause.EXCLUDED: "a taint, node selector or node affinity kept it off nodes that had room",

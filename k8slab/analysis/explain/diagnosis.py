@@ -20,6 +20,7 @@ from k8slab.application.health.node_changes import DELETED_TAINT
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
+from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.job_columns import DEPENDS_ON
 from k8slab.domain.ports import EVENT_TYPES, OF_CONTAINERS
 from k8slab.errors import PluginError
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.history import Outages
 
 # The obstacles that are worth naming beside the node autoscaler, because their removal would make a new node needless.
-_AVOIDABLE: Final = (Cause.UNAVAILABLE, Cause.EXCLUDED, Cause.TOPOLOGY, Cause.CONSTRAINTS)
+_AVOIDABLE: Final = (Cause.UNAVAILABLE, Cause.MEMORY_PRESSURE, Cause.EXCLUDED, Cause.TOPOLOGY, Cause.CONSTRAINTS)
 
 
 def _deleted_nodes(run: RunRecord) -> Ints:
@@ -179,8 +180,7 @@ class Diagnosis:
 
     def _why_not(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
         """Say why pods fit no node. If a node group could run them, the lack of room is due to its autoscaler."""
-        recovered = self._recovered_nodes(pod, end_ns) if len(fit.unavailable) else fit.unavailable
-        obstacle = Obstacles(self, fit, is_brief=is_brief).find(recovered)
+        obstacle = self._obstacle(pod, fit, end_ns, is_brief=is_brief)
         scale_ups = self.scale_ups
         if scale_ups is None:
             return obstacle
@@ -197,6 +197,17 @@ class Diagnosis:
         if obstacle.cause is Cause.UNAVAILABLE and scale_up.cause is Cause.SCALE_UP_LIMIT:
             return obstacle.along_with(scale_up)
         return scale_up.along_with(obstacle) if obstacle.cause in _AVOIDABLE else scale_up
+
+    def _obstacle(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
+        memory = self.run.world.memory
+        if memory is not None and len(pressed := memory.pressed_nodes(self.state.now_ns)):
+            # Unless that taint is all that stops the pods, the other obstacles are judged without it.
+            fit = fit.tolerating(MEMORY_PRESSURE)
+            if fit.fits and len(nodes := pressed[fit.has_room[pressed]]):
+                detail = f"It would have fit with {listed(map(self.state.node_name, nodes.tolist()))}."
+                return Obstacles(self, fit, is_brief=is_brief).unless_full(Finding(Cause.MEMORY_PRESSURE, detail))
+        recovered = self._recovered_nodes(pod, end_ns) if len(fit.unavailable) else fit.unavailable
+        return Obstacles(self, fit, is_brief=is_brief).find(recovered)
 
     def _victims(self, pod: int) -> Finding | None:
         state = self.state

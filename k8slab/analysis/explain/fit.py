@@ -12,7 +12,7 @@ import numpy as np
 
 from k8slab.analysis.explain.filters import DEVICE_FILTERS, Exclusion, Kinds, PastFilters
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns
+from k8slab.domain.columns import Codes, NodeColumns, PlacedPods, PodColumns, Toleration
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, with_templates
 from k8slab.domain.resources import CPU
 from k8slab.policies import Evaluation, plugins
@@ -84,6 +84,12 @@ class Fit:
     def variant(self, *, demand: Demand | None = None, **assumptions: Any) -> Fit:
         """Return the fit of the same pods under other assumptions."""
         return Fit(self._filters, demand or self.demand, pods=self._edited, **assumptions)
+
+    def tolerating(self, key: str) -> Fit:
+        """Return the fit of the same pods if they tolerated a taint."""
+        added = Toleration(key, "Exists")
+        tolerations = Codes.of([(*(self._pods.tolerations[at] or ()), added) for at in range(len(self._pods))])
+        return Fit(self._filters, self.demand, pods=replace(self._pods, tolerations=tolerations))
 
     def _matching(self, *, all_available: bool) -> Mask:
         return self._filters.matching(self._pods, self._kinds, all_available=all_available) & (self._domain >= 0)

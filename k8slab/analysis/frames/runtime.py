@@ -198,7 +198,7 @@ RUNNING: Final[dict[str, tuple[Column, ...]]] = {
             "reason",
             "string",
             "",
-            "Error, OOMKilled, a failed probe, taint KEY, preempted by POD, or the reason for a drain",
+            "Error, OOMKilled, memory pressure, a failed probe, taint KEY, preempted by POD, or the reason for a drain",
         ),
         Column("pod", "string", "", "pod name; missing if the row does not concern a pod"),
         Column("node", "string", "", "the affected node, or the node of the pod"),

@@ -21,9 +21,12 @@ _HIGHEST_USUAL_SPEED: Final = 2
 def contention_notices(run: RunRecord) -> list[Notice]:
     """Return a notice if a run without a speed model has pods with a run time on a node that lacks CPU."""
     world, state = run.world, run.world.state
-    if run.simulation.speed or not (world.usage.exceeds_cpu_requests or world.policy.may_overfill):
+    if world.delivered is not None:  # `OvercommitReporter` knows what such a run's pods got.
         return []
-    cpu, bindings = state.schema.index(CPU), run.history.bindings()
+    cpu = state.schema.index(CPU)
+    if run.simulation.speed or not (world.usage.exceeds_requests(cpu) or world.policy.may_overfill):
+        return []
+    bindings = run.history.bindings()
     order = np.argsort(bindings[1], kind="stable")
     at_ns, node, pod, sign = (column[order].astype(np.int64) for column in bindings)
     first = np.searchsorted(node, node)

@@ -15,6 +15,7 @@ from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import LEAVING, NEVER
 from k8slab.domain.devices import milli_units
+from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import Notice
@@ -107,7 +108,8 @@ class JobOutcomes:
         }
         status = np.select(list(conditions.values()), list(conditions), WAITING)
         if (status == WAITING).any():
-            jobs = too_large_jobs(state, self.world.policy, table, self._levels)
+            passing_taint = MEMORY_PRESSURE if self.world.memory is not None and self.world.memory.pressures else ""
+            jobs = too_large_jobs(state, self.world.policy, table, self._levels, passing_taint)
             if self.world.has_node_autoscaler:  # it may still add the nodes for a recent job
                 jobs = jobs[table.submit_ns[jobs] + SCALE_UP_TIMEOUT_NS <= self.history.until_ns]
             status[jobs] = TOO_LARGE

@@ -172,10 +172,8 @@ class Containers:
         return merged(parts) if loaded else parts[0]
 
     def peak_demand(self, resource: str) -> Floats:
-        """Return float64[C]: the highest demand of each container, at a fraction of the cost of `demand`."""
-        peak = np.zeros(len(self.pod))
-        steps = self._own_demand(np.arange(len(self.pod)), resource)
-        np.maximum.at(peak, steps.container, steps.amount)
+        """Return float64[C]: a bound on the demand of each container, at a fraction of the cost of `demand`."""
+        peak = self._world.usage.peak(self.pod, self._world.state.schema.index(resource))
         owners = self._world.state.pod_owner[self.pod]
         for owner in self._world.usage.loads_by_owner if resource == CPU else ():
             share, own = self._load_shares[owner], np.flatnonzero(owners == owner)

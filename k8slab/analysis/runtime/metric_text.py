@@ -72,6 +72,13 @@ LABELS: Final = {
     "health_told": "health condition changes",
     "faults_told": "injected faults",
 }
+# Custom reporters may use these names in runs that lack the built-in metric.
+_LATER_LABELS: Final = {
+    "overload_percent": "CPU demand above requests",
+    "oom_kills": "OOM kills",
+    "memory_evictions": "pods evicted for memory",
+    "cpu_throttled_percent": "CPU demand throttled",
+}
 # `ResponseTime` starts its metrics with a name that the user can choose.
 _RESPONSE_LABELS: Final = {
     "mean": "mean {}",
@@ -84,7 +91,7 @@ _RESPONSE_LABELS: Final = {
 _AMOUNTS: Final = frozenset({
     "wait", "waits", "waiting", "pending", "jct", "makespan", "latency", "slowdown", "cost", "utilization", "allocated",
     "stranded", "placed", "unplaced", "pods", "jobs", "nodes", "evictions", "preemptions", "failures",
-    "overload", "response", "energy", "carbon", "traffic",
+    "overload", "response", "energy", "carbon", "traffic", "oom", "kills", "throttled",
 })  # fmt: skip
 _QUALIFIERS: Final = frozenset({
     "mean", "avg", "median", "p50", "p90", "p95", "p99", "min", "max", "total", "time", "used", "pod", "job", "node",
@@ -147,8 +154,8 @@ def metric_label(metric: str) -> str:
     """
     if metric in LABELS:
         return LABELS[metric]
-    if metric == "overload_percent":
-        return "CPU demand above requests"
+    if metric in _LATER_LABELS:
+        return _LATER_LABELS[metric]
     if match := re.fullmatch(r"(\w*response_time)_(mean|p95|p99|missed_percent|unchecked_percent)", metric):
         metric = _RESPONSE_LABELS[match[2]].format(match[1])
     if metric.endswith(("_requested_mean", "_used_mean")):

@@ -13,11 +13,12 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.resources import CPU
+from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.runtime.history import Outages, StepFunction
 from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals
 
 if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.runtime.history import History
     from k8slab.simulation.runtime.world import World
 
@@ -90,17 +91,31 @@ def requested(history: History, resource: int) -> StepFunction:
     return NodeChanges(*history.request_changes(resource)).outside(history.outages).total()
 
 
-def used(world: World, history: History, resource: int, edges: Ints) -> Floats:
-    """Return float64[B], the mean usage per bin on those nodes. Shared CPU loads are sampled at bin centers."""
-    left_out = history.outages, downtimes(world)
+def used(run: RunRecord, resource: int, edges: Ints) -> Floats:
+    """Return float64[B], the mean usage per bin on those nodes."""
+    world, outages = run.world, run.history.outages
+    name = world.state.schema.names[resource]
+    if world.delivered is None or name not in (CPU, MEMORY):
+        return _demand(world, run.history, resource, edges, outages)
+    delivery = run.deliveries[name]
+    (nodes,), others = delivery.nodes.nonzero(), ~delivery.nodes[outages.node]
+    always = nodes, np.zeros_like(nodes), np.full(len(nodes), NEVER)
+    left_out = Outages(*(np.append(column[others], added) for column, added in zip(outages, always, strict=True)))
+    delivered = delivery.outside(outages, edges) / np.maximum(np.diff(edges), 1)
+    return np.asarray(delivered + _demand(world, run.history, resource, edges, left_out))
+
+
+def _demand(world: World, history: History, resource: int, edges: Ints, outages: Outages) -> Floats:
+    """Return float64[B], the mean demand per bin outside the outages. Shared CPU loads are sampled at bin centers."""
+    left_out = outages, downtimes(world)
     means = bound(history, world.usage.steady(resource)).outside(*left_out).total().means(edges)
     if (series := world.usage.series) and resource in series.resources:
         from k8slab.analysis.runtime.sampled_usage import integrals_outside
 
-        means += integrals_outside(world, series, resource, edges, history.outages) / np.maximum(np.diff(edges), 1)
+        means += integrals_outside(world, series, resource, edges, outages) / np.maximum(np.diff(edges), 1)
     if world.state.schema.names[resource] == CPU and world.usage.loads_by_owner:
         centers = (edges[:-1] + edges[1:]) // 2
-        ready = ready_intervals(world) if any(len(outages.node) for outages in left_out) else None
+        ready = ready_intervals(world) if any(len(item.node) for item in left_out) else None
         for owner, load in world.usage.loads_by_owner.items():
             if ready is None:
                 share = np.where(history.pods_of(owner).value_at(centers) > 0, 1.0, 0.0)

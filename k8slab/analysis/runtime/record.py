@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.explain.reporter import WaitTables
     from k8slab.analysis.jobs.share_curves import ShareCurves
     from k8slab.analysis.kueue.outcomes import KueueOutcomes
+    from k8slab.analysis.overcommit.delivery import Delivery
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation.runtime.world import World
 
@@ -51,6 +52,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.node_autoscaling.node_frames import NodeGroupReporter
     from k8slab.analysis.node_autoscaling.overload import OverloadReporter
     from k8slab.analysis.node_autoscaling.spot_reporter import SpotReporter
+    from k8slab.analysis.overcommit.reporter import OvercommitReporter
     from k8slab.analysis.raft.store_frames import StoreReporter
     from k8slab.analysis.runtime.descheduling_frames import DeschedulingReporter
     from k8slab.analysis.runtime.health_frames import HealthReporter
@@ -73,6 +75,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
         ExplanationReporter(),
         OverloadReporter(),
         UsageReporter(),
+        OvercommitReporter(),
     )
 
 
@@ -235,6 +238,15 @@ class RunRecord(TextFromAnswer):
         return KueueOutcomes(self)
 
     @cached_property
+    def deliveries(self) -> dict[str, Delivery]:
+        """What the pods got of CPU and of memory. Like `world`, it is internal and may change between releases."""
+        from k8slab.analysis.overcommit.containers import Containers
+        from k8slab.analysis.overcommit.delivery import Delivery
+
+        containers = Containers(self)
+        return {resource: Delivery(self, containers, resource) for resource in ("cpu", "memory")}
+
+    @cached_property
     def diagnosis(self) -> Diagnosis:
         """The earlier states of the run. Like `world`, it is internal and may change between releases."""
         from k8slab.analysis.explain.diagnosis import Diagnosis
@@ -288,6 +300,9 @@ class RunRecord(TextFromAnswer):
           those that were still on it at its termination, and `spot_work_lost` is the run time that their jobs repeat.
         - `overload_percent`: the share of the loads' CPU demand that exceeded the requests of their serving pods. Only
           if a workload has a load.
+        - `oom_kills`, `memory_evictions`, `cpu_throttled_percent`: containers killed above their memory limits, pods
+          evicted by nodes that were short of memory, and the share of the CPU demand that pods did not get. Only with
+          `usage`.
         - `NAME_told`: the number of rows in the frame NAME.
 
         A run to completion, or with gangs or a queue policy, also has the entries of `job_metrics`. Those of
@@ -364,7 +379,8 @@ class RunRecord(TextFromAnswer):
         """Return the requests and usage of the pods on each node over time.
 
         A pod counts for as long as it is bound, even while it starts. It uses nothing while its machine is down.
-        Usage is what the pods demand, so it exceeds 100 % on an overloaded node.
+        In a simulation with `usage`, pods use what they get. In others, they use all that they demand, which exceeds
+        100 % on an overloaded node.
 
         Parameters
         ----------
@@ -376,7 +392,7 @@ class RunRecord(TextFromAnswer):
         pandas.DataFrame
             One row per node and bin in which the node was in the cluster, with `node`, `start_s`, `end_s` and
             `present_s`, the time in the cluster. Each resource has the allocatable amount, such as `cpu_milli`, and
-            means over `present_s`, such as `cpu_requested_percent` and `cpu_used_percent`. Usage can exceed 100 %.
+            means over `present_s`, such as `cpu_requested_percent` and `cpu_used_percent`.
 
         Raises
         ------
@@ -385,7 +401,7 @@ class RunRecord(TextFromAnswer):
         """
         from k8slab.analysis.runtime.run_frames import node_usage_frame
 
-        return node_usage_frame(self.world, self.history, duration_ns(step, "step", least_ns=1))
+        return node_usage_frame(self, duration_ns(step, "step", least_ns=1))
 
     def assumed_usage(self, resource: str = "cpu", workload: str | None = None) -> str:
         """Say for how many pods the usage of a resource is assumed or generated, and not measured.
@@ -413,8 +429,11 @@ class RunRecord(TextFromAnswer):
 
     @cached_property
     def usage_sentences(self) -> tuple[str, ...]:
-        """What `methods` says about assumed CPU and memory usage."""
-        return tuple(filter(None, map(self.assumed_usage, ("cpu", "memory"))))
+        """What `methods` says about assumed CPU and memory usage, and about the consequences of overcommit."""
+        from k8slab.analysis.overcommit.reporter import METHODS
+
+        sentences = [*map(self.assumed_usage, ("cpu", "memory")), "" if self.world.delivered is None else METHODS]
+        return tuple(filter(None, sentences))
 
     def pod_usage(self, step: str | float = "1h", workload: str | None = None) -> pd.DataFrame:
         """Return what each pod requested, wanted and got over time.
@@ -470,8 +489,11 @@ class RunRecord(TextFromAnswer):
         Returns
         -------
         str
-            The pod counts, wait times and CPU utilization, and any admission rejections and spot interruptions.
+            The pod counts, wait times and CPU utilization, and any admission rejections, spot interruptions,
+            throttling, OOM kills and evictions for memory.
         """
+        from k8slab.analysis.overcommit.reporter import summary
+
         value = {name: number for name, (number, _) in self._metrics.items()}
         interruption = " before the run was interrupted" if self.interrupted else ""
         if not value["pods_arrived"]:
@@ -492,7 +514,7 @@ class RunRecord(TextFromAnswer):
             f"{counted(int(value['pods_arrived']), 'pod')} arrived in {format_duration(self.until_ns)}{interruption}; "
             f"{running} {'was' if running == '1' else 'were'} running on average. "
             f"{wait_text}.{unscheduled_text if unscheduled else ''} {usage}{self._rejection_summary()}"
-            f"{self._spot_summary()}"
+            f"{self._spot_summary()}{summary(value)}"
         )
 
     def _spot_summary(self) -> str:
@@ -532,11 +554,14 @@ class RunRecord(TextFromAnswer):
     @cached_property
     def notices(self) -> tuple[Notice, ...]:
         """The parts of the input that were skipped, changed or are not modeled, each listed once."""
+        from k8slab.analysis.overcommit.reporter import unenforced_cpu_notices
+
         simulation = self.simulation
         inputs = [simulation.cluster, *simulation.parts, *(getattr(part, "pods", None) for part in simulation.parts)]
         notices = [notice for source in inputs for notice in getattr(source, "notices", ())]
         notices += setting_notices(simulation)
         notices += self.end_notices
+        notices += unenforced_cpu_notices(self)
         notices += missing_profile_notices(simulation.policy, pods_by_scheduler(simulation.parts))
         return tuple(dict.fromkeys(notices))
 

@@ -18,7 +18,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import NODE_STATES, POD_PHASES
 from k8slab.domain.pod_spec import ZONE
-from k8slab.domain.resources import CPU, PODS
+from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.domain.run_tables import TABLES
 from k8slab.errors import InputError
 from k8slab.simulation.health.node_timelines import removed_ns
@@ -44,8 +44,11 @@ class ClusterReporter(Reporter):
     """Reports pods, nodes, wait times and utilization."""
 
     def frames(self, run: RunRecord) -> Frames:
-        builders: dict[str, Any] = {"pods": pods_frame, "nodes": nodes_frame, "utilization": utilization_frame}
-        return {name: partial(build, run.world, run.history) for name, build in builders.items()}
+        return {
+            "pods": partial(pods_frame, run.world, run.history),
+            "nodes": partial(nodes_frame, run.world, run.history),
+            "utilization": partial(utilization_frame, run),
+        }
 
     def metrics(self, run: RunRecord) -> Metrics:
         world, history = run.world, run.history
@@ -181,8 +184,9 @@ def nodes_frame(world: World, history: History) -> pd.DataFrame:
     return pd.DataFrame(frame | amounts).rename(columns={name: ALLOCATABLE + name for name in state.schema.columns})
 
 
-def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.DataFrame:
+def utilization_frame(run: RunRecord, bins: int = BINS) -> pd.DataFrame:
     """Return one row per time bin, with time-weighted means for the whole cluster."""
+    world, history = run.world, run.history
     state = world.state
     edges = np.linspace(0, history.until_ns, bins + 1).astype(np.int64)
     frame: dict[str, Any] = {
@@ -198,15 +202,16 @@ def utilization_frame(world: World, history: History, bins: int = BINS) -> pd.Da
             capacity = history.usable(row).means(edges)
             requested = node_load.requested(history, row).means(edges)
             frame[percent_column(resource, "requested")] = _percent(requested, capacity)
-            used = node_load.used(world, history, row, edges)
+            used = node_load.used(run, row, edges)
             # A load can demand more CPU than the nodes have, and its pods are then throttled.
             used = np.minimum(used, capacity) if resource == CPU else used
             frame[percent_column(resource, "used")] = _percent(used, capacity)
     return pd.DataFrame(frame)
 
 
-def node_usage_frame(world: World, history: History, step_ns: int) -> pd.DataFrame:
+def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
     """Return one row per node and time bin. See `RunRecord.node_usage`."""
+    world, history = run.world, run.history
     state, until_ns = world.state, history.until_ns
     if (rows := state.node_count * -(-until_ns // step_ns)) > _MAX_USAGE_ROWS:
         raise InputError(f"this step gives {rows:,} rows; expected at most {_MAX_USAGE_ROWS:,}. Use a longer step")
@@ -232,6 +237,9 @@ def node_usage_frame(world: World, history: History, step_ns: int) -> pd.DataFra
             used += integrals_by_node(world, series, row, edges)
         if resource == CPU:
             _add_shared_loads(used, world, history, edges)
+        if world.delivered is not None and resource in (CPU, MEMORY):
+            delivery = run.deliveries[resource]
+            used = np.where(delivery.nodes[:, None], delivery.by_node(edges), used)
         frame[column] = state.allocatable[row][node]
         capacity = frame[column] * present_ns[present].astype(np.float64)
         frame[percent_column(resource, "requested")] = _percent(requested[present], capacity)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -11,7 +12,7 @@ from k8slab import kernels
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import with_room
+from k8slab.domain.columns import Codes, with_room
 from k8slab.domain.devices import device_requests
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import PODS
@@ -49,7 +50,10 @@ class CapacityModel:
     levels         : those of the queue's topology, if it has one
     changed_jobs   : the jobs whose pods were added or changed since the caller last cleared this set
     allows_batches : whether the policy places a batch of pods as it would if each were bound before the next
+    passing_taint  : the key of a taint that keeps no job off a node, because it will be gone soon
     """
+
+    passing_taint = ""
 
     def __init__(
         self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker, levels: Sequence[str] = ()
@@ -170,6 +174,9 @@ class CapacityModel:
     def _new_needs(self) -> PodNeeds:
         state = self._state
         nodes = state.node_columns()
+        if self.passing_taint:
+            kept = [tuple(taint for taint in own if taint.key != self.passing_taint) for own in nodes.taints.values]
+            nodes = replace(nodes, taints=Codes(nodes.taints.codes, tuple(kept)))
         new_samples = np.array(self._samples[len(self._allowed) :], dtype=np.int64)
         # Static filters read no other pods, and counting these would take longer than the filters.
         snapshot = SchedulingSnapshot(without_pods(nodes), state.pod_columns(new_samples))

@@ -17,6 +17,7 @@ from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
 from k8slab.analysis.jobs.sample_tables import narrow_table, table_note, wide_table
 from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
 from k8slab.analysis.methods import paragraph, replay_methods
+from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.input_summary import input_rows
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.text import run_heading
@@ -43,6 +44,7 @@ from k8slab.experiments.trials import Trials
 from k8slab.files.output import OutputFolder
 from k8slab.simulation.runtime.settings import draws_ahead
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage
+from k8slab.simulation.workloads.usage_input import is_drawn
 from k8slab.units import counted, duration_ns
 
 if TYPE_CHECKING:
@@ -362,9 +364,10 @@ def _common_cores(cluster: Cluster) -> int:
 
 
 def _metrics(run: Run, warmup: str | float) -> Metrics:
-    """Return the job metrics, and those of custom reporters, which cover the whole run."""
+    """Return the job metrics, and those of overcommit and custom reporters, which cover the whole run."""
     custom = run.custom_metrics if run.simulation.reporters else []
-    return run.job_metrics(warmup) | {name: run.metrics[name] for name in custom}
+    consequences = overcommit.OvercommitReporter().metrics(run)
+    return run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom}
 
 
 def _assumed_pool_sentences(result: QueueComparison) -> list[str]:
@@ -452,7 +455,9 @@ class QueueComparison(TrialResult):
         unfinished = ["jobs_unfinished"] if self.frame["jobs_unfinished"].any() else []
         used = [name for name in self.frame.filter(regex="(^cpu|^gpu|/gpu)_utilization$") if self.frame[name].count()]
         custom = self._about.get("custom_metrics", ())
-        return ["jct_mean", *unfinished, "wait_mean", "bounded_slowdown_mean", *used, *custom]
+        harm = [name for name in overcommit.METRICS if name in self.frame and name not in custom]
+        harm = [name for name in harm if self.frame[name].any()]
+        return ["jct_mean", *unfinished, "wait_mean", "bounded_slowdown_mean", *used, *harm, *custom]
 
     def heading(self, metric: str) -> str:
         """Return the display name of a metric, with its unit."""
@@ -627,6 +632,8 @@ class QueueComparison(TrialResult):
         if most:
             left_out = f"It leaves out {unfinished} of {total} that did not complete."
             text = f"The mean job completion time was {means}. {left_out}"
+        if set(overcommit.METRICS) <= set(self.frame):
+            text += overcommit.summary(self.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")
         text = paragraph(text, self._own_sentence(), self.caution(), *_assumed_pool_sentences(self))
         return f"{text} {_EQUAL_SEEDS}" if seeds > 1 and self.trials.seed_independent.all() else text
 
@@ -790,6 +797,7 @@ class QueueComparison(TrialResult):
         run = next(iter(self.runs.values()))
         simulation = run.simulation
         has_draws = draws_ahead(simulation) or not all(isinstance(part, Workload) for part in simulation.parts)
+        has_draws |= is_drawn(simulation.usage)
         # With one node and a fixed trace, only a policy that chooses among GPUs can use the seed.
         no_choice = len(simulation.cluster) == 1 and "GpuDevices" not in simulation.policy.plugin_names
         totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
@@ -799,6 +807,8 @@ class QueueComparison(TrialResult):
             for section in item.custom_sections
         ]
         assumptions = list(dict.fromkeys(sentence for item in self.runs.values() for sentence in item.assumptions))
+        if run.simulation.usage is not None:
+            assumptions[:0] = run.usage_sentences
         return {
             **({"assumptions": assumptions} if assumptions else {}),
             **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),

@@ -7,6 +7,7 @@ Each function takes a `Simulation` and returns the arguments that differ. Pass t
 from k8slab.simulation.changes.autoscalers import autoscaler_settings, higher_maximum, instance_settings
 from k8slab.simulation.changes.constraints import equal_priorities, tolerate, without_constraint
 from k8slab.simulation.changes.nodes import larger_nodes, more_nodes, no_drains, no_grace_period, ready_nodes
+from k8slab.simulation.changes.requests import higher_memory_requests
 from k8slab.simulation.changes.schedulers import best_effort_fifo, more_quota, packing, queue_order
 
 __all__ = [
@@ -14,6 +15,7 @@ __all__ = [
     "best_effort_fifo",
     "equal_priorities",
     "higher_maximum",
+    "higher_memory_requests",
     "instance_settings",
     "larger_nodes",
     "more_nodes",

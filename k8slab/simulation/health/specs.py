@@ -218,6 +218,13 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     )
     world.parts.health, world.parts.lives = settings, timelines
     world.parts.node_faults, world.parts.evictor = controllers.node_faults, controllers.evictor
+    world.restarts = controllers.restarts
+
+
+def restart_policies(world: World, rows: Ints) -> list[str]:
+    """Return the restart policy of each pod."""
+    workloads, owners = world.workloads, world.state.pod_owner[rows].tolist()
+    return [_JOB_POLICY if owner >= 0 and workloads.spec(owner).kind == "Job" else "Always" for owner in owners]
 
 
 def _add_node_events(world: World, faults: Sequence[Fault], node_faults: NodeFaults, evictor: Evictor) -> NodeEvents:
@@ -304,7 +311,7 @@ class _HealthControllers:
         self.restarts = PodRestarts(
             state,
             sink,
-            policy_of=self._policies,
+            policy_of=partial(restart_policies, world),
             move_after=settings.move_after,
             move=self.evictor.delete,
             restarted=lambda rows: monitor.restarted(rows),
@@ -437,10 +444,6 @@ class _HealthControllers:
 
     def _daemons(self, rows: Ints) -> np.ndarray:
         return node_bound_pods(self._world, rows)
-
-    def _policies(self, rows: Ints) -> list[str]:
-        workloads, owners = self._world.workloads, self._world.state.pod_owner[rows].tolist()
-        return [_JOB_POLICY if owner >= 0 and workloads.spec(owner).kind == "Job" else "Always" for owner in owners]
 
     def _cordoned(self, row: int) -> bool:
         taints = self._world.state.node_taints(row)

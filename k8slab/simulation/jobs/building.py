@@ -98,12 +98,18 @@ def pods_in_run(trace: Workload, arrival_ns: Ints, until_ns: int) -> Mask:
     return arrives | ((gang >= 0) & np.isin(gang, gang[arrives]))
 
 
-def too_large_jobs(state: ClusterState, policy: Policy, table: JobTable, levels: Sequence[str] = ()) -> Ints:
-    """Return the waiting jobs that would not fit the schedulable nodes even if no other job ran."""
+def too_large_jobs(
+    state: ClusterState, policy: Policy, table: JobTable, levels: Sequence[str] = (), passing_taint: str = ""
+) -> Ints:
+    """Return the waiting jobs that would not fit the schedulable nodes even if no other job ran.
+
+    passing_taint : the key of a taint that the nodes will lose again
+    """
     tracker = JobTracker(state, table)
     if not tracker.waiting or policy.may_overfill:
         return np.zeros(0, dtype=np.int64)
     model = CapacityModel(state, policy, table, tracker, levels)
+    model.passing_taint = passing_taint
     drained = model.drained()
     waiting = ((job, pods) for job, pods in tracker.waiting.items() if not pods.is_extra)
     return np.array(sorted(job for job, pods in waiting if not model.fits(drained, job, pods)), dtype=np.int64)

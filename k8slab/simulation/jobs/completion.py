@@ -184,13 +184,15 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
 
 
 def _expects_room(world: World) -> bool:
-    """Return whether a repair, an uncordon, an update or the end of a wait for nodes may yet let a job start."""
+    """Return whether a repair, an uncordon, an update, a retry or a wait for nodes may yet let a job start."""
     health = world.parts.health
     updater = world.parts.updater
     drains = () if health is None else health.drains
     times = [duration_ns(drain.at) + duration_ns(drain.uncordon) for drain in drains if drain.uncordon is not None]
     if updater is not None and updater.last_ns:
         times.append(updater.last_ns + STALL_TIMEOUT_NS)
+    if world.memory is not None and world.memory.last_retry_ns is not None:
+        times.append(world.memory.last_retry_ns + STALL_TIMEOUT_NS)
     if isinstance(world.scheduler, JobScheduler):
         times.append(world.scheduler.waits_for_nodes_until_ns)
     return world.clock.now() < max(times, default=0) or bool(world.kubelets.nodes_down.any())

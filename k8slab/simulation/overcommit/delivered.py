@@ -14,8 +14,15 @@ from k8slab.state import ClusterState
 
 
 def capacity_for_pods(state: ClusterState, resource: int) -> Floats:
-    """Return float64[N]: each node's allocatable amount, less the requests that belong to no known pod."""
-    return np.asarray(np.maximum(state.allocatable[resource] - state.foreign[resource], 0), dtype=np.float64)
+    """Return float64[N]: each node's allocatable amount, less the requests that belong to no known pod.
+
+    It is infinite for a node that does not state the resource, such as the CPU of a pool of GPUs.
+    """
+    is_pool = state.node_count == 1 and state.node_name(0) == "pool"
+    if is_pool and not state.pod_request[:, resource].any():  # The memory of a replay's pool is a placeholder.
+        return np.array([np.inf])
+    allocatable = state.allocatable[resource]
+    return np.where(allocatable > 0, np.maximum(allocatable - state.foreign[resource], 0), np.inf)
 
 
 class DeliveredUsage:

@@ -23,6 +23,7 @@ from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.units import Quantity, duration_ns, parse_quantity
 
 if TYPE_CHECKING:
+    from k8slab.simulation.overcommit.delivered import DeliveredUsage
     from k8slab.simulation.runtime.world import World
 
 # The --metric-resolution of metrics-server.
@@ -75,12 +76,14 @@ class SimulatedMetrics:
     sources         : custom metrics by name. A Pods metric is a total that the ready pods share equally
     workloads       : returns the workload names, by index
     has_node_faults : returns whether nodes can fail in this run
+    delivered       : what the pods get of `usage`, if the run enforces limits and capacity
 
     A pod is sampled once its container has run for a full interval, provided that its node is up. Each pod has one
     container, named after its workload.
     """
 
     window_ns = RESOLUTION_NS
+    _delivered: DeliveredUsage | None = None
 
     def __init__(
         self,
@@ -90,9 +93,11 @@ class SimulatedMetrics:
         sources: Mapping[str, MetricSource],
         workloads: Callable[[], tuple[str, ...]],
         has_node_faults: Callable[[], bool],
+        delivered: DeliveredUsage | None = None,
     ) -> None:
         self._state = state
         self._usage = usage
+        self._delivered = delivered
         self._kubelets = kubelets
         self._sources = dict(sources)
         self._workloads = workloads
@@ -100,7 +105,8 @@ class SimulatedMetrics:
 
     def resources(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> tuple[Ints, Ints]:
         at_ns = now_ns - now_ns % RESOLUTION_NS
-        return self._usage.by_resource(pod_rows, resources, at_ns), self._sample_times(pod_rows, at_ns)
+        used = (self._delivered or self._usage).by_resource(pod_rows, resources, at_ns)
+        return used, self._sample_times(pod_rows, at_ns)
 
     @property
     def outages(self) -> int:
@@ -108,7 +114,7 @@ class SimulatedMetrics:
 
     @property
     def has_sources(self) -> bool:
-        return self._usage.series is None
+        return self._delivered is None
 
     def sources(self, owners: Ints, resources: Sequence[int]) -> UsageSources:
         return self._usage.sources(owners, resources, self._kubelets.nodes_down, RESOLUTION_NS)
@@ -141,7 +147,7 @@ class SimulatedMetrics:
         return (round(value * _MILLI),)
 
     def steady_until_ns(self, now_ns: int) -> int:
-        swings = self._usage.series is not None or any(load.varies for load in self._usage.loads_by_owner.values())
+        swings = self._delivered is not None or any(load.varies for load in self._usage.loads_by_owner.values())
         varies = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
         return now_ns if swings or varies or self._has_node_faults() or self._next_scrape_differs(now_ns) else NEVER
@@ -181,4 +187,5 @@ def metrics_of(world: World, sources: Mapping[str, MetricSource]) -> SimulatedMe
         sources,
         lambda: workloads.names,
         lambda: world.parts.lives is not None and world.parts.lives.any_faults,
+        world.delivered,
     )

@@ -109,8 +109,9 @@ def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> C
     """Build one controller for all vertical autoscalers."""
     evictor, _ = ensure_evictor(world)
     sized = [autoscaler.sized(world) for autoscaler in autoscalers]
+    usage = world.delivered or world.usage
     return VerticalAutoscalerLoop(
-        world.state, world.sink, world.usage, world.workloads, sized, evictor, kills=_oom_kill_reader(world)
+        world.state, world.sink, usage, world.workloads, sized, evictor, kills=_oom_kill_reader(world)
     )
 
 

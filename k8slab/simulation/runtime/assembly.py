@@ -153,6 +153,13 @@ def _health(world: World, inputs: RunInputs) -> None:
     adopt_terminating_pods(world)
 
 
+def _overcommit(world: World, inputs: RunInputs) -> None:
+    if inputs.usage is not None:
+        from k8slab.simulation.overcommit.building import build_overcommit
+
+        build_overcommit(world, inputs)
+
+
 def _admission(world: World, inputs: RunInputs) -> None:
     if inputs.namespaces:
         from k8slab.simulation.namespaces import build_admission
@@ -256,6 +263,7 @@ def _store(world: World, inputs: RunInputs) -> None:
 COMPONENTS: Final[tuple[Component, ...]] = (
     _usage,
     _health,
+    _overcommit,
     _admission,
     _progress,
     _selection,

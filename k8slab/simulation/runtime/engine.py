@@ -18,6 +18,7 @@ from k8slab.datasets.workload import Workload
 from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Names
+from k8slab.domain.ports import UsagePort
 from k8slab.domain.resources import CPU, MEMORY, PODS, ResourceSchema
 from k8slab.domain.streams import Streams
 from k8slab.domain.taints import parse_toleration
@@ -95,7 +96,7 @@ def new_world(
     initializer.usage = usage = PodUsage(state, workloads)
     state.estimate_workload()
     if node_plugins_of(policy):
-        state.set_measurements(_Measurements(clock, kubelets, usage))
+        state.set_measurements(RunMeasurements(state, clock, kubelets, usage))
     bare = _BarePods(state, streams, until_ns)
     for part in parts:
         if isinstance(part, Workload | PodStream):
@@ -207,12 +208,13 @@ def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
 
 
 @dataclass(frozen=True)
-class _Measurements:
+class RunMeasurements:
     """The durations and usage that per-node plugins read. Implements `state.plugin_inputs.Measurements`."""
 
+    state: ClusterState
     clock: VirtualClock
     kubelets: Kubelets
-    usage: PodUsage
+    usage: UsagePort
 
     def duration_ns(self, pod_rows: Ints) -> Ints:
         return self.kubelets.lifetime(pod_rows)
@@ -222,7 +224,14 @@ class _Measurements:
         return self.kubelets.time_left_s
 
     def usage_offset(self) -> Ints:
-        return self.usage.node_offset(self.clock.now())
+        """Return int64[R, N]: usage minus requests, summed by node over the pods that ran before now."""
+        state, now_ns = self.state, self.clock.now()
+        rows = np.flatnonzero((state.pod_node >= 0) & (state.pod_runs_ns < now_ns))
+        differences = (self.usage.usage(rows, now_ns) - state.pod_request[rows]).T
+        offset, nodes = np.zeros_like(state.requested), state.pod_node[rows]
+        for total, difference in zip(offset, differences, strict=True):
+            np.add.at(total, nodes, difference)
+        return offset
 
 
 class _BarePods:

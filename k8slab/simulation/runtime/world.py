@@ -23,6 +23,7 @@ from k8slab.state.cluster_state import ClusterState
 
 if TYPE_CHECKING:
     from k8slab.application.disruption.evictor import Evictor
+    from k8slab.application.health.pod_restarts import PodRestarts
     from k8slab.application.jobs.allocation import Allocator
     from k8slab.application.jobs.progress import JobProgress
     from k8slab.application.kueue.controller import KueueController
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.jobs.dependencies import Dependencies
     from k8slab.simulation.node_autoscaling.cloud import Cloud
     from k8slab.simulation.overcommit.delivered import DeliveredUsage
+    from k8slab.simulation.overcommit.memory import MemoryEnforcer
     from k8slab.simulation.pod_autoscaling.scaling_record import ScalingRecord
     from k8slab.simulation.raft.commit_delay import CommitRecord
     from k8slab.simulation.workloads.updates import Updater
@@ -85,6 +87,8 @@ class World:
     controllers   : this run's copies of the custom controllers, by name
     adds_nodes_manually : whether only the user of a stepped run can add nodes
     delivered     : what pods get of their demand; None if the run enforces neither limits nor the nodes' capacity
+    memory        : kills and evicts pods for their memory usage; None if the run does not, or no pod can need it
+    restarts      : the kubelets' handling of container exits, if the run has health controllers
     fit_policy    : a cheaper policy whose filters accept the same nodes as those of `policy`, if there is one
     """
 
@@ -110,6 +114,8 @@ class World:
     adds_nodes_manually: bool = False
     delivered: DeliveredUsage | None = None
     fit_policy: Policy | None = None
+    memory: MemoryEnforcer | None = None
+    restarts: PodRestarts | None = None
 
     def find_controller(self, kind: type[_Controller]) -> _Controller | None:
         """Return the run's controller of this class, if it has one, even if a store has wrapped it."""

@@ -221,10 +221,12 @@ class PodUsage:
         for r, resource in enumerate(self._state.schema.names):
             self._share.view[pod_rows, r] = usage.draw(resource, len(pod_rows), rng)
 
-    @property
-    def exceeds_cpu_requests(self) -> bool:
-        """Whether any pod may use more CPU than it requests, apart from shared loads."""
-        return self.has_samples(self._cpu) or bool((self._share.view[:, self._cpu] > _PPM).any())
+    def exceeds_requests(self, resource: int) -> bool:
+        """Return whether any pod may use more CPU or memory than its template requests, apart from shared loads."""
+        if not self.has_samples(resource):
+            return bool((self._share.view[:, resource] > _PPM).any())
+        rows = np.arange(self._state.pod_count)
+        return bool((self.peak(rows, resource) > self.declared_requests(rows, resource)).any())
 
     def set_declared_request(self, owner: int, request: Ints) -> None:
         """Set the requests, int64[R], of a workload's pod template."""
@@ -315,13 +317,19 @@ class PodUsage:
         steps.amount[is_sample] = sampled if is_fractional else np.rint(sampled)
         return steps
 
-    def next_change_ns(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> int:
-        """Return the first time after `now_ns` at which one of these running pods has a new sample, or NEVER."""
-        if self.series is None:
-            return NEVER
-        rows = pod_rows[self._state.pod_runs_ns[pod_rows] <= now_ns]
-        covered = ((rows[self.series.covers(rows, r)], r) for r in resources if self.has_samples(r))
-        return min((int(self.series.current(*of, now_ns).until_ns.min(initial=NEVER)) for of in covered), default=NEVER)
+    def peak(self, pod_rows: Ints, resource: int) -> Floats:
+        """Return float64[n]: the most that the pods use of CPU or memory at any time, ignoring shared loads."""
+        peak = np.floor(self._exact_usage(pod_rows, resource) + 0.5)
+        if self.series is not None and (covered := self.series.covers(pod_rows, resource)).any():
+            peak[covered] = np.rint(self.series.peaks(pod_rows[covered], resource))
+        return np.asarray(peak)
+
+    def next_change_ns(self, pod_rows: Ints, resource: int, now_ns: int) -> Ints:
+        """Return int64[n]: the first time after `now_ns` at which each running pod has a new sample, or NEVER."""
+        change_ns = np.full(len(pod_rows), NEVER)
+        if self.series is not None and (covered := self.series.covers(pod_rows, resource)).any():
+            change_ns[covered] = self.series.current(pod_rows[covered], resource, now_ns).until_ns
+        return change_ns
 
     def declared_requests(self, pod_rows: Ints, resource: int) -> Ints:
         """Return int64[n]: the requests in the pods' templates, or their own requests if they have no workload."""
@@ -333,16 +341,6 @@ class PodUsage:
     def usage(self, pod_rows: Ints, now_ns: int) -> Ints:
         """Return int64[n, R]: the pods' current usage, or 0 if their containers are not running."""
         return self.by_resource(pod_rows, range(len(self._state.schema)), now_ns).T
-
-    def node_offset(self, now_ns: int) -> Ints:
-        """Return int64[R, N]: usage minus requests, summed by node over the pods that ran before `now_ns`."""
-        state = self._state
-        rows = np.flatnonzero((state.pod_node >= 0) & (state.pod_runs_ns < now_ns))
-        differences = self.by_resource(rows, range(len(state.schema)), now_ns) - state.pod_request[rows].T
-        offset, nodes = np.zeros_like(state.requested), state.pod_node[rows]
-        for total, difference in zip(offset, differences, strict=True):
-            np.add.at(total, nodes, difference)
-        return offset
 
     def by_resource(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> Ints:
         """Return int64[C, n]: the pods' current usage of the given resources."""

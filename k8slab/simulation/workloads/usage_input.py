@@ -85,6 +85,11 @@ def _common(usage: GivenUsage) -> Usage | None:
     return usage if isinstance(usage, Usage) else None
 
 
+def is_drawn(usage: GivenUsage | None) -> bool:
+    """Return whether the usage of the pods of a trace depends on the seed."""
+    return isinstance(usage, RandomUsage) or (isinstance(usage, Usage) and bool(usage.spread))
+
+
 def build_usage(world: World, usage: GivenUsage) -> None:
     """Give the pods without a workload their fractions, and all pods their samples."""
     if common := _common(usage):

@@ -38,6 +38,12 @@ class Track(NamedTuple):
         totals = np.bincount(series, held_ns * self.value, len(counts))
         return np.asarray(totals / np.maximum(np.bincount(series, held_ns, len(counts)), 1))
 
+    def peaks(self) -> Floats:
+        """Return float64[K]: the highest value of each series, or 0 for an empty one."""
+        peaks, has_samples = np.zeros(len(self.first) - 1), np.diff(self.first) > 0
+        peaks[has_samples] = np.maximum.reduceat(self.value, self.first[:-1][has_samples])
+        return peaks
+
 
 class Assignment(NamedTuple):
     """The series of n pods.
@@ -139,6 +145,14 @@ class PodSeries:
     @cached_property
     def _means(self) -> dict[int, Floats]:
         return {row: track.means() for row, track in self.resources.items()}
+
+    def peaks(self, pod_rows: Ints, resource: int) -> Floats:
+        """Return float64[n]: the highest of each pod's samples."""
+        return np.asarray(self._peaks[resource][self.of_pods[pod_rows]] * self._scale(pod_rows, resource))
+
+    @cached_property
+    def _peaks(self) -> dict[int, Floats]:
+        return {row: track.peaks() for row, track in self.resources.items()}
 
     def steps(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints, resource: int) -> tuple[Ints, Ints, Floats]:
         """Return the number of steps of each container, and the times and the amounts of all of them."""

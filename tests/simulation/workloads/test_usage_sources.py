@@ -101,6 +101,18 @@ def test_range_query_that_would_be_misread_is_rejected(labels, message):
         RecordedUsage({"cpu": answer(*((item, [[1.7e9, "1"]]) for item in labels))})
 
 
+def test_nan_sample_of_a_range_query_is_skipped_with_a_notice():
+    cpu = answer(({"pod": "a"}, [[1.7e9, "1"], [1.7e9 + 60, "NaN"], [1.7e9 + 120, "2"]]))
+    with pytest.warns(InputWarning, match="skipped 1 of 3 samples for being NaN, such as that of 'a' at 2023-11-14"):
+        assert RecordedUsage({"cpu": cpu}).frame["time_s"].tolist() == [0, 120]
+
+
+@pytest.mark.parametrize("value", ["+Inf", "-Inf", "-1"])
+def test_infinite_or_negative_sample_of_a_range_query_is_rejected(value):
+    with pytest.raises(InputError, match=r"the query of cpu: 'a' has the value .* at 2023-11-14"):
+        RecordedUsage({"cpu": answer(({"pod": "a"}, [[1.7e9, value]]))})
+
+
 def test_option_takes_words_and_fractions():
     assert read_usage_option(["random"]) == RandomUsage()
     assert read_usage_option(["cpu=0.4", "memory=0.5"]) == Usage(0.4, 0.5)

@@ -10,12 +10,13 @@ from k8slab.domain.columns import Taint
 NOT_READY: Final = "node.kubernetes.io/not-ready"
 UNREACHABLE: Final = "node.kubernetes.io/unreachable"
 UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
+MEMORY_PRESSURE: Final = "node.kubernetes.io/memory-pressure"
 EXCLUDE_DISRUPTION: Final = "node.kubernetes.io/exclude-disruption"
 
 # Condition type -> status -> taint key.
 CONDITION_TAINTS: Final[Mapping[str, Mapping[str, str]]] = {
     "Ready": {"False": NOT_READY, "Unknown": UNREACHABLE},
-    "MemoryPressure": {"True": "node.kubernetes.io/memory-pressure"},
+    "MemoryPressure": {"True": MEMORY_PRESSURE},
     "DiskPressure": {"True": "node.kubernetes.io/disk-pressure"},
     "NetworkUnavailable": {"True": "node.kubernetes.io/network-unavailable"},
     "PIDPressure": {"True": "node.kubernetes.io/pid-pressure"},

@@ -28,6 +28,7 @@ _OPTIONS: Final[dict[Cause, Sequence[Callable[[Evidence], list[options.Steps]]]]
     Cause.TOPOLOGY: (options.no_topology, options.packing, options.more_capacity),
     Cause.GATE: (options.no_gates,),
     Cause.UNAVAILABLE: (options.no_outages, options.more_capacity),
+    Cause.MEMORY_PRESSURE: (options.higher_memory_requests, options.more_nodes_for_memory),
     Cause.PREEMPTION: (options.no_grace_period, options.more_capacity),
     Cause.BOOTING: (options.faster_boot, options.no_scale_down, options.no_outages),
     Cause.SCALE_UP_DELAY: (options.shorter_delay, options.no_scale_down),

@@ -19,6 +19,7 @@ from k8slab.simulation import changes
 from k8slab.simulation.changes.autoscalers import node_autoscalers
 from k8slab.simulation.changes.constraints import Constraint
 from k8slab.simulation.changes.nodes import has_unready_nodes
+from k8slab.simulation.changes.requests import has_initial_pods
 from k8slab.simulation.changes.schedulers import PACKING_POLICIES
 from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutoscaler
 from k8slab.units import counted, duration_ns, format_duration
@@ -28,6 +29,7 @@ Steps = tuple[Change, ...]
 
 _CAPACITY_FACTORS: Final = (1.25, 2, 4)
 _LIMIT_FACTORS: Final = (2, 4, 16)
+_REQUEST_MARGINS: Final = (1, 1.25)
 _BOOT_DIVISOR: Final = 5
 _MAX_MODELS: Final = 12
 _MAX_TAINTS: Final = 2
@@ -88,6 +90,29 @@ def larger_nodes(evidence: Evidence) -> list[Steps]:
     if fits_a_node or _is_pool(evidence.simulation.cluster) or evidence.needs_missing_resource:
         return []
     return [tuple(Change(f"nodes {n} times as large", changes.larger_nodes, (n,)) for n in _LIMIT_FACTORS)]
+
+
+def higher_memory_requests(evidence: Evidence) -> list[Steps]:
+    """Raise the memory requests until they cover the usage of each node that ran short, and then further."""
+    memory = evidence.run.world.memory
+    if memory is None or memory.highest_overuse <= 1 or has_initial_pods(evidence.simulation):
+        return []
+    factors = [math.ceil(round(10 * memory.highest_overuse * margin, 6)) / 10 for margin in _REQUEST_MARGINS]
+    return [
+        tuple(
+            Change(f"memory requests {factor:g} times as high", changes.higher_memory_requests, (factor,))
+            for factor in factors
+        )
+    ]
+
+
+def more_nodes_for_memory(evidence: Evidence) -> list[Steps]:
+    """Add nodes like those that ran short of memory, or let the autoscaler add more."""
+    memory, cluster = evidence.run.world.memory, evidence.simulation.cluster
+    rows = np.unique([item.node for item in memory.pressures if item.node < len(cluster)] if memory else [])
+    if evidence.run.world.parts.cloud is not None:
+        return higher_maximum(evidence) if any(item.is_at_limit for item in evidence.examples) else []
+    return [_more_nodes(cluster, rows)] if len(rows) else []
 
 
 def packing(evidence: Evidence) -> list[Steps]:

@@ -1,0 +1,168 @@
+"""The CPU and memory that the pods on each node got, and where they wanted more than there was."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.analysis.overcommit.containers import Containers, Steps
+from k8slab.analysis.overcommit.pod_usage import add_cpu_shares
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.simulation.overcommit.delivered import capacity_for_pods
+from k8slab.simulation.runtime.history import Outages
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+# Shares of a load are fractional, so their sum has rounding errors. Capacities are integers.
+_ROUNDING: Final = 0.5
+_SMALL_BATCH: Final = 200
+
+
+class Excess(NamedTuple):
+    """The amount that a pod or the pods of a node wanted, and the limit or the capacity that it exceeded."""
+
+    row: int
+    demand: float
+    bound: float
+
+
+class Delivery:
+    """One of CPU and memory in a finished run.
+
+    Working out what each container got is slow, so it is left to the nodes on which that can differ from the demand.
+    """
+
+    def __init__(self, run: RunRecord, containers: Containers, resource: str) -> None:
+        self._run = run
+        self._state = run.world.state
+        self._resource = resource
+        self._containers = containers
+        self._all = np.arange(len(self._containers.pod))
+        self._capacity = capacity_for_pods(self._state, self._state.schema.index(resource))
+
+    @cached_property
+    def _peaks(self) -> Floats:
+        return self._containers.peak_demand(self._resource)
+
+    @cached_property
+    def _lowest_limits(self) -> Floats:
+        lowest, limits = np.full(len(self._all), np.inf), self._containers.limits(self._all, self._resource)
+        np.minimum.at(lowest, limits.container, limits.amount)
+        return lowest
+
+    @cached_property
+    def _may_be_short(self) -> Mask:
+        """bool[N]: the nodes that could not hold their pods if all were at their peaks."""
+        highest = self._highest_sums(Steps(self._all, self._containers.start_ns, self._peaks))
+        return np.asarray(highest > self._capacity + _ROUNDING)
+
+    @cached_property
+    def _contended(self) -> Mask:
+        contended = self._may_be_short.copy()
+        contended[self._containers.node[self._peaks > self._lowest_limits]] = True
+        return contended
+
+    @cached_property
+    def nodes(self) -> Mask:
+        """bool[N]: the nodes on which pods may have got something other than the demand of all bound pods."""
+        pod, nodes = self._containers.pod, self._contended.copy()
+        loaded = list(self._run.world.usage.loads_by_owner) if self._resource == CPU else []
+        has_gaps = (self._run.history.restarts[pod] > 0) | np.isin(self._state.pod_owner[pod], loaded)
+        nodes[self._containers.node[has_gaps]] = True
+        return nodes
+
+    def _highest_sums(self, steps: Steps) -> Floats:
+        """Return float64[N]: the highest sum of the steps on each node."""
+        node = np.tile(self._containers.node[steps.container], 2)
+        at_ns = np.append(steps.at_ns, steps.ends_ns(self._containers.end_ns))
+        order = np.lexsort((at_ns, node))
+        node, at_ns, level = node[order], at_ns[order], np.cumsum(np.append(steps.amount, -steps.amount)[order])
+        holds = (np.diff(node, append=-1) == 0) & (np.diff(at_ns, append=0) > 0)
+        highest = np.zeros(len(self._capacity))
+        np.maximum.at(highest, node[holds], level[holds])
+        return highest
+
+    def by_node(self, edges_ns: Ints) -> Floats:
+        """Return float64[N, B]: what the pods on `nodes` got in each bin, in amount * ns. Other rows are 0."""
+        total = np.zeros((len(self.nodes), len(edges_ns) - 1))
+        for chosen in self._containers.by_whole_nodes(self.nodes):
+            hosts = np.unique(self._containers.node[chosen])
+            total[hosts] = self._integrals(chosen, hosts, edges_ns)
+        return total
+
+    def outside(self, outages: Outages, edges_ns: Ints) -> Floats:
+        """Return float64[B]: the sum of `by_node`, without the outages."""
+        total = np.zeros(len(edges_ns) - 1)
+        for chosen in self._containers.by_whole_nodes(self.nodes):
+            hosts = np.unique(self._containers.node[chosen])
+            own = np.isin(outages.node, hosts)
+            spans_ns = np.minimum([outages.start_ns[own], outages.end_ns[own]], edges_ns[-1])
+            fine_ns = np.union1d(edges_ns, spans_ns)
+            integrals = self._integrals(chosen, hosts, fine_ns)
+            for host, first, stop in zip(
+                hosts.searchsorted(outages.node[own]), *fine_ns.searchsorted(spans_ns), strict=True
+            ):
+                integrals[host, first:stop] = 0
+            time_bin = edges_ns.searchsorted(fine_ns[:-1], side="right") - 1
+            total += np.bincount(time_bin, integrals.sum(axis=0), len(total))
+        return total
+
+    def _integrals(self, chosen: Ints, hosts: Ints, edges_ns: Ints) -> Floats:
+        """Return float64[H, B] for all containers on some sorted nodes. The edges enclose the run."""
+        from k8slab.kernels.overcommit.cpu_shares import integrate_steps
+
+        containers, bins = self._containers, len(edges_ns) - 1
+        cell_of_bin_0, used = hosts.searchsorted(containers.node) * bins, np.zeros(len(hosts) * bins)
+        is_shared = self._contended[containers.node[chosen]] & (self._resource == CPU)
+        if len(shared := chosen[is_shared]):
+            demand, available = containers.demand(shared, CPU), np.zeros(len(used))
+            add_cpu_shares(containers, shared, demand, self._capacity, edges_ns, cell_of_bin_0, used, available)
+        if len(alone := chosen[~is_shared]):
+            steps = containers.demand(alone, self._resource)
+            if self._resource == MEMORY:
+                steps = steps.capped(containers.limits(alone, MEMORY))
+            ends_ns = steps.ends_ns(containers.end_ns)
+            integrate_steps(steps.container, steps.at_ns, ends_ns, steps.amount, edges_ns, cell_of_bin_0, used)
+        return used.reshape(len(hosts), bins)
+
+    @cached_property
+    def _shortfalls(self) -> Floats:
+        """float64[N]: the demand that the pods on each node did not get, in amount * ns."""
+        containers, edges_ns = self._containers, np.array([0, self._run.until_ns])
+        shortfalls = np.zeros(len(self._capacity))
+        for chosen in containers.by_whole_nodes(self._contended):
+            hosts = np.unique(containers.node[chosen])
+            by_container = containers.demand(chosen, self._resource).integrals(containers.end_ns)
+            wanted = np.bincount(containers.node, by_container, len(shortfalls))[hosts]
+            got = self._integrals(chosen, hosts, edges_ns)[:, 0]
+            shortfalls[hosts] = np.where(np.isclose(got, wanted, rtol=1e-9), 0, wanted - got)
+        return shortfalls
+
+    def withheld_percent(self) -> float:
+        """Return the percentage of the demand that pods did not get."""
+        shortfall = float(self._shortfalls.sum())
+        return 100 * shortfall / self._containers.total_demand(self._resource) if shortfall else 0.0
+
+    def pods_on_throttled_nodes(self) -> Ints:
+        """Return the pods that ran on a node on which some demand was not met."""
+        return np.unique(self._containers.pod[self._shortfalls[self._containers.node] > 0])
+
+    def node_excess(self) -> Excess | None:
+        """Return a node whose pods wanted more than it had, if there is one."""
+        for chosen in self._containers.by_whole_nodes(self._may_be_short, _SMALL_BATCH):
+            highest = self._highest_sums(self._containers.demand(chosen, self._resource))
+            node = int(np.argmax(highest - self._capacity))
+            if highest[node] > self._capacity[node] + _ROUNDING:
+                return Excess(node, highest.item(node), self._capacity.item(node))
+        return None
+
+    def pod_excess(self) -> Excess | None:
+        """Return a pod that wanted more than its limit, if there is one. Its demand must be constant."""
+        for container in np.flatnonzero(self._peaks > self._lowest_limits)[:1].tolist():
+            pod = self._containers.pod.item(container)
+            return Excess(pod, self._peaks.item(container), self._lowest_limits.item(container))
+        return None

@@ -1,0 +1,55 @@
+"""Give overcommit its consequences in a run with the argument `usage`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.policies.engine.node_plugins import node_plugins_of
+from k8slab.simulation.health.specs import restart_policies
+from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_pods
+from k8slab.simulation.overcommit.limits import PodLimits
+from k8slab.simulation.overcommit.memory import MemoryEnforcer
+from k8slab.simulation.runtime.engine import RunMeasurements
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.settings import RunInputs
+    from k8slab.simulation.runtime.world import World
+
+
+def build_overcommit(world: World, inputs: RunInputs) -> None:
+    """Let all readers of usage see what pods get, and enforce memory."""
+    state, memory_limits = world.state, PodLimits(world, inputs, MEMORY)
+    world.delivered = DeliveredUsage(state, world.usage, PodLimits(world, inputs, CPU), memory_limits)
+    if node_plugins_of(world.policy):
+        state.set_measurements(RunMeasurements(state, world.clock, world.kubelets, world.delivered))
+    if _may_lack_memory(world, inputs, memory_limits):
+        restarts = world.restarts or PodRestarts(state, world.sink, policy_of=partial(restart_policies, world))
+        world.memory = MemoryEnforcer(world, memory_limits, restarts)
+        world.calendar.add(world.memory)
+
+
+def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits) -> bool:
+    """Return False if no pod can be killed or evicted. Without a `MemoryEnforcer`, a run keeps its compiled loops."""
+    if world.workloads.names:  # Their pods do not exist yet.
+        return True
+    if not may_exceed_requests(world, MEMORY):
+        return False
+    rows, column = np.arange(world.state.pod_count), world.state.schema.index(MEMORY)
+    peaks = world.usage.peak(rows, column)
+    if inputs.autoscalers or inputs.controllers or inputs.namespaces or (peaks > limits.of(rows)).any():
+        return True
+    return bool((capacity_for_pods(world.state, column) < peaks.sum()).any())
+
+
+def may_exceed_requests(world: World, resource: str) -> bool:
+    """Return whether a pod so far may use more than it requested, or the requests on a node may exceed its capacity."""
+    state = world.state
+    column = state.schema.index(resource)
+    if world.policy.may_overfill or (state.requested[column] > state.allocatable[column]).any():
+        return True
+    return (resource == CPU and bool(world.usage.loads_by_owner)) or world.usage.exceeds_requests(column)

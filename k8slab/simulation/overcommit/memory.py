@@ -1,0 +1,258 @@
+"""OOM kills above a memory limit, and node-pressure evictions.
+
+The rules are those of the kubelet's eviction manager (pkg/kubelet/eviction) with a hard threshold. A node's
+allocatable memory already excludes that threshold, so the node is short once its pods use more than is allocatable.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.application.runtime.calendar import Rank
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER, Taint
+from k8slab.domain.disruption.descheduler_policy import SYSTEM_CRITICAL
+from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.resources import MEMORY
+from k8slab.simulation.disruption.evictor import ensure_evictor, pods_of_kind
+from k8slab.simulation.overcommit.delivered import capacity_for_pods
+from k8slab.simulation.overcommit.limits import PodLimits
+from k8slab.state.columns import FAILED
+from k8slab.state.tables import Column
+from k8slab.units import format_amount
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
+
+# The reasons in the table `healing`.
+OOM_KILLED: Final = "OOMKilled"
+LOW_ON_MEMORY: Final = "memory pressure"
+# The kubelet's evictionMonitoringPeriod, and its default evictionPressureTransitionPeriod.
+MONITORING_NS: Final = 10 * SECOND_NS
+TRANSITION_NS: Final = 300 * SECOND_NS
+# A container is not killed or evicted for its usage before this age, so no pod can fail endlessly at one instant.
+ALLOCATION_NS: Final = SECOND_NS
+# A Job's default backoffLimit. It also applies to the pods of traces and streams, which would otherwise never end.
+RETRIES: Final = 6
+_TAINT: Final = Taint(MEMORY_PRESSURE, "", "NoSchedule")
+_OOM_EXIT_CODE: Final = 137
+_RAISES_USAGE: Final = ("BOUND", "RESTARTED", "POD_UPDATED")
+
+
+def eviction_order(used: Floats, requests: Ints, priority: Ints) -> Ints:
+    """Rank pods as the kubelet does: those above their requests first, then by priority, then by the excess.
+
+    >>> eviction_order(np.array([1.0, 9.0, 3.0, 5.0]), np.array([2, 2, 2, 2]), np.array([0, 7, 1, 1])).tolist()
+    [3, 2, 1, 0]
+    """
+    return np.lexsort((requests - used, priority, used <= requests))
+
+
+class Pressure(NamedTuple):
+    """An interval in which a node had the taint. One that outlasts the run ends at NEVER."""
+
+    node: int
+    start_ns: int
+    end_ns: int
+
+
+class MemoryEnforcer:
+    """Kills and evicts pods for their memory usage, and taints the nodes that are short of memory.
+
+    A node is checked when a container starts on it. Only if the peaks of its pods could exceed a limit or its memory is
+    it also checked at each of their samples.
+
+    kills, evictions : their number by pod row
+    given_up         : the pods without a workload that failed after their last retry
+    unrelieved       : the nodes that remained short, because the kubelet does not evict critical pods
+    highest_overuse  : the highest ratio of usage to requests on a node that was short and had requests
+    last_retry_ns    : when a pod with a run time was last killed or evicted
+    """
+
+    name = "kubelet-memory"
+    rank: int = Rank.KUBELET
+
+    def __init__(self, world: World, limits: PodLimits, restarts: PodRestarts) -> None:
+        self._world = world
+        self._state = world.state
+        self._limits = limits
+        self._restarts = restarts
+        self._evictor, _ = ensure_evictor(world)
+        self._memory = world.state.schema.index(MEMORY)
+        self._seen = world.state.version
+        self._due_ns = Column(np.int64)
+        self._next_ns = 0
+        # By tainted node, its index in `pressures` and the time at which the taint ends.
+        self._open: dict[int, int] = {}
+        self._relief_ns: dict[int, int] = {}
+        self.pressures: list[Pressure] = []
+        self.kills: Counter[int] = Counter()
+        self.evictions: Counter[int] = Counter()
+        self.given_up: list[int] = []
+        self.unrelieved: set[int] = set()
+        self.highest_overuse = 0.0
+        self.last_retry_ns: int | None = None
+
+    def pressed_nodes(self, at_ns: int) -> Ints:
+        """Return the nodes that had the taint at a time."""
+        return np.array([item.node for item in self.pressures if item.start_ns <= at_ns < item.end_ns], dtype=np.int64)
+
+    def next_ns(self, now_ns: int) -> int | None:
+        if self._seen != self._state.version:
+            return now_ns
+        return None if self._next_ns == NEVER else self._next_ns
+
+    def run_once(self, now_ns: int) -> None:
+        self._read_journal(now_ns)
+        if self._next_ns > now_ns:
+            return
+        (nodes,) = (self._due_ns.view <= now_ns).nonzero()
+        self._due_ns.view[nodes] = NEVER
+        for node in sorted(node for node, at_ns in self._relief_ns.items() if at_ns <= now_ns):
+            self._end_pressure(node, now_ns)
+        kubelets = self._world.kubelets
+        # The control plane would not learn what a partitioned kubelet does. One that is down restarts its pods later.
+        self._due_ns.view[nodes[kubelets.partitioned(nodes)]] = now_ns + MONITORING_NS
+        nodes = nodes[self._state.node_alive[nodes] & ~kubelets.unreachable(nodes)]
+        if len(nodes):
+            self._check(nodes, now_ns)
+        self._next_ns = min([int(self._due_ns.view.min(initial=NEVER)), *self._relief_ns.values()])
+
+    def _read_journal(self, now_ns: int) -> None:
+        state = self._state
+        if added := state.node_count - len(self._due_ns.view):
+            self._due_ns.extend(added, now_ns)
+        for change in state.changes(self._seen):
+            if change.event_type in _RAISES_USAGE:
+                rows = change.pod_rows[state.pod_node[change.pod_rows] >= 0]
+                self._check_by(rows, np.maximum(self._allocated_ns(rows), now_ns))
+        self._seen = state.version
+
+    def _allocated_ns(self, rows: Ints) -> Ints:
+        return np.asarray(np.minimum(self._state.pod_runs_ns[rows], NEVER - ALLOCATION_NS) + ALLOCATION_NS)
+
+    def _check_by(self, rows: Ints, at_ns: Ints) -> None:
+        """Check the node of each of these bound pods at its time, or earlier."""
+        np.minimum.at(self._due_ns.view, self._state.pod_node[rows], at_ns)
+        self._next_ns = min(self._next_ns, int(at_ns.min(initial=NEVER)))
+
+    def _check(self, nodes: Ints, now_ns: int) -> None:
+        state, usage = self._state, self._world.usage
+        capacity = capacity_for_pods(state, self._memory)
+        rows = state.pods_on(nodes)
+        limits, peaks, node = self._limits.of(rows), usage.peak(rows, self._memory), state.pod_node[rows]
+        is_at_risk = np.bincount(node, peaks, len(capacity)) > capacity
+        is_at_risk[node[peaks > limits]] = True
+        chosen = is_at_risk[node]
+        if not chosen.any():
+            return
+        rows, limits, node = rows[chosen], limits[chosen], node[chosen]
+        allocated_ns = self._allocated_ns(rows)
+        is_young = allocated_ns > now_ns
+        self._check_by(rows[is_young], allocated_ns[is_young])
+        self._check_by(rows[~is_young], usage.next_change_ns(rows[~is_young], self._memory, now_ns))
+        used = np.where(is_young, 0.0, usage.by_resource(rows, [self._memory], now_ns)[0])
+        if (is_killed := used > limits).any():
+            self._kill(rows[is_killed], now_ns)
+            rows, used, node = rows[~is_killed], used[~is_killed], node[~is_killed]
+        for short in np.flatnonzero(np.bincount(node, used, len(capacity)) > capacity).tolist():
+            if now_ns % MONITORING_NS == 0:
+                self._relieve(short, rows[node == short], used[node == short], capacity.item(short), now_ns)
+            next_ns = now_ns - now_ns % MONITORING_NS + MONITORING_NS
+            self._due_ns.view[short] = min(self._due_ns.view[short], next_ns)
+
+    # -- Kills and evictions ---------------------------------------------------------------
+
+    def _kill(self, rows: Ints, now_ns: int) -> None:
+        self.kills.update(rows.tolist())
+        gives_up = self._count_retry(rows, now_ns)
+        self._fail(rows[gives_up], "end", OOM_KILLED, f"exit code {_OOM_EXIT_CODE}", now_ns)
+        if not gives_up.all():
+            self._restarts.exited(rows[~gives_up], OOM_KILLED, now_ns, _OOM_EXIT_CODE)
+
+    def _relieve(self, node: int, rows: Ints, used: Floats, capacity: float, now_ns: int) -> None:
+        """Taint a node, and evict its pods in order until the others fit."""
+        state = self._state
+        self._begin_pressure(node, used.sum(), capacity, now_ns)
+        requests = state.pod_request[rows, self._memory]
+        if requests.any():
+            self.highest_overuse = max(self.highest_overuse, float(used.sum() / requests.sum()))
+        order = eviction_order(used, requests, state.pod_priority[rows].astype(np.int64))
+        order = order[~self._is_critical(rows)[order]]
+        excess = used.sum() - capacity
+        if used[order].sum() < excess:
+            self.unrelieved.add(node)
+        victims = rows[order[np.cumsum(used[order]) - used[order] < excess]]
+        # A terminating pod frees its memory without being evicted again.
+        victims = victims[~is_terminating(state, victims)]
+        self.evictions.update(victims.tolist())
+        # An evicted pod has failed, which counts against the backoff limit of its Job.
+        fails = self._count_retry(victims, now_ns) | pods_of_kind(self._world, "Job", victims)
+        self._fail(victims[fails], "evict", LOW_ON_MEMORY, "", now_ns)
+        self._evictor.delete(victims[~fails], LOW_ON_MEMORY, now_ns, grace_ns=0)
+
+    def _is_critical(self, rows: Ints) -> Mask:
+        """Return bool[n]: static pods, which their node owns, and pods with a system priority."""
+        pods = self._state.pod_columns(rows)
+        specs = pods.specs.compact()
+        is_static = [spec.owner is not None and spec.owner.kind == "Node" for spec in specs.values]
+        return np.asarray(np.array([*is_static, False])[specs.codes] | (pods.priority >= SYSTEM_CRITICAL))
+
+    def _count_retry(self, rows: Ints, now_ns: int) -> Mask:
+        """Note that these pods are stopped, and return bool[n]: those that have no retry left."""
+        has_run_time = self._world.kubelets.lifetime(rows) < NEVER
+        if has_run_time.any():
+            self.last_retry_ns = now_ns
+        stops = np.array([self.kills[row] + self.evictions[row] for row in rows.tolist()], dtype=np.int64)
+        gives_up: Mask = has_run_time & (self._state.pod_owner[rows] < 0) & (stops > RETRIES)
+        self.given_up += rows[gives_up].tolist()
+        return gives_up
+
+    def _fail(self, rows: Ints, action: str, reason: str, detail: str, now_ns: int) -> None:
+        if not len(rows):
+            return
+        nodes = self._state.pod_node[rows].astype(np.int64)
+        self._state.finish(np.sort(rows), FAILED)
+        self._world.sink.emit(
+            "healing",
+            time_ns=now_ns,
+            action=action,
+            reason=reason,
+            pod_row=rows,
+            node_row=nodes,
+            success=True,
+            detail=detail,
+        )
+
+    # -- The taint ---------------------------------------------------------------------------
+
+    def _begin_pressure(self, node: int, used: float, capacity: float, now_ns: int) -> None:
+        taints = self._state.node_taints(node)
+        if _TAINT not in taints:
+            self._state.update_node(node, taints=(*taints, _TAINT))
+        self._relief_ns[node] = now_ns + TRANSITION_NS
+        if node not in self._open:
+            self._open[node] = len(self.pressures)
+            self.pressures.append(Pressure(node, now_ns, NEVER))
+            detail = f"pods used {format_amount(MEMORY, int(used))} of {format_amount(MEMORY, int(capacity))}"
+            self._emit(node, "NodeHasInsufficientMemory", detail, now_ns)
+
+    def _end_pressure(self, node: int, now_ns: int) -> None:
+        del self._relief_ns[node]
+        index = self._open.pop(node)
+        self.pressures[index] = self.pressures[index]._replace(end_ns=now_ns)
+        if self._state.node_alive[node]:
+            kept = tuple(taint for taint in self._state.node_taints(node) if taint != _TAINT)
+            self._state.update_node(node, taints=kept)
+            self._emit(node, "NodeHasSufficientMemory", "", now_ns)
+
+    def _emit(self, node: int, event: str, detail: str, now_ns: int) -> None:
+        self._world.sink.emit(
+            "events", time_ns=now_ns, controller=self.name, event=event, pod_row=-1, node_row=node, detail=detail
+        )

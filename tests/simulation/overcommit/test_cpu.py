@@ -1,0 +1,89 @@
+"""All readers of usage see the CPU that pods get."""
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab.errors import InputWarning
+from k8slab.simulation import Deployment, Drain, Health, HorizontalAutoscaler, Load, Metric, Usage, VerticalAutoscaler
+from tests.support.simulation.overcommit import nodes
+
+
+def test_cpu_is_shared_by_requests_and_capped_by_limits():
+    parts = [
+        Deployment("capped", {"cpu": "500m"}, usage=Usage(cpu=4), limits={"cpu": 1}),
+        Deployment("large", {"cpu": 2}, load=Load(3)),
+        Deployment("small", {"cpu": 1}, usage=Usage(cpu=3)),
+    ]
+    run = k8slab.Simulation(nodes(), parts, usage="workloads").run(100)
+    usage = run.pod_usage()
+    assert usage["cpu_demand_milli"].tolist() == [2000, 3000, 3000]
+    assert usage["cpu_used_milli"].tolist() == pytest.approx([4000 / 7, 16000 / 7, 8000 / 7])
+    assert run.node_usage()["cpu_used_percent"].item() == pytest.approx(100)
+    assert run.metrics["cpu_throttled_percent"][0] == pytest.approx(50)
+    assert "used 100.0\u00a0%. Throttling withheld 50.0\u00a0%" in run.answer()
+    alone = k8slab.Simulation(nodes(), parts[0], usage="workloads").run(100)
+    assert alone.metrics["cpu_used_mean"][0] == alone.node_usage()["cpu_used_percent"].item() == pytest.approx(25)
+
+
+def test_run_without_usage_notes_the_excess_and_keeps_it():
+    run = k8slab.Simulation(nodes(), Deployment("web", {"cpu": 1}, load=Load(6))).run(100)
+    assert run.node_usage()["cpu_used_percent"].item() == pytest.approx(150)
+    assert "6 cores of 4 on n0, but none was throttled" in str(*run.notices)
+
+
+def test_peaks_at_different_times_are_no_excess():
+    parts = [
+        Deployment(name, {"cpu": 1}, load=Load(1.9, swing=1, peak=peak)) for name, peak in (("a", 0), ("b", "12h"))
+    ]
+    assert not k8slab.Simulation(nodes(), parts).run("1d").notices
+    assert k8slab.Simulation(nodes(), parts, usage="workloads").run("1d").metrics["cpu_throttled_percent"][0] == 0
+
+
+def test_utilization_leaves_out_a_throttled_node_while_it_is_cordoned():
+    agent = k8slab.simulation.DaemonSet("agent", {"cpu": 1}, usage=Usage(cpu=3), limits={"cpu": 2})
+    health = Health(drains=[Drain(at=25, node="n0", uncordon=30)])
+    run = k8slab.Simulation(nodes(2), agent, usage="workloads", health=health).run(100)
+    assert run.frames.utilization["cpu_used_percent"].tolist() == pytest.approx([50] * len(run.frames.utilization))
+
+
+@pytest.mark.parametrize(("usage", "replicas"), [(None, 4), ("workloads", 1)])
+def test_limit_hides_the_load_from_the_horizontal_autoscaler(usage, replicas):
+    web = Deployment("web", {"cpu": "500m"}, load=Load(2), limits={"cpu": "500m"})
+    scaler = HorizontalAutoscaler("web", max_replicas=8, metrics=[Metric(utilization=100)])
+    run = k8slab.Simulation(nodes(), web, usage=usage, autoscalers=[scaler]).run("10m")
+    assert run.frames.autoscaling["replicas"].iloc[-1] == replicas
+
+
+def test_vertical_autoscaler_sees_no_more_than_the_node_has():
+    web = Deployment("web", {"cpu": 1}, replicas=2, usage=Usage(cpu=10))
+    first = {}
+    for usage in (None, "workloads"):
+        run = k8slab.Simulation(nodes(), web, usage=usage, autoscalers=[VerticalAutoscaler("web")]).run("1h")
+        first[usage] = run.frames.right_sizing["cpu_milli"].iloc[0]
+    assert 2000 < first["workloads"] < 2600 < 10_000 < first[None]
+
+
+def test_plugin_sees_what_pods_get():
+    @k8slab.node_score
+    def busiest(node, pod):
+        return node.usage_cpu_milli / 100
+
+    pods = {
+        "pod": ["a", "b", "c"],
+        "cpu": [1, 3.5, 0.1],
+        "memory": "1Gi",
+        "arrival_s": [0, 1, 2],
+        "cpu_limit": [1, 4, 1],
+    }
+    usage = pd.DataFrame({"pod": ["a", "b", "c"], "cpu": [3, 2, 0.1]})
+    policy = k8slab.policy("first-fit").with_score(busiest)
+    run = k8slab.Simulation(nodes(2), k8slab.Workload.from_frame(pods), usage=usage, policy=policy).run(10)
+    node_of = run.frames.pods.set_index("pod")["node"]
+    assert node_of["c"] == node_of["b"] != node_of["a"]
+
+
+def test_run_says_that_throttled_jobs_keep_their_run_time():
+    pods = k8slab.Workload.from_frame({"pod": ["a"], "cpu": 1, "memory": "1Gi", "duration_s": 10})
+    with pytest.warns(InputWarning, match="each job kept its run time"):
+        k8slab.Simulation(nodes(), pods, usage=Usage(cpu=5)).run(20)
