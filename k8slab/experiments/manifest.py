@@ -6,6 +6,7 @@ import json
 import platform
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import cache
 from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -65,8 +66,13 @@ _NOT_SETTINGS: Final = ("kind", "format", "versions", "notices", "result")
 def versions() -> dict[str, str]:
     """Return the versions of Python and of the packages that can affect a result."""
     # k8slab may run from a source tree without package metadata, so use __version__.
-    packages = {name: metadata.version(name) for name in _PACKAGES}
+    packages = {name: _installed_version(name) for name in _PACKAGES}
     return {"k8slab": __version__, "python": platform.python_version(), **packages}
+
+
+@cache
+def _installed_version(package: str) -> str:
+    return metadata.version(package)
 
 
 def inputs(cluster: Cluster, workload: Workload) -> dict[str, Any]:

@@ -58,7 +58,7 @@ def _misplaced(finding: Finding, outcomes: Iterable[Outcome]) -> Iterator[Harm]:
 class SimulatedCluster:
     """The dump at rest, in one of the orders that Kubernetes leaves to chance.
 
-    order    : as in `run_to_steady_state`
+    order    : as in `start_run`
     shuffles : whether a node's pods leave one at a time in a random order. kubectl sends their evictions at once, so
                any replacement can be the first to reach the scheduler, whatever its priority
     """

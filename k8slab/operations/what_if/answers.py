@@ -322,6 +322,8 @@ class ChangeAnswer(Answer):
     @property
     def stuck(self) -> pd.DataFrame:
         """The rows of `rollouts` that the change leaves stuck."""
+        if self.rollouts.empty:
+            return self.rollouts.copy()
         return self.rollouts[(self.rollouts["rollout"] == STUCK) & self.rollouts["is_new"]]
 
     @property

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
@@ -32,6 +33,7 @@ from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
 from k8slab.operations.what_if.checks.blocking_budgets import undrainable_workloads
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
 from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, findings_of, lacking_volumes
+from k8slab.operations.what_if.forks import Forks
 from k8slab.operations.what_if.headroom import add_replicas, find_workload
 from k8slab.operations.what_if.kueue import Decision, admit_applied, decisions_table
 from k8slab.operations.what_if.losses import LossAnswer, loss_answer
@@ -52,7 +54,7 @@ from k8slab.operations.what_if.outcomes import (
 )
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.rollouts import Rerun, rollout_table, waits_for_pending_pod
-from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state
+from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state, start_run
 from k8slab.operations.what_if.tables import node_table, workload_table
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
@@ -141,25 +143,41 @@ class Baseline:
         self, change: Change, dump: Dump, adoption: Adoption, order: int = 0, *, skip_blocked: bool = False
     ) -> SteadyState:
         """Simulate a dump that has the edits of a change, with the drains and outages of that change."""
+        with self.settled(change, dump, adoption, Forks(), order, skip_blocked=skip_blocked) as steady:
+            return steady
+
+    @contextmanager
+    def settled(
+        self, change: Change, dump: Dump, adoption: Adoption, forks: Forks, order: int, *, skip_blocked: bool = False
+    ) -> Iterator[SteadyState]:
+        """Like `settle`, but on a run of `forks`, which takes it back after the block."""
         nodes = select_nodes(change.drain, self.dump, dump)
         drains = [[node] for node in nodes] if change.one_by_one or not nodes else [nodes]
+        lost = change.lost_nodes(self.dump, dump)
         unattached = {driver.name for driver in dump.of("CSIDriver") if driver.spec.get("attachRequired") is False}
         label = "simulating the cluster as it is" if change.is_empty else "simulating the change"
-        with progress_bar(label, 2 + len(drains), show=self.progress, announce=False) as bar:
-            return run_to_steady_state(
-                adoption,
-                self.policy,
-                self.seed,
-                bar,
-                drains=() if change.is_empty else drains,
-                lost=change.lost_nodes(self.dump, dump),
-                uncordon=change.uncordon,
-                order=order,
-                unattached_drivers=unattached,
-                skip_blocked=skip_blocked,
-                lost_zones=change.lose_zone,
-                at_once=bool(_autoscaler_name(adoption)) and change.apply is None and not change.restart,
-            )
+        with ExitStack() as stack:
+            with progress_bar(label, 2 + len(drains), show=self.progress, announce=False) as bar:
+                build = partial(
+                    start_run,
+                    adoption,
+                    self.policy,
+                    self.seed,
+                    bar,
+                    order=order,
+                    unattached_drivers=unattached,
+                    at_once=bool(_autoscaler_name(adoption)) and change.apply is None and not change.restart,
+                )
+                steady = run_to_steady_state(
+                    stack.enter_context(forks.lend(order, build)),
+                    bar,
+                    drains=() if change.is_empty else drains,
+                    lost=lost,
+                    uncordon=change.uncordon,
+                    skip_blocked=skip_blocked,
+                    lost_zones=change.lose_zone,
+                )
+            yield steady
 
     def inputs(self) -> dict[str, Any]:
         """Return the `inputs` of an answer."""
@@ -176,9 +194,19 @@ class Baseline:
 
 
 class Evaluation:
-    """One change to a baseline. Creating it edits a copy of the objects, and warns about what that skips."""
+    """One change to a baseline. Creating it edits a copy of the objects, and warns about what that skips.
 
-    def __init__(self, baseline: Baseline, change: Change, fail_on: tuple[str, ...] = DEFAULT_FAILURES) -> None:
+    forks : the runs of the baseline's adoption, from earlier questions
+    """
+
+    def __init__(
+        self,
+        baseline: Baseline,
+        change: Change,
+        fail_on: tuple[str, ...] = DEFAULT_FAILURES,
+        forks: Forks | None = None,
+    ) -> None:
+        self._forks = forks or Forks()
         self._fail_on = fail_on
         self._catalogue = (
             None if change.catalogue is None else as_catalogue(change.catalogue, "catalogue", baseline.dump)
@@ -199,6 +227,7 @@ class Evaluation:
             self._decisions = admit_applied(baseline.dump, self._dump)
             self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
             self._adoption = self._adopt(self._dump)
+            self._forks = Forks()
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
             if manifests is not None and change.accept:
                 self._acceptance = self._accept(manifests)
@@ -299,12 +328,12 @@ class Evaluation:
         return replace(acceptance, caused=self._dump.report.since(without.report), workloads=frozenset(names))
 
     def _answer_in_order(self, order: int) -> ChangeAnswer:
-        after = self._baseline.settle(self._change, self._dump, self._adoption, order)
-        answer = self._compare(after, order, partial(self._settle_again, order))
-        if name := _autoscaler_name(self._adoption):
-            answer = self._with_autoscaling(answer, name, after)
-        if after.descheduler is not None:
-            answer = self._with_evictions(answer, after, order)
+        with self._baseline.settled(self._change, self._dump, self._adoption, self._forks, order) as after:
+            answer = self._compare(after, order, partial(self._settle_again, order))
+            if name := _autoscaler_name(self._adoption):
+                answer = self._with_autoscaling(answer, name, after)
+            if after.descheduler is not None:
+                answer = self._with_evictions(answer, after, order)
         return replace(answer, find_remedies=partial(self._find_remedies, order, answer))
 
     def _compare(self, after: SteadyState, order: int, rerun: Rerun | None) -> ChangeAnswer:
@@ -508,6 +537,8 @@ class Evaluation:
 
     def _rejected_manifests(self) -> list[Outcome]:
         """Return the Pod manifests that admission rejects before the simulation starts."""
+        if self._dump is self._baseline.dump:
+            return []
         admission = Admission(self._dump)
         rejected = []
         for pod in self._dump.of("Pod"):

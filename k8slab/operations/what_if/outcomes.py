@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -21,7 +21,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
 from k8slab.operations.what_if.reasons import Cause, Reason, released_reason
 from k8slab.operations.what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
-from k8slab.simulation.disruption.evictor import ensure_evictor
+from k8slab.operations.what_if.untouched import untouched_rows
 
 # The values of the column "outcome". They are plain strings, because frames and JSON hold them.
 MOVED: Final = "moved"
@@ -64,12 +64,16 @@ class Pod(NamedTuple):
     is_batch: bool
 
 
-def pods_of(steady: SteadyState) -> dict[str, Pod]:
-    """Return the pods by name, without terminating pods whose controller does not wait for them."""
+def pods_of(steady: SteadyState, rows: Ints | None = None) -> dict[str, Pod]:
+    """Return the pods by name, without terminating pods whose controller does not wait for them.
+
+    rows : the existing pods to look at; by default all
+    """
     state = steady.world.state
     workloads = steady.world.workloads
-    rows = np.flatnonzero(state.pod_alive)
-    specs = state.pod_columns(rows).specs
+    if rows is None:
+        rows = np.flatnonzero(state.pod_alive)
+    specs = state.pod_specs(rows)
     node_bound = is_node_bound(specs)
     statuses = _statuses(steady, rows, node_bound)
     nodes = state.pod_node[rows].tolist()
@@ -102,9 +106,7 @@ def _statuses(steady: SteadyState, rows: Ints, node_bound: Mask) -> list[str]:
     """Return the status of each pod. A later assignment takes precedence."""
     world = steady.world
     status = np.full(len(rows), RUNNING, dtype=object)
-    # kubectl waits only for the pods that were on a node when its drain began.
-    evictor, _ = ensure_evictor(world)
-    status[np.isin(rows, [row for drain in evictor.drains for row in drain.remaining])] = BLOCKED
+    status[np.isin(rows, steady.blocked_rows)] = BLOCKED
     status[world.kubelets.down(world.state.pod_node[rows]) & ~node_bound] = UNREACHABLE
     status[steady.is_pending(rows)] = PENDING
     status[is_terminating(world.state, rows)] = TERMINATING
@@ -143,14 +145,18 @@ class Comparison:
     """The differences between a cluster without a change (`before`) and with it (`after`).
 
     loss : the cause that is given for the pods of lost nodes
+    pods_before, pods_after : the pods by name, apart from the `untouched_rows`
     """
 
     def __init__(self, before: SteadyState, after: SteadyState, loss: Cause = Cause.ZONE_LOST) -> None:
         self._loss = loss
         self._before = before
         self._after = after
-        self.pods_before = _with_new_workloads(pods_of(before), after)
-        self.pods_after = pods_of(after)
+        self._untouched = untouched_rows(before, after)
+        self.pods_before = pods_of(before, _other_rows(before, self._untouched))
+        if not len(self._untouched):  # Otherwise, each pod of the dump has the same workload in both runs.
+            self.pods_before = _with_new_workloads(self.pods_before, after)
+        self.pods_after = pods_of(after, _other_rows(after, self._untouched))
         pending = [pod.row for pod in self.pods_after.values() if pod.status == PENDING]
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
         self._preempted = _removed_pods(after, "preempt")
@@ -159,7 +165,7 @@ class Comparison:
         # The replacement of each descheduled pod.
         self._descheduled = dict(zip(moves["pod"], moves["replacement"].fillna(""), strict=True))
         bound = before.world.cluster.bound
-        self._bound_in_dump = set(() if bound is None else bound.names)
+        self._bound_in_dump = {name for name in self.pods_before if bound is not None and bound.names.row(name) >= 0}
         self._drained = _node_names(after, after.drained)
         self._lost = _node_names(after, after.lost)
         self._tainted = _node_names(after, evicting_nodes(after.world))
@@ -182,6 +188,14 @@ class Comparison:
         names = {item.replacement or item.pod for item in outcomes if item.to_node or item.outcome == PENDING}
         names |= self.pods_after.keys() - self.pods_before.keys()
         return [pod for pod in self.pods_after.values() if pod.name in names]
+
+    def untouched_pods(self, workloads: Iterable[str]) -> list[Pod]:
+        """Return the pods of some workloads that are in neither `pods_before` nor `pods_after`. All of them run."""
+        world = self._after.world
+        names = set(workloads)
+        owners = [owner for owner, name in enumerate(world.workloads.names) if name in names]
+        rows = self._untouched[np.isin(world.state.pod_owner[self._untouched], owners)]
+        return list(pods_of(self._after, rows).values())
 
     def _without_daemons_of_autoscaled_nodes(self, pods: dict[str, Pod]) -> dict[str, Pod]:
         """Leave out the DaemonSet pods that come and go with the nodes of an autoscaler."""
@@ -255,7 +269,9 @@ class Comparison:
 
     def _without_replacement(self, departed: dict[str, list[Pod]]) -> Iterator[Outcome]:
         """Yield the pods that are gone, and the replicas that a controller cannot create."""
-        missing = _missing_replicas(self._after, self.pods_after) - _missing_replicas(self._before, self.pods_before)
+        missing = _missing_replicas(self._after, self.pods_after, self._untouched)
+        if missing:
+            missing -= _missing_replicas(self._before, self.pods_before, self._untouched)
         for workload in dict.fromkeys([*departed, *missing]):
             pods = departed.get(workload, [])
             count = missing[workload]
@@ -305,6 +321,13 @@ class Comparison:
             quota = None if gate is None else gate.exceeded_quotas.get(row)
             reason = Reason(text, (Cause.ADMISSION_REFUSED,), quota=quota)
             yield Outcome(world.state.pod_name(row), "", NOT_CREATED, reason=reason)
+
+
+def _other_rows(steady: SteadyState, rows: Ints) -> Ints:
+    """Return the rows of the existing pods that are not among `rows`."""
+    is_other = steady.world.state.pod_alive.copy()
+    is_other[rows] = False
+    return np.flatnonzero(is_other)
 
 
 def _removed_pods(steady: SteadyState, action: str) -> set[str]:
@@ -359,16 +382,22 @@ def _match_replacements(
     return predecessors, by_workload
 
 
-def _missing_replicas(steady: SteadyState, pods: dict[str, Pod]) -> Counter[str]:
+def _missing_replicas(steady: SteadyState, pods: dict[str, Pod], untouched: Ints) -> Counter[str]:
     """Count the pods that each workload should have but has not created. A rejected DaemonSet counts once."""
     workloads = steady.world.workloads
     existing = Counter(pod.workload for pod in pods.values())
+    owners = steady.world.state.pod_owner[untouched]
+    untouched_counts = np.bincount(owners[owners >= 0], minlength=len(workloads.names)).tolist()
     missing: Counter[str] = Counter()
     for owner, name in enumerate(workloads.names):
-        if workloads.spec(owner).kind == "DaemonSet":
-            missing[name] = 1 if workloads.rejection(owner) else 0
+        kind = workloads.spec(owner).kind
+        if kind == "DaemonSet":
+            count = 1 if workloads.rejection(owner) else 0
         else:
-            # A Job that has lost an index goes on with the next one, but it cannot succeed any more.
-            at_least = 1 if workloads.jobs.failure(owner) else 0
-            missing[name] = max(workloads.replicas(owner) - existing[name], at_least)
-    return +missing
+            count = workloads.replicas(owner) - untouched_counts[owner] - existing.get(name, 0)
+        # A Job that has lost an index goes on with the next one, but it cannot succeed any more.
+        if kind == "Job" and workloads.jobs.failure(owner):
+            count = max(count, 1)
+        if count > 0:
+            missing[name] = count
+    return missing

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Any
 
 from k8slab.datasets.kubernetes.dump import Dump
@@ -22,6 +23,7 @@ from k8slab.operations.what_if.change import Change, Names, as_names
 from k8slab.operations.what_if.checks.platforms import findings_of_removals
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
 from k8slab.operations.what_if.findings.table import failing_kinds
+from k8slab.operations.what_if.forks import Forks
 from k8slab.operations.what_if.losses import LossAnswer
 from k8slab.operations.what_if.removals import unevaluated_moves
 from k8slab.operations.what_if.steady_state import SteadyState
@@ -351,10 +353,10 @@ class ClusterWhatIf(PlanQuestions):
         kinds = failing_kinds(fail_on)
         if change.is_empty:
             raise InputError("no change is given; expected nodes to change, a zone to lose, manifests or a restart")
-        return Evaluation(self._baseline(), change, kinds).change_answer()
+        return Evaluation(self._baseline(), change, kinds, self._forks).change_answer()
 
     def lose_any(self, unit: str, *, fail_on: Names = "default", **changes: Any) -> LossAnswer:
-        """Lose each node or each zone in turn. This takes one simulation of the cluster for each.
+        """Lose each node or each zone in turn. The simulations share their start.
 
         Parameters
         ----------
@@ -381,7 +383,7 @@ class ClusterWhatIf(PlanQuestions):
         change = Change(**changes)
         if change.lose_zone or change.lose_node:
             raise InputError("lose_any cannot be combined with the loss of a given node or zone")
-        return Evaluation(self._baseline(), change, kinds).loss_answer(unit)
+        return Evaluation(self._baseline(), change, kinds, self._forks).loss_answer(unit)
 
     def more_replicas(self, workload: str, *, fail_on: Names = "default", **changes: Any) -> ReplicasAnswer:
         """Count how many more replicas of a workload the scheduler places without preemption and quotas admit.
@@ -438,6 +440,10 @@ class ClusterWhatIf(PlanQuestions):
 
     def __repr__(self) -> str:
         return f"<ClusterWhatIf {self._policy.name}: {self.cluster!r}>"
+
+    @cached_property
+    def _forks(self) -> Forks:
+        return Forks()
 
     def _baseline(self) -> Baseline:
         return Baseline(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -63,6 +64,8 @@ def rollout_table(before: SteadyState, after: SteadyState, rerun: Rerun | None) 
 
 def waits_for_pending_pod(steady: SteadyState, table: pd.DataFrame) -> bool:
     """Return whether a Pending pod holds up one of the rollouts of `rollout_table`."""
+    if table.empty:
+        return False
     workloads = steady.world.workloads
     owners = map(workloads.owner, table.loc[table["rollout"] == STUCK, "workload"])
     return any(Cause.PENDING in _obstacle(steady, owner, workloads.active(owner)).causes for owner in owners)
@@ -70,6 +73,16 @@ def waits_for_pending_pod(steady: SteadyState, table: pd.DataFrame) -> bool:
 
 def as_table(rows: Sequence[RolloutRow] = ()) -> pd.DataFrame:
     """Return rows as a frame."""
+    return _typed_table(rows) if rows else _empty_table().copy()
+
+
+@cache
+def _empty_table() -> pd.DataFrame:
+    """Most changes have no rollout, and converting the columns takes as long as simulating a small change."""
+    return _typed_table(())
+
+
+def _typed_table(rows: Sequence[RolloutRow]) -> pd.DataFrame:
     types = {"is_new": np.bool_, **dict.fromkeys(("running_old", "pending_old", "min_ready"), np.int64)}
     return pd.DataFrame(rows, columns=RolloutRow._fields, dtype=object).astype(types)
 

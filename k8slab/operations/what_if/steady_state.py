@@ -88,6 +88,12 @@ class SteadyState:
         return np.asarray((self.world.state.pod_node[rows] < 0) | np.isin(rows, list(self.unattached)))
 
     @property
+    def blocked_rows(self) -> list[int]:
+        """The pods that kubectl waits for, which are only those that were on a node when its drain began."""
+        evictor, _ = ensure_evictor(self.world)
+        return [row for drain in evictor.drains for row in drain.remaining]
+
+    @property
     def settled_s(self) -> float:
         """An upper bound on the time from the start of the drains and outages to the last binding."""
         state = self.world.state
@@ -182,42 +188,46 @@ def _label(pods: PodColumns, key: str, index: int) -> str:
     return (pods.labels[key][index] or "") if key in pods.labels else ""
 
 
-def run_to_steady_state(
+@dataclass(frozen=True)
+class Start:
+    """A run just before its drains and outages, which is the same for all of them.
+
+    begin_ns : when outages begin
+    quiet_ns : for how long nothing must change until the run has come to rest
+    """
+
+    world: World
+    attachments: Attachments
+    descheduler: DeschedulerLoop | None
+    begin_ns: int
+    quiet_ns: int
+    has_node_autoscaler: bool
+
+
+def start_run(
     adoption: Adoption,
     policy: Policy,
     seed: int,
     bar: ProgressBar,
-    drains: Sequence[Sequence[str]] = (),
-    lost: Sequence[str] = (),
     *,
-    uncordon: bool = False,
     order: int = 0,
     unattached_drivers: Collection[str] = (),
-    skip_blocked: bool = False,
-    lost_zones: Collection[str] = (),
     at_once: bool = False,
-) -> SteadyState:
-    """Run with the autoscalers of the adoption until no pod or node has changed for a while.
+) -> Start:
+    """Build a run with the autoscalers of the adoption, and advance it as far as no drain or outage can matter.
 
-    bar : advances after the setup, after the dump has settled, and after each drain
-    drains : the nodes of each `kubectl drain` command; a command starts only if the previous one has finished
-    uncordon : whether the nodes are uncordoned after their drain
     order : selects one of the orders that Kubernetes leaves to chance: of tied nodes, of the workloads' controllers,
         and of waiting and new pods
     unattached_drivers : the CSI drivers whose volumes need no attachment
-    skip_blocked : whether a drain that does not finish is given up, so that the next one starts
-    lost_zones : the zones in which an autoscaler cannot launch nodes
     at_once : whether drains and outages begin before an autoscaler can change the cluster of the dump
     """
     reverses_workloads = order % 2 == 1
     pending_pods_go_first = order % 4 < 2
     begin_ns = _POLL_NS if at_once else _START_NS
     node_autoscalers = [item for item in adoption.autoscalers if not isinstance(item, Descheduler)]
-    outages = [{"node": node, "at": begin_ns // SECOND_NS, "duration": FOREVER} for node in lost]
     simulation = Simulation(
         adoption.cluster,
         adoption.parts[::-1] if reverses_workloads else adoption.parts,
-        faults=[ListedFailures(events=outages)] if outages else [],
         # Tainting one node at a time would retry all pending pods once per node, on the way to the same state.
         health=Health(node_eviction_rate=math.inf),
         policy=policy,
@@ -228,29 +238,58 @@ def run_to_steady_state(
     )
     world = assemble(simulation, _END_NS, continues_dump=True, delays=False)
     evictor, _ = ensure_evictor(world)
-    if world.parts.cloud is not None:
-        world.parts.cloud.lose_zones(lost_zones)
     attachments = Attachments(world, unattached_drivers)
     world.calendar.add(attachments)
     if pending_pods_go_first:  # A pod that has been Pending for long is not in backoff, so it precedes new pods.
         world.scheduler.set_backoff(Backoff(max_ns=0))
-    lost_rows = np.array([world.state.node_row(node) for node in lost], dtype=np.int64)
-    workloads = world.workloads
     # New containers start instantly, so those that a rollout replaces stop promptly too.
-    workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
+    world.workloads.terminate = partial(evictor.delete, grace_ns=MIN_STEP_NS)
     quiet_ns = (_AUTOSCALER_QUIET_NS if node_autoscalers else _QUIET_NS) + _longest_min_ready_ns(world)
     descheduler = next((item.build(world) for item in adoption.autoscalers if isinstance(item, Descheduler)), None)
     if descheduler is not None:
         descheduler.run_cycle(0)
+    if not node_autoscalers:  # An autoscaler cannot launch nodes in a lost zone from the start.
+        world.calendar.run_until(begin_ns - 1, lambda _: bar.tick())
+    return Start(world, attachments, descheduler, begin_ns, quiet_ns, bool(node_autoscalers))
+
+
+def run_to_steady_state(
+    start: Start,
+    bar: ProgressBar,
+    drains: Sequence[Sequence[str]] = (),
+    lost: Sequence[str] = (),
+    *,
+    uncordon: bool = False,
+    skip_blocked: bool = False,
+    lost_zones: Collection[str] = (),
+) -> SteadyState:
+    """Continue a run until no pod or node has changed for a while.
+
+    bar : advances after the setup, after the dump has settled, and after each drain
+    drains : the nodes of each `kubectl drain` command; a command starts only if the previous one has finished
+    uncordon : whether the nodes are uncordoned after their drain
+    skip_blocked : whether a drain that does not finish is given up, so that the next one starts
+    lost_zones : the zones in which an autoscaler cannot launch nodes
+    """
+    world = start.world
+    evictor, _ = ensure_evictor(world)
+    if world.parts.cloud is not None:
+        world.parts.cloud.lose_zones(lost_zones)
+    lost_rows = np.array([world.state.node_row(node) for node in lost], dtype=np.int64)
+    if lost:
+        assert world.parts.lives is not None
+        assert world.parts.node_faults is not None
+        outages = [{"node": node, "at": start.begin_ns // SECOND_NS, "duration": FOREVER} for node in lost]
+        world.parts.lives.inject(ListedFailures(events=outages), world.parts.node_faults)
     bar.advance()
-    world.calendar.run_until(begin_ns, lambda _: bar.tick())
+    world.calendar.run_until(start.begin_ns, lambda _: bar.tick())
     bar.advance()
-    if drains and not (lost or node_autoscalers):
-        _run_until_quiet(world, bar, quiet_ns)
+    if drains and not (lost or start.has_node_autoscaler):
+        _run_until_quiet(world, bar, start.quiet_ns)
     start_ns = world.clock.now()
     series = _drain_in_turn(world, evictor, drains, bar, uncordon=uncordon, skip_blocked=skip_blocked)
     evicting = np.union1d(lost_rows, evicting_nodes(world))
-    settled = _run_until_quiet(world, bar, quiet_ns + _longest_toleration_ns(world, evicting))
+    settled = _run_until_quiet(world, bar, start.quiet_ns + _longest_toleration_ns(world, evicting))
     return SteadyState(
         world=world,
         drained=np.array(series.drained, dtype=np.int64),
@@ -258,8 +297,8 @@ def run_to_steady_state(
         start_ns=start_ns,
         stopped_at=series.stopped_at,
         settled=settled,
-        unattached=attachments.waiting,
-        descheduler=descheduler,
+        unattached=start.attachments.waiting,
+        descheduler=start.descheduler,
         blockers=series.blockers,
     )
 

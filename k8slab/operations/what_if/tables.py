@@ -14,6 +14,7 @@ from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.what_if.findings.readiness import Readiness
 from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod
+from k8slab.operations.what_if.rollouts import RolloutRow
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.state.columns import READY
 
@@ -41,15 +42,18 @@ def workload_table(
     outcomes: list[Outcome], comparison: Comparison, before: SteadyState, after: SteadyState, rollouts: pd.DataFrame
 ) -> pd.DataFrame:
     """Return the running and ready pods and the rollout of each affected workload, with the largest loss first."""
-    running_before = _running_pods(comparison.pods_before)
-    running_after = _running_pods(comparison.pods_after)
     names = {*rollouts["workload"], *(item.workload for item in outcomes)} - {""}
-    old = Readiness(before, comparison.pods_before.values(), names)
-    new = Readiness(after, comparison.pods_after.values(), names)
+    untouched = comparison.untouched_pods(names)
+    pods_before = [*untouched, *comparison.pods_before.values()]
+    pods_after = [*untouched, *comparison.pods_after.values()]
+    running_before = _running_pods(pods_before)
+    running_after = _running_pods(pods_after)
+    old = Readiness(before, pods_before, names)
+    new = Readiness(after, pods_after, names)
     # Jobs serve no requests, and a workload without pods has been scaled to zero on purpose.
-    services = {pod.workload for pod in comparison.pods_after.values()}
+    services = {pod.workload for pod in pods_after}
     services |= {item.workload for item in outcomes if item.outcome in FAILURES}
-    services -= {pod.workload for pod in comparison.pods_before.values() if pod.is_batch}
+    services -= {pod.workload for pod in pods_before if pod.is_batch}
     rows = {}
     for name in names:
         is_interrupted = new.outages[name] > old.outages[name] or not new.final[name]
@@ -62,17 +66,22 @@ def workload_table(
             ready_after=new.final[name],
             outage=name in services and old.final[name] > 0 and is_interrupted,
         )
-    for name, ending, running_old in rollouts[["workload", "rollout", "running_old"]].to_numpy().tolist():
-        rows[name] = rows[name]._replace(rollout=ending, running_old=running_old)
+    for item in map(RolloutRow._make, rollouts.to_numpy().tolist()):
+        rows[item.workload] = rows[item.workload]._replace(rollout=item.rollout, running_old=item.running_old)
     ordered = sorted(rows.values(), key=lambda row: (row.remaining_share, row.workload))
-    counts = ("running_before", "running_after", "running_old", "ready_before", "min_ready", "ready_after")
-    types = {**dict.fromkeys(counts, np.int64), "outage": np.bool_}
-    return pd.DataFrame(ordered, columns=list(WorkloadRow._fields), dtype=object).astype(types)
+    columns: dict[str, Any] = {}
+    for name in WorkloadRow._fields:
+        values = [getattr(row, name) for row in ordered]
+        if name in ("workload", "rollout"):
+            columns[name] = pd.Series(values, dtype=object)
+        else:
+            columns[name] = np.array(values, dtype=np.bool_ if name == "outage" else np.int64)
+    return pd.DataFrame(columns)
 
 
-def _running_pods(pods: dict[str, Pod]) -> Counter[str]:
+def _running_pods(pods: list[Pod]) -> Counter[str]:
     """Count the pods of each workload that run. A pod that blocks a drain still does."""
-    return Counter(pod.workload for pod in pods.values() if pod.status in (RUNNING, BLOCKED))
+    return Counter(pod.workload for pod in pods if pod.status in (RUNNING, BLOCKED))
 
 
 def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:

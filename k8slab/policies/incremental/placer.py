@@ -171,14 +171,22 @@ class Placer:
         return decisions.node_rows[-len(rows) :] if len(rows) else np.zeros(0, dtype=np.int64)
 
     def _place_on_state(self, nodes: NodeColumns, pods: PodColumns) -> Decisions:
-        if self._scans is None:
-            self._scans = ScanCache(self._policy, self._state, self._seed, self._ties, numpy_decisions=1)
-        decisions = self._scans.place(nodes, pods, self._search_start)
+        scans = self._scan_cache()
+        decisions = scans.place(nodes, pods, self._search_start)
         if decisions is not None:
             return decisions
         decisions = place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
-        declined = self._scans.reason if decisions.path == "stepwise" else ""
+        declined = scans.reason if decisions.path == "stepwise" else ""
         return replace(decisions, path_reason=declined or decisions.path_reason)
+
+    def _scan_cache(self) -> ScanCache:
+        if self._scans is None:
+            self._scans = ScanCache(self._policy, self._state, self._seed, self._ties, numpy_decisions=1)
+        return self._scans
+
+    def _build_tables(self) -> bool:
+        """Build the tables of the compiled scan before the first batch. Return False if it would not use them."""
+        return self._scan_cache().build_tables(self._nodes())
 
     def _place_after_assumed(self, nodes: NodeColumns, rows: Ints) -> Decisions:
         """Place the pods on a new snapshot that includes the assumed pods."""

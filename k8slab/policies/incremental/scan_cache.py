@@ -114,6 +114,15 @@ class ScanCache:
             return decisions
         return None
 
+    def build_tables(self, nodes: NodeColumns) -> bool:
+        """Build the resident tables, and use them from the next call on. Return False if they do not apply."""
+        if self._tables is None or not len(nodes) or len(self._state.pod_node) <= SHORT_RUN:
+            return False
+        with self._tables.current(nodes) as tables:
+            if tables is not None:
+                self._numpy_decisions = 0
+            return tables is not None
+
     def _decide_on_tables(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
         if self._tables is None or self._calls <= self._numpy_decisions:
             return None

@@ -37,6 +37,7 @@ _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, 
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
 _ASSIGNED: Final = "Kueue assigns a node to each pod, so a score index would not save time."
+_SHORT_RUNS: Final = "The run is one of many short ones that share the tables of the compiled scan."
 _RESTRICTED: Final = "The pods must share a topology domain, and are evaluated on a snapshot of it."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
@@ -106,7 +107,7 @@ class PlacementService:
         self._numpy_decisions = numpy_decisions
         self._placers: dict[Policy, IndexedPlacer] = {}
         self._scans: dict[Policy, ScanCache] = {}
-        self._has_assigned_nodes = False
+        self._index_obstacle = ""
         self._general: Placer | None = None
         self._restricted: RestrictedPlacer | None = None
         self._last: IndexedPlacer | Placer | None = None
@@ -114,7 +115,14 @@ class PlacementService:
 
     def expect_assigned_nodes(self) -> None:
         """Do without the score index, because most pods will select one node, and each such class would rebuild it."""
-        self._has_assigned_nodes = True
+        self._index_obstacle = _ASSIGNED
+
+    def _prepare_short_runs(self) -> None:
+        """Build the tables of the scan now, and do without the score index, whose classes each run would add anew."""
+        general = self._general or Placer(self._policy, self._required_state, seed=self._seed)
+        if general._build_tables():
+            self._general = general
+            self._index_obstacle = _SHORT_RUNS
 
     @property
     def paths(self) -> tuple[PathUse, ...]:
@@ -280,8 +288,8 @@ class PlacementService:
 
     def _cannot_index(self, policy: Policy) -> str:
         """Return the reason why a policy cannot have an `IndexedPlacer`, or ""."""
-        if self._has_assigned_nodes:
-            return _ASSIGNED
+        if self._index_obstacle:
+            return self._index_obstacle
         if policy in self._placers:
             return ""
         if len(policy.profiles) > 1:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -47,7 +48,7 @@ from k8slab.simulation.runtime.placement import placer_for_run
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrival_controller import ArrivalController
 from k8slab.simulation.workloads.existing_pods import add_existing_pods, assign_owners
-from k8slab.simulation.workloads.imported import Imported, ImportedWorkload
+from k8slab.simulation.workloads.imported import Conversions, Imported, ImportedWorkload
 from k8slab.simulation.workloads.job_successors import JobSuccessors
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.simulation.workloads.recorded_load import RecordedLoad, warn_if_too_short
@@ -65,6 +66,8 @@ from k8slab.state.cluster_state import ClusterState
 from k8slab.units import amount, duration_ns
 
 PlacerFactory = Callable[[Policy, ClusterState, int], PlacerPort]
+# Creating a generator takes longer than creating a pod, so the workloads that draw nothing share one.
+_UNUSED_STREAM = "unused"
 
 
 def new_world(
@@ -109,7 +112,7 @@ def new_world(
                 workloads.continue_rollout(owner, replace(part.rollout, old=old))
         if isinstance(part, Deployment | StatefulSet) and isinstance(part.load, RecordedLoad):
             warn_if_too_short(part.load, str(part), until_ns)
-    assign_owners(state, workloads, parts, initializer)
+    initializer.initialize_existing(assign_owners(state, workloads, parts))
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force, arrivals = policy.may_overfill, bare.arrivals()
     capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
@@ -141,6 +144,7 @@ def new_world(
         arrivals,
         jobs,
         parts,
+        placer=pod_placer,
     )
 
 
@@ -157,8 +161,11 @@ def pod_templates(part: Part) -> Workload:
     """Return pods with every request and label that the pods of a part can have."""
     if isinstance(part, Workload | PodStream):
         return part if isinstance(part, Workload) else part.pods
-    schema = ResourceSchema.of(part.requests)
-    return _one_pod(workload_spec(part, schema), schema)
+    known = part.conversions if isinstance(part, Imported) else Conversions()
+    if known.pod is None:
+        schema = ResourceSchema.of(part.requests)
+        known.pod = _one_pod(workload_spec(part, schema), schema)
+    return known.pod
 
 
 def _one_pod(spec: WorkloadSpec, schema: ResourceSchema) -> Workload:
@@ -323,7 +330,7 @@ class _PodInitializer:
         self._streams = streams
         self._kubelets = kubelets
         self._parts: dict[int, Deployment | StatefulSet | Job | DaemonSet] = {}
-        self._rngs: dict[int, tuple[np.random.Generator, np.random.Generator]] = {}
+        self._generators: dict[str, np.random.Generator] = {}
 
     def add(self, owner: int, part: Deployment | StatefulSet | Job | DaemonSet) -> None:
         """Register the workload with index `owner`."""
@@ -331,25 +338,45 @@ class _PodInitializer:
         if isinstance(part, Deployment | StatefulSet) and part.load is not None:
             self.usage.set_load(owner, part.load)
 
+    def initialize_existing(self, owners: Sequence[int]) -> None:
+        """Initialize the pods that these workloads have at the start. Those that draw nothing are done together."""
+        by_usage: defaultdict[Usage, list[Ints]] = defaultdict(list)
+        for owner in reversed(owners):  # The table of declared requests then grows only once.
+            part = self._parts[owner]
+            rows = self.workloads.pods(owner)
+            if isinstance(part, Job) or _is_drawn(part.usage) or self.workloads.rollout(owner) is not None:
+                self(rows, owner)
+            else:
+                by_usage[part.usage].append(rows)
+                self.usage.set_declared_request(owner, self.workloads.spec(owner).request)
+        for usage, groups in by_usage.items():
+            self.usage.set_share(np.concatenate(groups), usage, self._stream(_UNUSED_STREAM))
+
     def __call__(self, rows: Ints, owner: int) -> None:
         part = self._parts[owner]
-        if owner not in self._rngs:  # Most workloads of a dump never create a pod.
-            generator = self._streams.generator
-            self._rngs[owner] = generator(f"lifetimes/{part.name}"), generator(f"usage/{part.name}")
-        lifetimes, usage = self._rngs[owner]
         if isinstance(part, Job):
+            lifetimes = self._stream(f"lifetimes/{part.name}")
             self._kubelets.set_lifetime(rows, as_distribution(part.durations).draw(len(rows), lifetimes))
         # Read the requests at pod creation, because admission may have filled in defaults.
-        self.usage.set_share(rows, part.usage, usage)
+        self.usage.set_share(rows, part.usage, self._usage_stream(part))
         if self.workloads.rollout(owner) is None:
             self.usage.set_declared_request(owner, self.workloads.spec(owner).request)
         elif len(rows):
             requests = [spec.request for spec in self.workloads.templates_of(owner, rows)]
             self.usage.set_declared_requests(owner, rows, np.array(requests))
 
+    def _stream(self, name: str) -> np.random.Generator:
+        if name not in self._generators:
+            self._generators[name] = self._streams.generator(name)
+        return self._generators[name]
+
+    def _usage_stream(self, part: Deployment | StatefulSet | Job | DaemonSet) -> np.random.Generator:
+        return self._stream(f"usage/{part.name}" if _is_drawn(part.usage) else _UNUSED_STREAM)
+
     def next_lifetimes(self, owner: int, count: int) -> Ints | None:
         """See `PodInitializerPort`. The draws of a user's distribution may depend on how many are made at once."""
-        part, rng = self._parts[owner], self._rngs[owner][0]
+        part = self._parts[owner]
+        rng = self._stream(f"lifetimes/{part.name}")
         durations = as_distribution(part.durations) if isinstance(part, Job) else None
         if durations is None or type(durations).__module__ != as_distribution.__module__:
             return None
@@ -364,8 +391,19 @@ class _PodInitializer:
             self(step, owner)
 
 
+def _is_drawn(usage: Usage) -> bool:
+    return type(usage) is not Usage or bool(usage.spread)
+
+
 def workload_spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSchema) -> WorkloadSpec:
     """Convert a workload to the form that the controller takes."""
+    known = part.conversions.specs if isinstance(part, Imported) else {}
+    if schema not in known:
+        known[schema] = _converted(part, schema)
+    return known[schema]
+
+
+def _converted(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSchema) -> WorkloadSpec:
     amounts = {name: amount(name, value, f"{part}, {name}") for name, value in part.requests.items()}
     spec = WorkloadSpec(
         name=part.name,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.application.runtime.event_log import EventLog
-from k8slab.application.scheduling.controller import SchedulingController
+from k8slab.application.scheduling.controller import PlacerPort, SchedulingController
 from k8slab.application.workloads.controller import WorkloadController
 from k8slab.datasets.cluster import Cluster
 from k8slab.domain.arrays import Ints
@@ -90,6 +90,7 @@ class World:
     memory        : kills and evicts pods for their memory usage; None if the run does not, or no pod can need it
     restarts      : the kubelets' handling of container exits, if the run has health controllers
     fit_policy    : a cheaper policy whose filters accept the same nodes as those of `policy`, if there is one
+    placer        : what the scheduler places pods with
     """
 
     cluster: Cluster
@@ -116,6 +117,7 @@ class World:
     fit_policy: Policy | None = None
     memory: MemoryEnforcer | None = None
     restarts: PodRestarts | None = None
+    placer: PlacerPort | None = None
 
     def find_controller(self, kind: type[_Controller]) -> _Controller | None:
         """Return the run's controller of this class, if it has one, even if a store has wrapped it."""

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
-from typing import Final
+from functools import cached_property
+from typing import Any, Final
 
 from k8slab.application.workloads.imported import ImportedSpec
 from k8slab.application.workloads.rollouts import Rollout
 from k8slab.application.workloads.spec import JobRules, Strategy, WorkloadSpec
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.resources import ResourceSchema
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
 from k8slab.units import Quantity
 
@@ -21,6 +23,14 @@ NOT_READY: Final = "k8slab.io/not-ready"
 READY_IN: Final = "k8slab.io/ready-in"
 EVICTED_IN: Final = "k8slab.io/evicted-in"
 GONE_IN: Final = "k8slab.io/gone-in"
+
+
+@dataclass
+class Conversions:
+    """A workload as its controller takes it, for each schema, and one of its pods. None of these may be modified."""
+
+    specs: dict[ResourceSchema, WorkloadSpec] = field(default_factory=dict)
+    pod: Workload | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -57,6 +67,14 @@ class Imported:
     def is_applied_later(self) -> bool:
         """Whether the run starts with the earlier template, because the input lacks the pods to be replaced."""
         return bool(self.earlier) and self.rollout is None
+
+    @cached_property
+    def conversions(self) -> Conversions:
+        """The forms that runs have derived from this workload. The questions about a dump build many runs from it."""
+        return Conversions()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: value for name, value in vars(self).items() if name != "conversions"}
 
     def pod_spec(self) -> PodSpec:
         """Return the scheduling constraints of new pods."""

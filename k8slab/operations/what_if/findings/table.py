@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -135,9 +135,9 @@ def _of_pods(by_workload: dict[str, list[Outcome]]) -> Iterator[tuple[Finding, R
 
 
 def _of_controllers(answer: ChangeAnswer) -> Iterator[Finding]:
-    for row in answer.stuck.to_dict("records"):
+    for row in _records(answer.stuck):
         yield Finding(row["workload"], STUCK_ROLLOUT, row["running_old"], "", row["reason"], row["remedy"])
-    last_decisions = {row["workload"]: row for row in answer.admissions.to_dict("records")}
+    last_decisions = {row["workload"]: row for row in _records(answer.admissions)}
     for workload, row in last_decisions.items():
         if row["decision"] != ADMITTED:
             yield Finding(workload, NOT_ADMITTED, 0, "", row["reason"])
@@ -149,7 +149,9 @@ def _of_controllers(answer: ChangeAnswer) -> Iterator[Finding]:
 def _outages(workloads: pd.DataFrame, by_workload: dict[str, list[Outcome]]) -> Iterator[tuple[Finding, Reason]]:
     if "outage" not in workloads:  # The answer is from an earlier release.
         return
-    for row in workloads[workloads["outage"]].to_dict("records"):
+    for row in _records(workloads):
+        if not row["outage"]:
+            continue
         rows = [item for item in by_workload[row["workload"]] if item.from_node]
         moved = [item for item in rows if item.outcome == outcomes.MOVED]
         if not row["ready_after"]:
@@ -160,6 +162,12 @@ def _outages(workloads: pd.DataFrame, by_workload: dict[str, list[Outcome]]) -> 
             words = ", ".join(WORDING[cause] for cause in triggers)
             reason = Reason(f"{stops} before a replacement is ready" + (f" ({words})" if words else ""), triggers)
         yield Finding(row["workload"], OUTAGE, row["ready_before"], _nodes(rows), reason.text), reason
+
+
+def _records(frame: pd.DataFrame) -> list[dict[str, Any]]:
+    """Like `to_dict("records")`, which takes ten times as long for a few rows."""
+    columns = frame.columns.tolist()
+    return [dict(zip(columns, row, strict=True)) for row in frame.to_numpy(dtype=object).tolist()]
 
 
 def _nodes(rows: Iterable[Outcome]) -> str:

@@ -1,0 +1,85 @@
+"""Share the start of a run between the changes that only drain or lose nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.application.disruption.budgets import Budget
+from k8slab.application.workloads.spec import WorkloadSpec
+from k8slab.datasets.cluster import Cluster
+from k8slab.domain.api_objects import ApiObjects
+from k8slab.domain.claims.index import ClaimIndex
+from k8slab.domain.claims.objects import ClaimObjects, Volume, VolumeClaim
+from k8slab.domain.pod_spec import Image, NodeTerm, PodSpec, PodTerm, Requirement
+from k8slab.operations.what_if.steady_state import Start
+from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.incremental.service import PlacementService
+from k8slab.simulation.disruption.evictor import ensure_evictor
+from k8slab.simulation.runtime.checkpoint import Checkpoint, UnsupportedObject
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.imported import Imported
+
+# The descriptions from which runs are built. They are most of the objects of a run.
+_INPUTS: Final = (
+    Cluster, Imported, WorkloadSpec, PodSpec, PodTerm, NodeTerm, Requirement, Image, Budget, ApiObjects, ClaimObjects,
+    ClaimIndex, Volume, VolumeClaim,
+)  # fmt: skip
+
+
+class _Saved(NamedTuple):
+    start: Start
+    checkpoint: Checkpoint
+
+
+class Forks:
+    """The starts of the runs of one adoption, policy and seed, by order of placement.
+
+    The first run in an order is not recorded, because most questions need no second one.
+    """
+
+    def __init__(self) -> None:
+        self._used: set[int] = set()
+        self._idle: dict[int, _Saved] = {}
+        self._is_supported = True
+
+    @contextmanager
+    def lend(self, order: int, build: Callable[[], Start]) -> Iterator[Start]:
+        """Lend a run that equals the result of `build`. Nothing may refer to its world after the block.
+
+        If the recorded run is in use, or if runs cannot be recorded, a new one is built.
+        """
+        saved = self._idle.pop(order, None)
+        if saved is None:
+            start = build()
+            saved = self._save(start) if order in self._used else None
+            self._used.add(order)
+        else:
+            start = saved.start
+            saved.checkpoint.restore()
+        yield start
+        if saved is not None:
+            self._idle[order] = saved
+
+    def _save(self, start: Start) -> _Saved | None:
+        if not self._is_supported:
+            return None
+        _fill_caches(start.world)
+        try:
+            return _Saved(start, Checkpoint(start, _INPUTS))
+        except UnsupportedObject:
+            self._is_supported = False
+            return None
+
+
+def _fill_caches(world: World) -> None:
+    """Derive the tables that each continuation would otherwise derive again from all pods."""
+    _, budgets = ensure_evictor(world)
+    budgets.protects(np.zeros(0, dtype=np.int64))
+    if world.state.objects.claims:
+        claim_ledger(world.state.node_columns())
+    if isinstance(placer := world.placer, PlacementService):
+        placer._prepare_short_runs()

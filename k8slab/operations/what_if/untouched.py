@@ -1,0 +1,58 @@
+"""Find the pods that a comparison of two steady states can skip, so that it costs what the change does."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from k8slab.application.node_autoscaling.running_pods import is_node_bound
+from k8slab.application.runtime.labels import WORKLOAD
+from k8slab.datasets.cluster import Cluster
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.ports.state import is_terminating
+from k8slab.operations.what_if.steady_state import SteadyState
+
+
+def untouched_rows(before: SteadyState, after: SteadyState) -> Ints:
+    """Return the rows of the pods that run where the dump has them throughout both runs, with the same workload.
+
+    The pods that are bound in a dump get the first rows of each run. If an edit has changed that list, the rows differ,
+    and no pod is returned.
+    """
+    bound = before.world.cluster.bound
+    if bound is None or not _has_same_pods(before.world.cluster, after.world.cluster):
+        return np.zeros(0, dtype=np.int64)
+    rows = np.arange(len(bound))
+    return rows[_is_untouched(before, rows) & _is_untouched(after, rows)]
+
+
+def _has_same_pods(first: Cluster, second: Cluster) -> bool:
+    return first is second or _pod_identities(first) == _pod_identities(second)
+
+
+def _pod_identities(cluster: Cluster) -> list[list[str | None]]:
+    """Return the names, the nodes and the workloads of the bound pods."""
+    bound = cluster.bound
+    if bound is None:
+        return []
+    nodes = cluster.names.to_array()[cluster.bound_node].tolist()
+    workloads = bound.labels[WORKLOAD].to_array().tolist() if WORKLOAD in bound.labels else []
+    return [list(bound.names), nodes, workloads]
+
+
+def _is_untouched(steady: SteadyState, rows: Ints) -> Mask:
+    world = steady.world
+    state = world.state
+    journal = state.journal.columns()
+    bindings = np.bincount(journal["pod_row"][journal["verb"] == EVENT_TYPES.index("BOUND")], minlength=len(rows))
+    nodes = state.pod_node[rows]
+    has_stayed = (bindings[rows] == 1) & (nodes == world.cluster.bound_node) & state.pod_alive[rows]
+    has_stayed &= ~steady.is_pending(rows) & ~is_terminating(state, rows)
+    # A pod can block a drain or become unreachable without an entry in the journal.
+    specs = state.pod_specs(rows)
+    is_exposed = (np.isin(nodes, steady.drained) | world.kubelets.down(nodes)) & ~is_node_bound(specs)
+    is_exposed |= np.isin(rows, steady.blocked_rows)
+    # The workload of such a pod is known only from its spec.
+    has_controller = np.array([*(spec.owner is not None for spec in specs.values), False])[specs.codes]
+    has_other_controller = has_controller & (state.pod_owner[rows] < 0)
+    return np.asarray(has_stayed & ~is_exposed & ~has_other_controller)

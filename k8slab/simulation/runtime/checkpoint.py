@@ -1,0 +1,158 @@
+"""Return a run to an earlier point, so that several continuations share the work up to there.
+
+A checkpoint records the contents of every mutable object that the run can reach, and puts them back in place. Objects
+keep their identity, so callbacks, views of arrays and keys by `id` stay valid, and no controller needs code for this.
+Random generators get their positions back. Objects that the run creates later become unreachable.
+"""
+
+from __future__ import annotations
+
+import threading
+from array import array
+from collections import Counter, OrderedDict, defaultdict, deque
+from contextlib import nullcontext, suppress
+from datetime import datetime, timedelta
+from enum import Enum
+from fractions import Fraction
+from functools import cache, partial
+from re import Pattern
+from types import BuiltinMethodType, CellType, FunctionType, MappingProxyType, MethodType, ModuleType, NoneType
+from typing import Any, Final
+
+import numpy as np
+
+_SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes, range, object})
+# A lock is free between the steps of a run.
+_LOCKS: Final = (type(threading.Lock()), type(threading.RLock()), nullcontext)
+_STATELESS: Final = (type, Enum, Fraction, datetime, timedelta, Pattern, ModuleType, np.generic, np.dtype, *_LOCKS)
+_CACHED_FUNCTION: Final = type(cache(id))
+_MAPPINGS: Final = (dict, defaultdict, Counter)
+_COLLECTIONS: Final = (list, array, deque, set, OrderedDict)
+
+
+class UnsupportedObject(Exception):
+    """A run holds an object whose state cannot be recorded, such as an iterator or an instance of a user's class."""
+
+
+class Checkpoint:
+    """The state of all objects that `root` reaches. Raises UnsupportedObject if one is of an unknown kind.
+
+    shared : the classes whose instances no run modifies. Neither they nor their contents are recorded
+
+    >>> run = {"queue": [1], "random": np.random.default_rng(0)}
+    >>> checkpoint = Checkpoint(run)
+    >>> run["queue"].append(first := run["random"].random())
+    >>> checkpoint.restore()
+    >>> run["queue"], run["random"].random() == first
+    ([1], True)
+    """
+
+    def __init__(self, root: object, shared: tuple[type, ...] = ()) -> None:
+        self._skipped = (*_STATELESS, *shared)
+        # Each entry has an object and a copy of its contents.
+        self._mappings: list[tuple[dict[Any, Any], dict[Any, Any]]] = []
+        self._sequences: list[tuple[Any, Any]] = []
+        self._arrays: list[tuple[np.ndarray, np.ndarray]] = []
+        self._attributes: list[tuple[object, str, object]] = []
+        self._others: list[tuple[Any, Any]] = []
+        self._cached_functions: list[Any] = []
+        # Holding the visited objects keeps their IDs unique.
+        visited: dict[int, object] = {}
+        waiting = [root]
+        while waiting:
+            item = waiting.pop()
+            if id(item) not in visited:
+                visited[id(item)] = item
+                waiting += [part for part in self._record(item) if type(part) not in _SCALARS]
+
+    def restore(self) -> None:
+        """Give all objects their recorded state. This may be repeated."""
+        for mapping, entries in self._mappings:
+            # Another thread may read an input of the run, which at most gains cached entries. So it is never emptied.
+            while len(mapping) > len(entries):
+                mapping.popitem()
+            if [*mapping] != [*entries]:
+                mapping.clear()
+            dict.update(mapping, entries)  # A Counter's own method would add the values.
+        for sequence, items in self._sequences:
+            sequence[:] = items
+        for values, recorded in self._arrays:
+            values[...] = recorded
+        for item, name, value in self._attributes:
+            object.__setattr__(item, name, value)
+        for collection, contents in self._others:
+            collection.clear()
+            if isinstance(collection, deque):
+                collection.extend(contents)
+            else:
+                collection.update(contents)
+        for function in self._cached_functions:
+            function.cache_clear()
+
+    def _record(self, item: Any) -> list[Any]:
+        """Record the state of one object, and return the objects that it refers to."""
+        kind = type(item)
+        if kind in _MAPPINGS or (kind.__base__ is dict and _is_own(kind)):
+            self._mappings.append((item, dict(item)))
+            return [*item, *item.values(), getattr(item, "default_factory", None), getattr(item, "__dict__", None)]
+        if kind in _COLLECTIONS:
+            return self._record_collection(item)
+        if isinstance(item, self._skipped):
+            return []
+        if isinstance(item, tuple | frozenset):
+            return [*item, getattr(item, "__dict__", None)]
+        if kind is np.ndarray:
+            return self._record_array(item)
+        if kind is np.random.Generator:
+            self._attributes.append((item.bit_generator, "state", item.bit_generator.state))
+            return []
+        if kind is MappingProxyType:
+            return [*item, *item.values()]
+        if _is_own(kind) and kind.__new__ is object.__new__:  # type: ignore[comparison-overlap]
+            return self._record_instance(item)
+        return self._record_callable(item)
+
+    def _record_collection(self, item: Any) -> list[Any]:
+        if isinstance(item, list | array):
+            self._sequences.append((item, item[:]))
+        else:
+            self._others.append((item, item.copy()))
+        return [*item, *item.values()] if isinstance(item, OrderedDict) else [*item]
+
+    def _record_array(self, values: np.ndarray) -> list[Any]:
+        if isinstance(values.base, np.ndarray):
+            return [values.base]
+        if values.flags.writeable:
+            self._arrays.append((values, values.copy()))
+        return values.ravel().tolist() if values.dtype == object else []
+
+    def _record_instance(self, item: object) -> list[Any]:
+        parts: list[Any] = [getattr(item, "__dict__", None)]
+        for kind in type(item).__mro__:
+            for name in set(vars(kind).get("__slots__", ())) - {"__dict__", "__weakref__"}:
+                if not hasattr(item, name):
+                    raise UnsupportedObject(f"{kind.__qualname__}.{name} is not set")
+                self._attributes.append((item, name, getattr(item, name)))
+                parts.append(getattr(item, name))
+        return parts
+
+    def _record_callable(self, item: Any) -> list[Any]:
+        if isinstance(item, MethodType | BuiltinMethodType):
+            return [item.__self__]
+        if isinstance(item, _CACHED_FUNCTION):
+            self._cached_functions.append(item)
+            return [item.__wrapped__]
+        if isinstance(item, partial):
+            return [item.func, item.args, item.keywords]
+        if isinstance(item, FunctionType) and _is_own(item):
+            return [item.__closure__, item.__defaults__, item.__kwdefaults__]
+        if isinstance(item, CellType):
+            with suppress(ValueError):  # The variable has no value.
+                self._attributes.append((item, "cell_contents", item.cell_contents))
+                return [item.cell_contents]
+        raise UnsupportedObject(f"{type(item).__module__}.{type(item).__qualname__}")
+
+
+def _is_own(definition: type | FunctionType) -> bool:
+    """Return whether a class or function is part of this package. Other code may keep its state anywhere."""
+    return str(definition.__module__).startswith("k8slab.")
