@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 import k8slab
+from benchmarks.production_dump import production_dump, write_dump
 from k8slab import simulation as sim
 from k8slab.kernels._numba import interpreter
 from k8slab.kernels._numba.dispatcher import Kernel
@@ -169,6 +170,14 @@ def test_interpreted_what_if_equals_compiled(compared):
     cluster = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot())
     cluster.lose_zone("us-east-1a"), cluster.drain("general-a0"), cluster.removable_nodes()
     assert compared["group_rows"]
+
+
+@pytest.mark.long
+def test_interpreted_plan_equals_compiled(compared, tmp_path):
+    write_dump(tmp_path / "dump.json", production_dump(5))
+    k8slab.ClusterWhatIf(tmp_path / "dump.json").consolidate(effort=0.01)
+    assert compared["close_in_turn"]
+    assert compared["walk_to_drain"]
 
 
 @pytest.mark.long

@@ -205,7 +205,7 @@ class Simulation:
             self.controllers = checked_controllers(controllers)
         if launched := launch_labels_of(self):
             warn_of_missing_labels(self.parts, cluster, launched)
-        self.faults = expect_list(faults, "faults", "faults")
+        self.faults = _checked_faults(faults)
         self.health = health
         self.store = store
         self.policy = following_cluster(as_policy(policy), cluster.objects)
@@ -521,6 +521,17 @@ def _workload_parts(workload: Part | Sequence[Part]) -> tuple[Part, ...]:
             names = ", ".join(kind.__name__ for kind in kinds)
             raise InputError(f"workload contains an item of type {type(part).__name__}; expected one of {names}")
     return parts
+
+
+def _checked_faults(faults: Sequence[Fault]) -> tuple[Fault, ...]:
+    items = expect_list(faults, "faults", "faults")
+    for item in items:
+        if not hasattr(item, "enabled"):
+            raise InputError(
+                f"faults contains a {type(item).__name__}; expected faults such as NodeFailures. "
+                "Drains and disruption budgets are arguments of Health"
+            )
+    return items
 
 
 def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:

@@ -10,6 +10,7 @@ from k8slab import Cluster, Simulation, Workload, policy_names
 from k8slab import simulation as sim
 from k8slab.application.runtime import calendar
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.errors import InputError
 
 SMALL = {"cpu": "500m", "memory": "256Mi"}
 ALLOCATABLE = {"cpu": "2", "memory": "8Gi", "pods": "10"}
@@ -181,3 +182,8 @@ def test_pod_that_tolerates_a_taint_for_zero_seconds_is_evicted_once_per_second(
 def test_sequential_pods_in_one_instant_are_not_an_endless_loop(part, monkeypatch):
     monkeypatch.setattr(calendar, "MAX_ROUNDS", 10)
     assert Simulation(dump(4, running=False), part).run("1s").metrics["pods_placed"][0] == 40
+
+
+def test_drain_among_the_faults_is_refused():
+    with pytest.raises(InputError, match=r"faults contains a Drain.*arguments of Health"):
+        Simulation(dump(2), [], faults=[sim.Drain(node="n0", at="1m")])
