@@ -16,15 +16,21 @@ from k8slab.analysis.utilization import (
 )
 
 if TYPE_CHECKING:
+    from k8slab.analysis.measures.energy import Energy
     from k8slab.analysis.measures.response_time import ResponseTime
+    from k8slab.analysis.measures.traffic import Traffic
 
 _EXPORTS = {
+    "k8slab.analysis.measures.energy": ["Energy"],
     "k8slab.analysis.measures.response_time": ["ResponseTime"],
+    "k8slab.analysis.measures.traffic": ["Traffic"],
 }
 __all__ = [
     "FRAMES",
     "Column",
+    "Energy",
     "ResponseTime",
+    "Traffic",
     "check_frame",
     "describe",
     "imbalance_percent",

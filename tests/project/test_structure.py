@@ -35,7 +35,7 @@ IMPORTS = {
         "topology workloads"
     ),
     "kueue": "jobs readers runtime saved scheduling topology workloads",
-    "measures": "runtime",
+    "measures": "node_autoscaling readers runtime",
     "node_autoscaling": (
         "admission claims custom_controllers disruption health jobs pod_autoscaling readers runtime saved scheduling "
         "sweeps trials workloads"

@@ -21,15 +21,14 @@ _BARS: Final = 10
 def _edges(frame: pd.DataFrame) -> tuple[Floats, str]:
     """Return the edges of a frame's time bins, and the label of their axis."""
     edges, unit = scale_time_axis(frame["start_s"].to_numpy() * SECOND_NS, frame["end_s"].to_numpy() * SECOND_NS)
-    return edges, f"Time ({unit})"
+    return edges, f"Simulated time ({unit})"
 
 
 def plot_response_times(frame: pd.DataFrame, goal_ms: float, ax: Axes) -> None:
     """Draw the mean and the percentiles over time, and shade the bins with failed requests."""
     edges, label = _edges(frame)
     for position, name in enumerate(("p99", "p95", "mean")):
-        values = frame[f"{name}_ms"].replace(np.inf, np.nan)
-        ax.stairs(values, edges, baseline=None, color=style.color(position), label=name)
+        ax.stairs(frame[f"{name}_ms"], edges, baseline=None, color=style.color(position), label=name)
     ax.axhline(goal_ms, color="gray", linestyle="--", label="goal")
     if (has_failed := frame["failed_percent"] > 0).any():
         height = ax.get_xaxis_transform()

@@ -65,16 +65,16 @@ class Queues(NamedTuple):
         after_wait = np.exp(-served) + added
         return np.asarray(self.waiting * after_wait + (1 - self.waiting) * np.exp(-rest_s / self.service_s))
 
-    def quantiles_s(self, level: float, requests: Floats, group: Ints, failed: Floats) -> Floats:
+    def quantiles_s(self, level: float, requests: Floats, group: Ints, failed: Floats, timeout_s: float) -> Floats:
         """Return float64[G]: a quantile for the requests of each group of queues, or NaN if it has none.
 
-        `requests` and `group` are [n]. `failed`, float64[G], are further requests that never get a response.
+        `requests` and `group` are [n]. `failed`, float64[G], are further requests that take `timeout_s`.
         """
         total = np.bincount(group, requests, len(failed)) + failed
-        allowed = (1 - level) * total - failed
         low, high = np.full(len(failed), _SHORTEST_S), np.full(len(failed), _LONGEST_S)
         for _ in range(_BISECTIONS):
             middle = np.sqrt(low * high)
-            is_short = np.bincount(group, requests * self.share_above(middle[group]), len(failed)) > allowed
+            slower = np.bincount(group, requests * self.share_above(middle[group]), len(failed))
+            is_short = slower + failed * (middle < timeout_s) > (1 - level) * total
             low, high = np.where(is_short, middle, low), np.where(is_short, high, middle)
-        return np.select([total == 0, allowed <= 0], [np.nan, np.inf], high)
+        return np.where(total > 0, high, np.nan)

@@ -51,6 +51,8 @@ class ResponseTime(Reporter):
         A request misses the goal if it takes longer, or gets no response.
     threads : int, optional
         The most requests that a replica works on at once, such as 1 for Node.js. By default, it can use all its CPU.
+    timeout : str or float, default "30s"
+        The time that is counted for a request that reaches no serving replica. It must exceed the goal.
     warmup : str or float, default 0
         The metrics leave out the time bins that start before this time, such as those before the first pod is ready.
     step : str or float, default "15s"
@@ -80,14 +82,17 @@ class ResponseTime(Reporter):
     goal: str | float
     _: KW_ONLY
     threads: int | None = None
+    timeout: str | float = "30s"
     warmup: str | float = 0
     step: str | float = "15s"
     name: str = "response_time"
 
     def __post_init__(self) -> None:
-        for argument in ("cpu_time", "goal", "step"):
+        for argument in ("cpu_time", "goal", "timeout", "step"):
             duration_ns(getattr(self, argument), f"ResponseTime, {argument}", least_ns=1)
         duration_ns(self.warmup, "ResponseTime, warmup")
+        if _seconds(self.timeout) <= _seconds(self.goal):
+            raise InputError(f"ResponseTime: timeout={self.timeout!r}; expected more than the goal of {self.goal}")
         if self.threads is not None:
             check_integer(self.threads, "ResponseTime, threads", 1)
         if not re.fullmatch(r"(?:[a-z][a-z0-9_]{0,50}_)?response_time", str(self.name)):
@@ -129,8 +134,8 @@ class ResponseTime(Reporter):
             problems.append("its load is 0, so there are none.")
         if total["failed_percent"] > 0:
             problems.append(
-                "some requests reached no serving replica. They miss the goal, are infinitely slow in the percentiles, "
-                "and are not in the mean. To leave out the start of the run, pass warmup."
+                "some requests reached no serving replica. They miss the goal, and count with the timeout of "
+                f"{_text(self.timeout)}. To leave out the start of the run, pass warmup."
             )
         if total["unchecked_percent"] > 0:
             problems.append(
@@ -148,16 +153,17 @@ class ResponseTime(Reporter):
         return [f"Response times of {self.workload}: {problem}" for problem in problems]
 
     def assumptions(self, run: RunRecord) -> list[str]:
-        threads = "" if self.threads is None else f" and to {self.threads} at most"
+        threads = "" if self.threads is None else f" (at most {self.threads})"
         warmup = f" The first {_text(self.warmup)} are left out." if _seconds(self.warmup) else ""
         return [
             f"Requests to {self.workload} arrive as a Poisson process, go to a random ready replica, and need an "
             f"exponential CPU time with a mean of {_text(self.cpu_time)} on one core; the goal is {_text(self.goal)}."
             f"{warmup}",
-            f"Each replica of {self.workload} is a first-come, first-served M/M/c queue, where c is set to the cores "
+            f"Each replica of {self.workload} is a first-come, first-served M/M/c queue, where c is the cores "
             f"that its limit and the mean usage of its neighbors leave it{threads}, in steps of {_text(self.step)}.",
-            "A backlog stays with its replica, and a CPU limit slows requests evenly. Timeouts, retries, the network "
-            "and calls to other services are not modeled.",
+            "A backlog stays with its replica, a CPU limit slows requests evenly, and a request that reaches no "
+            f"serving replica counts as taking {_text(self.timeout)}. Retries, the network and calls to other services "
+            "are not modeled.",
         ]
 
     def sections(self, run: RunRecord) -> list[Section]:
@@ -258,12 +264,12 @@ class ResponseTime(Reporter):
         def summed(values: Floats | float) -> pd.Series[float]:
             return pd.Series(np.bincount(time_bin, requests * values, len(failed)), dtype=np.float64)
 
-        total = summed(1) + failed
+        total, timeout_s = summed(1) + failed, _seconds(self.timeout)
         columns = {
             "requests": total,
-            "mean_ms": 1000 * summed(queues.mean_s()) / summed(1),
-            "p95_ms": 1000 * queues.quantiles_s(0.95, requests, time_bin, failed),
-            "p99_ms": 1000 * queues.quantiles_s(0.99, requests, time_bin, failed),
+            "mean_ms": 1000 * (summed(queues.mean_s()) + failed * timeout_s) / total,
+            "p95_ms": 1000 * queues.quantiles_s(0.95, requests, time_bin, failed, timeout_s),
+            "p99_ms": 1000 * queues.quantiles_s(0.99, requests, time_bin, failed, timeout_s),
             "missed_percent": 100 * (summed(queues.share_above(_seconds(self.goal))) + failed) / total,
             "failed_percent": 100 * failed / total,
             "unchecked_percent": 100 * summed(rows["is_unchecked"].to_numpy()) / total,

@@ -35,6 +35,9 @@ _SHEET_TITLES: Final = {
     "node": ("node", "cluster"),
     "pod": ("pod", "workload", "job"),
     "instance type": ("instance", "price", "catalog"),
+    "node type": ("power", "energy"),
+    "carbon intensity": ("carbon", "intensity"),
+    "flow": ("traffic", "flow"),
 }
 
 

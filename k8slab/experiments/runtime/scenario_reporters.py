@@ -11,12 +11,16 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.scenario import Table, _Reader
 
 # kind -> the name of the class in `k8slab.analysis`. The other keys of the table are its arguments.
-REPORTERS: Final = {"response-time": "ResponseTime"}
+REPORTERS: Final = {"response-time": "ResponseTime", "energy": "Energy", "traffic": "Traffic"}
+_FILE_KEYS: Final = ("power", "carbon", "flows")
 
 
 def read_reporter(reader: _Reader, table: Table, where: str) -> Reporter:
     """Build the reporter that one table describes."""
     kind = getattr(analysis, REPORTERS[reader.kind_name(table, where, REPORTERS)])
     arguments = {key: value for key, value in table.items() if key != "kind"}
+    for key in _FILE_KEYS:
+        if isinstance(arguments.get(key), str):
+            arguments[key] = reader.folder / arguments[key]
     reporter: Reporter = reader.build(kind, arguments, where, extra=("kind",))
     return reporter

@@ -90,7 +90,8 @@ def test_slow_requests_are_flagged_because_their_queue_settles_slowly():
 def test_requests_before_the_first_ready_replica_fail_unless_they_are_warmup():
     with pytest.warns(InputWarning, match="reached no serving replica"):
         result = values(run_with(web(startup="10s")))
-    assert result["p99"] == math.inf
+    assert result["p99"] == pytest.approx(30_000)
+    assert result["mean"] == pytest.approx((30_000 + 29 * 20) / 30)
     assert result["p95"] == pytest.approx(20 * math.log(29 / 0.5), rel=1e-5)
     assert result["missed_percent"] == pytest.approx(100 * (1 + 29 * math.exp(-2.5)) / 30)
     warmed_up = run_with(web(startup="10s"), reporter=ResponseTime("web", "10ms", "50ms", warmup="10s"))
@@ -109,7 +110,7 @@ def test_workload_that_never_runs_misses_every_goal():
     with warnings.catch_warnings(action="ignore", category=InputWarning):
         run = run_with(web(32))
     assert values(run)["missed_percent"] == 100
-    assert values(run)["p95"] == math.inf
+    assert values(run)["p95"] == pytest.approx(30_000)
 
 
 @pytest.mark.parametrize(
@@ -135,7 +136,7 @@ def test_invalid_inputs_are_rejected():
         k8slab.Simulation(k8slab.Cluster.synthetic(1), web(), reporters=[REPORTER, REPORTER])
     with pytest.raises(PluginError, match="leaves nothing of a run of 5m"):
         run_with(web(), reporter=ResponseTime("web", "10ms", "1s", warmup="1h"))
-    for argument in ({"cpu_time": 0}, {"goal": "fast"}, {"threads": 0}, {"name": "latency"}):
+    for argument in ({"cpu_time": 0}, {"goal": "fast"}, {"threads": 0}, {"timeout": "1s"}, {"name": "latency"}):
         with pytest.raises(InputError, match=next(iter(argument))):
             ResponseTime(**{"workload": "web", "cpu_time": "10ms", "goal": "1s"} | argument)
 

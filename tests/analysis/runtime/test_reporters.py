@@ -1,4 +1,4 @@
-"""Custom reporters: the documented energy example, usage per node, and errors."""
+"""Custom reporters: the documented example, usage per node, and errors."""
 
 import pickle
 import threading
@@ -20,6 +20,7 @@ from k8slab.simulation import (
     NodeFailures,
     PodStream,
     Poisson,
+    Usage,
     VerticalAutoscaler,
     cluster_of,
 )
@@ -31,50 +32,51 @@ NODES = k8slab.Cluster.from_frame(pd.DataFrame({"node": ["a", "b"], "cpu": [10, 
 POD = k8slab.Workload.from_frame(
     pd.DataFrame({"pod": ["p"], "cpu": [5], "memory": ["1Gi"], "arrival_ns": 1800 * 10**9, "duration_ns": 3600 * 10**9})
 )
+# Leaves 2 of those cores unused.
+USAGE = Usage(cpu=0.6)
 TABLE = pd.DataFrame({"x": [1]})
 
 
 @pytest.fixture(scope="module")
-def energy():
+def slack():
     """The class of the guide, defined as in a notebook."""
     namespace = {"__name__": "__main__"}
     exec(compile(EXAMPLE, "reporters.md", "exec", dont_inherit=True), namespace)
-    return namespace["Energy"]
+    return namespace["Slack"]
 
 
-def run_with(*reporters):
-    return Simulation(NODES, POD, policy="most-allocated", reporters=reporters).run("2h")
+def run_with(*reporters, usage=None):
+    return Simulation(NODES, POD, policy="most-allocated", reporters=reporters, usage=usage).run("2h")
 
 
 def reporter(**methods):
     return type("Custom", (Reporter,), {name: staticmethod(method) for name, method in methods.items()})()
 
 
-def test_example_is_short_and_matches_a_calculation_by_hand(energy):
+def test_example_is_short_and_matches_a_calculation_by_hand(slack):
     assert len(EXAMPLE.splitlines()) < 40
-    run = run_with(energy())
-    # Idle: 3 W per core for 2 h. Node a also runs 5 cores at 7 W more for 1 h.
-    assert run.frames.energy["node"].tolist() == ["a", "b"]
-    assert run.frames.energy["energy_kwh"].tolist() == pytest.approx([0.060 + 0.035, 0.120])
-    assert run.metrics["carbon"] == (pytest.approx(0.215 * 0.4), "kg CO2e")
-    assert run.table("energy").to_numpy().tolist() == [["energy", "0.215\u00a0kWh"]]
-    assert "0.086\u00a0kg CO2e" in run._repr_html_()
-    assert run.manifest()["reporters"] == ["Energy(idle_watts=3.0, kg_per_kwh=0.4, peak_watts=10.0)"]
-    assert run.summary().iloc[:-2].equals(run_with().summary())
+    run = run_with(slack(0.043), usage=USAGE)
+    assert run.frames.slack["node"].tolist() == ["a", "b"]
+    assert run.frames.slack["core_hours"].tolist() == pytest.approx([2, 0])
+    assert run.metrics["slack_cost"] == (pytest.approx(0.086), "EUR")
+    assert run.table("slack_cost").to_numpy().tolist() == [["slack cost", "0.086\u00a0EUR"]]
+    assert "0.086\u00a0EUR" in run._repr_html_()
+    assert run.manifest()["reporters"] == ["Slack(price_per_core_hour=0.043)"]
+    assert run.summary().iloc[:-2].equals(run_with(usage=USAGE).summary())
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("suffix", [".csv", pytest.param(".parquet", marks=pytest.mark.long)])
-def test_frames_metrics_and_report_survive_saving(energy, tmp_path, suffix):
-    run = run_with(energy())
+def test_frames_metrics_and_report_survive_saving(slack, tmp_path, suffix):
+    run = run_with(slack(0.043), usage=USAGE)
     run.save(tmp_path / "first", suffix=suffix)
     k8slab.load(tmp_path / "first").save(tmp_path / "second", suffix=suffix)
     loaded = k8slab.load(tmp_path / "second")
-    pd.testing.assert_frame_equal(loaded.frames.energy, run.frames.energy)
-    assert loaded.custom_metrics == ["energy", "carbon"]
-    assert loaded.metrics["energy"] == run.metrics["energy"]
+    pd.testing.assert_frame_equal(loaded.frames.slack, run.frames.slack)
+    assert loaded.custom_metrics == ["slack", "slack_cost"]
+    assert loaded.metrics["slack"] == run.metrics["slack"]
     page = run.to_html(tmp_path / "run.html").read_text(encoding="utf-8")
-    for text in ("<h2>Energy</h2>", 'alt="Energy per node"', "<td>a</td><td>0.095</td>", "0.215\u00a0kWh"):
+    for text in ("<h2>Slack</h2>", 'alt="Slack per node"', "<td>a</td><td>2</td>", "0.086\u00a0EUR"):
         assert text in page
     assert loaded.to_html(tmp_path / "loaded.html").read_text(encoding="utf-8") == page
     with pytest.raises(InputError, match="not the simulation"):
@@ -83,26 +85,27 @@ def test_frames_metrics_and_report_survive_saving(energy, tmp_path, suffix):
 
 @pytest.mark.long
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
-def test_sweep_has_custom_metrics(energy, tmp_path, workers):
-    def simulate(idle, seed):
-        return Simulation(NODES, POD, seed=seed, reporters=[energy(idle, peak_watts=idle)]).run("2h")
+def test_sweep_has_custom_metrics(slack, tmp_path, workers):
+    def simulate(price, seed):
+        return Simulation(NODES, POD, seed=seed, usage=USAGE, reporters=[slack(price)]).run("2h")
 
-    k8slab.sweep(simulate, {"idle": [1, 2]}, seeds=2, workers=workers, out=tmp_path, progress=False)
+    k8slab.sweep(simulate, {"price": [1, 2]}, seeds=2, workers=workers, out=tmp_path, progress=False)
     result = k8slab.load(tmp_path)
-    assert result.frame["energy"].tolist() == pytest.approx([0.06, 0.06, 0.12, 0.12])
+    assert result.frame["slack_cost"].tolist() == pytest.approx([2, 2, 4, 4])
 
 
-def test_counterfactual_keeps_the_reporters(energy):
-    frame = run_with(energy()).counterfactual(reporters=[energy(kg_per_kwh=0.8)], progress=False).frame
-    assert frame.set_index("metric").loc["carbon", "difference"] == pytest.approx(0.086)
-    assert "energy" in run_with(energy()).counterfactual("least-allocated", progress=False).other.metrics
+def test_counterfactual_keeps_the_reporters(slack):
+    run = run_with(slack(0.043), usage=USAGE)
+    frame = run.counterfactual(reporters=[slack(0.086)], progress=False).frame
+    assert frame.set_index("metric").loc["slack_cost", "difference"] == pytest.approx(0.086)
+    assert "slack" in run.counterfactual("least-allocated", progress=False).other.metrics
 
 
-def test_later_change_to_a_reporter_does_not_affect_a_run(energy):
-    model = energy()
-    run = run_with(model)
-    model.idle_watts = 0
-    assert run.metrics["energy"][0] == pytest.approx(0.215)
+def test_later_change_to_a_reporter_does_not_affect_a_run(slack):
+    model = slack(0.043)
+    run = run_with(model, usage=USAGE)
+    model.price_per_core_hour = 0
+    assert run.metrics["slack_cost"][0] == pytest.approx(0.086)
 
 
 def test_simulation_pickled_without_reporters_runs():
@@ -170,19 +173,19 @@ def test_failing_reporter_leaves_the_built_in_frames_available():
     assert (len(run.frames.pods), repr(run)) == (1, repr(run_with()))
 
 
-def test_collision_names_both_reporters(energy):
-    message = r"reporters\[1\] \(Energy\) failed in frames\(\): reporters\[0\] \(Energy\) already uses the frame name"
+def test_collision_names_both_reporters(slack):
+    message = r"reporters\[1\] \(Slack\) failed in frames\(\): reporters\[0\] \(Slack\) already uses the frame name"
     with pytest.raises(PluginError, match=message):
-        run_with(energy(), energy(1.0)).summary()
+        run_with(slack(1), slack(2)).summary()
 
 
-def test_invalid_reporters_are_rejected_before_the_run(energy):
+def test_invalid_reporters_are_rejected_before_the_run(slack):
     for reporters, message in (
-        ([energy], r"is a class; expected an instance, as in Energy\(\)"),
+        ([slack], r"is a class; expected an instance, as in Slack\(\)"),
         ([len], "expected a k8slab.Reporter"),
-        (energy(), "reporters"),
+        (slack(1), "reporters"),
         ([reporter(metric=print)], "reports nothing; define frames, metrics or sections"),
-        ([energy(threading.Lock())], "cannot be copied"),
+        ([slack(threading.Lock())], "cannot be copied"),
     ):
         with pytest.raises(InputError, match=message):
             Simulation(NODES, POD, reporters=reporters)

@@ -1,0 +1,316 @@
+"""The energy and the carbon emissions of a run, by node and by workload."""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass
+from datetime import datetime
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
+from k8slab.datasets.tables.measures import (
+    CURVE_COLUMNS,
+    CheckedTable,
+    TableSource,
+    read_carbon_intensity,
+    read_power_curves,
+)
+from k8slab.domain.arrays import Floats
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import is_gpu, resource_of
+from k8slab.errors import InputError
+from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.node_autoscaling.spot_prices import seconds_since_1970
+from k8slab.units import counted, duration_ns, format_duration
+from k8slab.validation import is_number
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+_ANY_TYPE: Final = "*"
+_NO_WORKLOAD: Final = "(pods without a workload)"
+_UNREQUESTED: Final = "(unrequested capacity)"
+_NEVER_JOINED: Final = "(machines that never joined)"
+_JOULES_PER_KWH: Final = 3.6e6
+_NAMES_SHOWN: Final = 5
+
+
+@dataclass
+class Energy(Reporter):
+    """Reports the energy that the nodes use and its carbon emissions, by node and by workload.
+
+    A node's power is interpolated from its utilization. Pods share the power above idle by their usage, and the idle
+    power by their requests.
+
+    Parameters
+    ----------
+    power : path, pandas.DataFrame or mapping of columns
+        One row per `node_type`, which is a node's name, instance type or group, or "*" for all other nodes. It has
+        `idle_watts` and `max_watts`, and optionally points in between, such as `watts_at_50` for half the allocatable
+        CPU. `gpu_idle_watts` and `gpu_max_watts` are added for each GPU.
+    carbon : float, path, pandas.DataFrame or mapping of columns, optional
+        The carbon intensity in grams of CO2e per kWh: a constant, or a table with `time`, `carbon_intensity` and
+        optionally `zone`. Times are dates, or seconds from the start of the run. A value holds until the next one.
+    start : str or datetime, optional
+        The date at which the run starts, in UTC unless it has a time zone. The default is the table's first date.
+    step : str or float, default "5m"
+        The length of a time bin. Usage is averaged over it.
+
+    Raises
+    ------
+    InputError
+        If a table or an argument is invalid. A node without a power curve is an error when the run ends.
+
+    Examples
+    --------
+    >>> import k8slab
+    >>> from k8slab.simulation import Deployment, Load
+    >>> cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
+    >>> reporter = Energy({"node_type": ["*"], "idle_watts": 100, "max_watts": 300}, carbon=500)
+    >>> web = Deployment("web", {"cpu": 4}, load=Load(cpu=2))
+    >>> run = k8slab.Simulation(cluster, web, reporters=[reporter]).run("10h")
+    >>> round(run.metrics["energy"][0], 3), round(run.metrics["carbon"][0], 3)
+    (2.0, 1.0)
+    """
+
+    power: TableSource | CheckedTable
+    carbon: float | TableSource | CheckedTable | None = None
+    _: KW_ONLY
+    start: str | datetime | None = None
+    step: str | float = "5m"
+
+    def __post_init__(self) -> None:
+        duration_ns(self.step, "Energy, step", least_ns=1)
+        self._power = self.power if isinstance(self.power, CheckedTable) else read_power_curves(self.power)
+        self.power = self._power
+        self._carbon = self._read_carbon()
+        if self._carbon is not None and not is_number(self.carbon):
+            self.carbon = self._carbon
+        has_dates = self._carbon is not None and self._carbon.frame["is_date"].all()
+        if self.start is not None and not has_dates:
+            raise InputError(f"Energy: start={self.start!r} needs a table of carbon intensities with dates")
+        self._start_s = 0.0
+        if self.start is not None:
+            self._start_s = seconds_since_1970(self.start, "Energy")
+        elif self._carbon is not None and has_dates:
+            self._start_s = self._carbon.frame["time_s"].min()
+
+    def _read_carbon(self) -> CheckedTable | None:
+        if self.carbon is None or isinstance(self.carbon, CheckedTable):
+            return self.carbon
+        constant = {"time": [0], "carbon_intensity": self.carbon}
+        return read_carbon_intensity(constant if is_number(self.carbon) else self.carbon)
+
+    def frames(self, run: RunRecord) -> Frames:
+        machines = self._machines(run)
+        edges_s = np.append(np.arange(0, run.until_ns, duration_ns(self.step)), run.until_ns) / SECOND_NS
+        nodes = run.node_usage(self.step).join(machines, on="node")
+        pods = run.pod_usage(self.step)
+        keys = ["node", "start_s"]
+        pods["row"] = pd.MultiIndex.from_frame(nodes[keys]).get_indexer(pd.MultiIndex.from_frame(pods[keys]))
+        nodes["kwh"], pods["kwh"] = self._energy(nodes, pods, _gpu_columns(run))
+        booting = self._booting(run, machines, edges_s)
+        bins = pd.concat([nodes[booting.columns], booting], ignore_index=True) if len(booting) else nodes
+        by_node = pd.DataFrame({"energy_kwh": bins["kwh"]})
+        by_pod = pd.DataFrame({"energy_kwh": pods["kwh"]})
+        if self._carbon is not None:
+            kg_per_kwh = self._intensities(self._carbon.frame, bins) / 1000
+            by_node["carbon_kg"] = bins["kwh"] * kg_per_kwh
+            by_pod["carbon_kg"] = pods["kwh"] * kg_per_kwh[pods["row"]]
+        workloads = by_pod.groupby(pods["workload"].astype(object).fillna(_NO_WORKLOAD)).sum()
+        workloads.loc[_UNREQUESTED] = (by_node.sum() - by_pod.sum()).clip(lower=0)
+        kwh = np.bincount(edges_s.searchsorted(bins["start_s"], side="right") - 1, bins["kwh"], len(edges_s) - 1)
+        power = {"start_s": edges_s[:-1], "end_s": edges_s[1:], "power_kw": kwh * 3600 / np.diff(edges_s)}
+        return {
+            "energy": by_node.groupby([bins["node"], bins["node_type"]], sort=False).sum(),
+            "energy_by_workload": workloads.rename_axis("workload"),
+            "power": pd.DataFrame(power),
+        }
+
+    def metrics(self, run: RunRecord) -> Metrics:
+        nodes = run.frames.energy
+        carbon = {} if self._carbon is None else {"carbon": (nodes["carbon_kg"].sum(), "kg CO2e")}
+        return {"energy": (nodes["energy_kwh"].sum(), "kWh"), **carbon}
+
+    def notices(self, run: RunRecord) -> list[Notice | str]:
+        curves, used = self._power.frame, run.frames.energy["node_type"]
+        problems = [run.assumed_usage("cpu")]
+        if unused := [name for name in curves["node_type"] if name not in (*used.unique(), _ANY_TYPE)]:
+            problems.append(f"The power curves of {_listed(unused, 'node type')} match no node.")
+        nodes = run.frames.nodes.join(self._machines(run).drop(columns="zone"), on="node")
+        gpus = _gpu_columns(run)
+        has_gpus = nodes[[f"allocatable_{column}" for column in gpus.values()]].any(axis="columns")
+        if len(lacking := nodes.loc[has_gpus & nodes["gpu_max_watts"].isna(), "node"]):
+            problems.append(
+                f"The power of {_listed(lacking.tolist(), 'node')} does not follow their GPUs. Add gpu_idle_watts and "
+                "gpu_max_watts to the power table."
+            )
+        if (has_gpus & nodes["gpu_max_watts"].notna()).any():
+            problems += map(run.assumed_usage, gpus)
+        if nodes.filter(regex="^allocatable_.*/mig-").any(axis=None):
+            problems.append("The power does not follow the usage of MIG slices.")
+        if nodes.filter(like="cpu_unattributed").any(axis=None):
+            problems.append("Requests that belong to no known pod use nothing, so the energy is too low.")
+        notices: list[Notice | str] = [*self._power.notices]
+        if self._carbon is not None:
+            notices += self._carbon.notices
+            problems += self._carbon_problems(run, self._carbon.frame)
+        return notices + [f"Energy: {problem}" for problem in problems if problem]
+
+    def assumptions(self, run: RunRecord) -> list[str]:
+        sentences = [
+            "A node's power is interpolated linearly between the given points, from its mean CPU and GPU usage in "
+            f"steps of {format_duration(duration_ns(self.step))}; it is idle while it boots or is down.",
+            "Pods share the power above idle by their usage, and the idle power by their requests. Cooling, the "
+            "network and the manufacture of the hardware are not included.",
+        ]
+        if is_number(self.carbon):
+            sentences.append(f"The carbon intensity is a constant {self.carbon:g} g CO2e per kWh.")
+        elif self._carbon is not None:
+            date = pd.Timestamp(self._start_s, unit="s")
+            since = f", from {date:%Y-%m-%d %H:%M} UTC" if self._carbon.frame["is_date"].all() else ""
+            sentences.append(f"The carbon intensity follows the given series{since}.")
+        return sentences
+
+    def sections(self, run: RunRecord) -> list[Section]:
+        from k8slab.analysis.measures.plots import plot_largest, plot_power
+
+        nodes, workloads = run.frames.energy, run.frames.energy_by_workload.set_index("workload")
+        by_type = nodes.drop(columns="node").groupby("node_type").sum()
+        by_type.insert(0, "nodes", nodes.groupby("node_type").size())
+        plots = {
+            "Power over time": partial(plot_power, run.frames.power),
+            "Energy by workload": partial(plot_largest, workloads[["energy_kwh"]], "By workload", "Energy (kWh)"),
+        }
+        headings = {"energy_kwh": "energy (kWh)", "carbon_kg": "carbon (kg CO2e)"}
+        return [Section("Energy", " ".join(self.assumptions(run)), plots, by_type.rename(columns=headings))]
+
+    def _machines(self, run: RunRecord) -> pd.DataFrame:
+        """Return the zone and the row of the power table for each node's name."""
+        nodes = run.frames.nodes.drop_duplicates("node", keep="last").set_index("node", drop=False)
+        launched, cluster = run.frames.node_intervals.dropna(subset="node"), run.simulation.cluster
+        types = dict(zip(launched["node"], launched["instance_type"], strict=True))
+        if TYPE_LABEL in cluster.labels:
+            types |= dict(zip(cluster.names, cluster.labels[TYPE_LABEL].to_array(), strict=True))
+        names = [nodes["node"], nodes["node"].map(types), nodes["node_group"]]
+        return self._curves([self._node_type(*own) for own in zip(*names, strict=True)], nodes["zone"])
+
+    def _node_type(self, *names: object) -> str:
+        """Return the first of a node's names that the power table has."""
+        given = [name for name in names if isinstance(name, str)]
+        for name in (*given, _ANY_TYPE):
+            if name in self._power.frame["node_type"].to_numpy():
+                return name
+        raise InputError(
+            f"the power table has no row for {' or '.join(map(repr, dict.fromkeys(given)))}. Add one, or a row with "
+            f"the node_type {_ANY_TYPE!r} for all other nodes"
+        )
+
+    def _curves(self, node_types: list[str], zones: pd.Series[str]) -> pd.DataFrame:
+        curves = self._power.frame.set_index("node_type", drop=False).loc[node_types]
+        return curves[["node_type", "idle_watts", "gpu_idle_watts", "gpu_max_watts"]].set_axis(zones.index).join(zones)
+
+    def _energy(self, nodes: pd.DataFrame, pods: pd.DataFrame, gpus: dict[str, str]) -> tuple[Floats, Floats]:
+        """Return the kWh of each row of `node_usage` and of `pod_usage`."""
+        row, present_s = pods["row"].to_numpy(), nodes["present_s"].to_numpy()
+        node_kwh, pod_kwh = np.zeros(len(nodes)), np.zeros(len(pods))
+        for column in ("cpu_milli", *gpus.values()):
+            stem = column.removesuffix("_milli")
+            capacity = nodes[column].to_numpy() * present_s
+            used, requested = (
+                (pods[column.replace(stem, f"{stem}_{measure}")] * pods["running_s"]).to_numpy()
+                for measure in ("used", "requested")
+            )
+            node_used = np.bincount(row, used, len(nodes)).astype(np.float64)
+            utilization = np.minimum(_ratio(node_used, capacity), 1)
+            if column == "cpu_milli":
+                idle_watts = nodes["idle_watts"].to_numpy()
+                watts = self._cpu_watts(nodes["node_type"], utilization)
+            else:
+                devices = nodes[column].to_numpy() / (1 if stem == column else 1000)
+                idle_watts, max_watts = devices * nodes[["gpu_idle_watts", "gpu_max_watts"]].fillna(0).to_numpy().T
+                watts = idle_watts + utilization * (max_watts - idle_watts)
+            total, idle = watts * present_s / _JOULES_PER_KWH, idle_watts * present_s / _JOULES_PER_KWH
+            node_kwh += total
+            pod_kwh += (total - idle)[row] * _ratio(used, node_used[row])
+            pod_kwh += idle[row] * _ratio(requested, np.maximum(capacity, np.bincount(row, requested, len(nodes)))[row])
+        return node_kwh, pod_kwh
+
+    def _cpu_watts(self, node_types: pd.Series[str], utilization: Floats) -> Floats:
+        curves = self._power.frame.set_index("node_type").reindex(columns=list(CURVE_COLUMNS.values()))
+        curves = curves.set_axis(list(CURVE_COLUMNS), axis="columns")
+        watts = np.zeros(len(utilization))
+        for node_type, rows in node_types.groupby(node_types).indices.items():
+            points = curves.loc[node_type].dropna()
+            watts[rows] = np.interp(100 * utilization[rows], points.index, points)
+        return watts
+
+    def _booting(self, run: RunRecord, machines: pd.DataFrame, edges_s: Floats) -> pd.DataFrame:
+        """Return the idle energy of machines between their launch and their joining, by time bin."""
+        launches = run.frames.node_intervals
+        rows = []
+        for launch in launches[~(launches["joined_s"] <= launches["launched_s"])].itertuples():
+            has_joined = not pd.isna(launch.node)
+            node_type = self._node_type(launch.node, launch.instance_type, launch.group)
+            end_s = launch.joined_s if has_joined else launch.ended_s
+            inner_s = edges_s[edges_s.searchsorted(launch.launched_s, side="right") : edges_s.searchsorted(end_s)]
+            zone = machines.loc[launch.node, "zone"] if has_joined else None
+            for from_s, to_s in pairwise([launch.launched_s, *inner_s, end_s] if launch.launched_s < end_s else []):
+                rows.append((launch.node if has_joined else _NEVER_JOINED, node_type, zone, from_s, to_s))
+        frame = pd.DataFrame(rows, columns=["node", "node_type", "zone", "start_s", "end_s"])
+        watts = frame["node_type"].map(self._power.frame.set_index("node_type")["idle_watts"])
+        return frame.assign(kwh=watts * (frame["end_s"] - frame["start_s"]) / _JOULES_PER_KWH)
+
+    def _intensities(self, carbon: pd.DataFrame, bins: pd.DataFrame) -> Floats:
+        """Return the mean grams per kWh in each row's zone and time."""
+        start_s, end_s = (bins[name].to_numpy(dtype=np.float64) + self._start_s for name in ("start_s", "end_s"))
+        by_zone = {zone: _step_means(series, start_s, end_s) for zone, series in carbon.groupby("zone")}
+        if "" in by_zone:
+            return by_zone[""]
+        # The zone of a machine that never joined is unknown.
+        grams = np.where(bins["node"] == _NEVER_JOINED, np.mean(list(by_zone.values()), axis=0), np.nan)
+        for zone, means in by_zone.items():
+            grams = np.where(bins["zone"].isin([zone]), means, grams)
+        for node, zone in bins.loc[np.isnan(grams), ["node", "zone"]].itertuples(index=False):
+            place = "no zone" if pd.isna(zone) else zone
+            raise InputError(f"the carbon intensity is given by zone, but not for {node!r} in {place}. Add that zone")
+        return grams
+
+    def _carbon_problems(self, run: RunRecord, carbon: pd.DataFrame) -> list[str]:
+        zones, problems = set(run.frames.nodes["zone"].dropna()) | {""}, []
+        if unused := sorted(set(carbon["zone"]) - zones):
+            problems.append(f"The carbon intensities of {_listed(unused, 'zone')} match no node.")
+        for zone, series in carbon[carbon["zone"].isin(zones)].groupby("zone"):
+            times_s = series["time_s"].to_numpy() - self._start_s
+            if len(times_s) > 1 and (times_s[0] > 0 or 2 * times_s[-1] - times_s[-2] < run.until_ns / SECOND_NS):
+                subject = f"The carbon intensities of {zone}" if zone else "The carbon intensities"
+                problems.append(f"{subject} do not cover the whole run. The nearest one applies to the rest.")
+        return problems
+
+
+def _gpu_columns(run: RunRecord) -> dict[str, str]:
+    """Return the column in `node_usage` of each resource that counts whole GPUs."""
+    columns = [name.removeprefix("allocatable_") for name in run.frames.nodes if name.startswith("allocatable_")]
+    return {resource: column for column in columns if is_gpu(resource := resource_of(column) or "")}
+
+
+def _step_means(series: pd.DataFrame, start_s: Floats, end_s: Floats) -> Floats:
+    """Return the mean intensity in each interval. The first value also holds before its time."""
+    times_s = series["time_s"].to_numpy()
+    knots_s = np.concatenate([[start_s.min(initial=times_s[0])], times_s[1:], [end_s.max(initial=times_s[-1]) + 1]])
+    integral = np.append(0, np.cumsum(series["grams_per_kwh"] * np.diff(knots_s)))
+    return np.asarray((np.interp(end_s, knots_s, integral) - np.interp(start_s, knots_s, integral)) / (end_s - start_s))
+
+
+def _ratio(part: Floats, whole: Floats) -> Floats:
+    return np.asarray(np.divide(part, whole, out=np.zeros(len(part)), where=whole > 0))
+
+
+def _listed(names: list[str], what: str) -> str:
+    more = ", ..." if names[_NAMES_SHOWN:] else ""
+    return f"{counted(len(names), what)} ({', '.join(names[:_NAMES_SHOWN])}{more})"

@@ -1,0 +1,210 @@
+"""Read the tables of the reporters `Energy` and `Traffic`: power curves, carbon intensities and traffic."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from os import PathLike
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import numpy as np
+
+from k8slab.datasets.tables.cells import NumberFormat, cell_text
+from k8slab.datasets.tables.column import Numbers
+from k8slab.datasets.tables.files import read_table
+from k8slab.datasets.tables.headings import Layout
+from k8slab.datasets.tables.table import Table
+from k8slab.datasets.tables.times import MAX_SECONDS, read_times
+from k8slab.datasets.tables.usage import first_column
+from k8slab.domain.notices import Notice, emit_warnings
+from k8slab.errors import InputError
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+TableSource: TypeAlias = "str | PathLike[str] | pd.DataFrame | Mapping[str, Any] | Sequence[Mapping[str, Any]]"
+
+_WATTS: Final = "(?:power(?:watts|w)?|watts|w)"
+# The column for each CPU utilization in percent.
+CURVE_COLUMNS: Final = {0: "idle_watts", **{at: f"watts_at_{at}" for at in range(1, 100)}, 100: "max_watts"}
+GPU_COLUMNS: Final = ("gpu_idle_watts", "gpu_max_watts")
+_OTHER_ENDS: Final = {0: f"|(?:idle|min){_WATTS}|instanceidle", 100: f"|(?:max|peak){_WATTS}"}
+_POWER: Final = Layout(
+    "node type",
+    "node_type",
+    ("instancetype", "machinetype", "nodegroup", "nodepool", "type", "node", "name"),
+    {
+        **{
+            column: f"{_WATTS}(?:at)?{at}%?|(?:instance)?{at}%{_OTHER_ENDS.get(at, '')}"
+            for at, column in CURVE_COLUMNS.items()
+        },
+        GPU_COLUMNS[0]: f"gpu(?:idle|min){_WATTS}",
+        GPU_COLUMNS[1]: f"gpu(?:max|peak){_WATTS}",
+    },
+    ("saved",),
+)
+_INTENSITY: Final = "(?:(?:carbon|co2e?)?intensity)?(?:g(?:co[2₂](?:eq?)?)?(?:per)?kwh)?"
+_CARBON: Final = Layout(
+    "carbon intensity",
+    "time",
+    ("timestamp", "datetime", "datetimeutc", "timeutc", "date", "times"),
+    {
+        "carbon_intensity": f"{_INTENSITY}(?:lca|lifecycle)?",
+        "direct_intensity": f"{_INTENSITY}direct",
+        "zone": "availabilityzone|az",
+    },
+    ("saved",),
+)
+_TRAFFIC: Final = Layout(
+    "flow",
+    "source",
+    ("sourceworkload", "src", "from"),
+    {
+        "destination": "destinationworkload|dst|to|target",
+        "source_namespace": "sourceworkloadnamespace",
+        "destination_namespace": "destinationworkloadnamespace",
+        "bytes_per_second": "bytes(?:per)?s(?:ec|econd)?",
+    },
+    ("saved",),
+)
+_RATE: Final = re.compile(r"(.*?) ?(?:([kKMGT])(i)?)?(B|bit|b)?(?:/s|ps)?")
+_RATE_POWERS: Final = {None: 0, "k": 1, "K": 1, "M": 2, "G": 3, "T": 4}
+# No grid stays below this many grams per kWh, but most do in kilograms.
+_MIN_PLAUSIBLE_GRAMS: Final = 2
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class CheckedTable:
+    """The rows of a table under standard column names, and what was skipped. Manifests record its `repr`."""
+
+    frame: pd.DataFrame
+    notices: tuple[Notice, ...] = ()
+
+    def __repr__(self) -> str:
+        digest = hashlib.sha256(self.frame.to_csv(index=False, lineterminator="\n").encode()).hexdigest()
+        return f"<{counted(len(self.frame), 'row')}, sha256 {digest[:12]}>"
+
+
+def read_power_curves(source: TableSource) -> CheckedTable:
+    """Return `node_type`, the `CURVE_COLUMNS` that the table has, and `GPU_COLUMNS`. Empty cells are NaN."""
+    import pandas as pd
+
+    table = _open(source, _POWER, "the power table", ("node_type", "idle_watts", "max_watts"))
+    frame = pd.DataFrame({"node_type": _names(table, "node_type")})
+    for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS):
+        if column in table.headings:
+            frame[column] = _amounts(table, column, "watts, 0 or more", _watts)
+    frame = frame.reindex(columns=list(dict.fromkeys([*frame, *GPU_COLUMNS])))
+    for idle, peak in (("idle_watts", "max_watts"), GPU_COLUMNS):
+        is_needed = frame[[idle, peak]].notna().any(axis="columns") | (idle == "idle_watts")
+        for row in np.flatnonzero(is_needed & ~(frame[idle] <= frame[peak]))[:1].tolist():
+            raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
+    table.cells("node_type").reject(frame["node_type"].duplicated().to_numpy(), "one row for each node type")
+    return _finished(table, frame, "Power is read from idle_watts, max_watts and columns such as watts_at_50.")
+
+
+def read_carbon_intensity(source: TableSource) -> CheckedTable:
+    """Return `zone` ("" for all), `time_s`, `is_date` and `grams_per_kwh`, sorted by zone and time."""
+    import pandas as pd
+
+    table = _open(source, _CARBON, "the carbon intensity", ("time",))
+    column = first_column(table, "carbon_intensity", "direct_intensity") or "carbon_intensity"
+    _require(table, ("time", column))
+    if column == "carbon_intensity" and "direct_intensity" in table.headings:
+        table.unknown.append(table.headings["direct_intensity"])
+    times = read_times([table.cells("time")], option="a date")
+    table.notices += times.notices
+    table.cells("time").reject(~(np.abs(times.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
+    grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
+    table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
+    if 0 < grams.max() < _MIN_PLAUSIBLE_GRAMS:
+        message = f"{table.origin}: read at most {grams.max():g} grams per kWh. Multiply kilograms by 1,000."
+        table.notices.append(Notice("doubtful-unit", message))
+    zones = _names(table, "zone") if "zone" in table.headings else ""
+    frame = pd.DataFrame(
+        {"zone": zones, "time_s": times.seconds[0], "is_date": times.are_dates, "grams_per_kwh": grams}
+    )
+    is_conflict = frame.duplicated(["zone", "time_s"]) & ~frame.duplicated()
+    table.cells(column).reject(is_conflict.to_numpy(), "one value for each time and zone")
+    frame = frame.drop_duplicates().sort_values(["zone", "time_s"], ignore_index=True)
+    return _finished(table, frame, f"The intensity is read from {table.headings[column]}.")
+
+
+def read_traffic(source: TableSource) -> CheckedTable:
+    """Return `source`, `destination` and `bytes_per_second`. A name follows "NAMESPACE/" if the table gives one."""
+    import pandas as pd
+
+    table = _open(source, _TRAFFIC, "the traffic table", ("source", "destination", "bytes_per_second"))
+    frame = pd.DataFrame({end: _names(table, end) for end in ("source", "destination")})
+    for end in ("source", "destination"):
+        if f"{end}_namespace" in table.headings:
+            frame[end] = pd.Series(_names(table, f"{end}_namespace")) + "/" + frame[end]
+    table.cells("destination").reject(frame.duplicated().to_numpy(), "one row for each source and destination")
+    expected = "a rate of 0 or more, such as 5000, 5 kB/s or 40 kbit/s"
+    frame["bytes_per_second"] = _amounts(table, "bytes_per_second", expected, _bytes_per_second)
+    table.cells("bytes_per_second").reject(frame["bytes_per_second"].isna().to_numpy(), expected)
+    return _finished(table, frame, "Traffic is constant, and is read from source, destination and bytes_per_second.")
+
+
+def _open(source: TableSource, layout: Layout, what: str, required: tuple[str, ...]) -> Table:
+    import pandas as pd
+
+    if isinstance(source, str | PathLike):
+        table = read_table(source, layout, what)
+    elif isinstance(source, pd.DataFrame) and isinstance(source.index, pd.DatetimeIndex):
+        table = Table(source.reset_index(names="time"), layout, what)
+    else:
+        table = Table(list(source) if isinstance(source, tuple) else source, layout, what)
+    _require(table, required)
+    return table
+
+
+def _require(table: Table, columns: tuple[str, ...]) -> None:
+    if not len(table.frame) or not set(columns) <= table.headings.keys():
+        found = ", ".join([*table.headings.values(), *table.unknown])[:400]
+        raise InputError(
+            f"{table.origin} has {counted(len(table.frame), 'row')} and the columns {found or '(none)'}; "
+            f"expected rows with {', '.join(columns)}"
+        )
+
+
+def _finished(table: Table, frame: pd.DataFrame, remedy: str) -> CheckedTable:
+    unused = [heading for column, heading in table.headings.items() if column not in _known(table.layout)]
+    table.report_columns([*unused, *table.unknown], remedy)
+    emit_warnings(table.notices)
+    return CheckedTable(frame, tuple(table.notices))
+
+
+def _known(layout: Layout) -> tuple[str, ...]:
+    return layout.key, *layout.fields
+
+
+def _names(table: Table, column: str) -> list[str]:
+    names = [(cell_text(cell) or "").strip() for cell in table.frame[column]]
+    table.cells(column).reject(np.array(names) == "", "a name")
+    return names
+
+
+def _amounts(
+    table: Table, column: str, expected: str, parse: Callable[[str, NumberFormat], float] | None = None
+) -> Numbers:
+    """Return a column of numbers that are not negative, with NaN for empty cells."""
+    numeric = table.frame.filter(regex="watts|intensity|bytes").select_dtypes(exclude="number")
+    numbers = NumberFormat.infer(map(str, set(numeric.to_numpy().ravel().tolist())), table.separator)
+    cells = replace(table.cells(column), number_format=numbers)
+    amounts = cells.numbers(float if parse is None else lambda text: parse(text, numbers), expected)
+    cells.reject(amounts < 0, expected)
+    return amounts
+
+
+def _watts(text: str, numbers: NumberFormat) -> float:
+    return float(numbers.number(text.removesuffix("W")) if text.endswith("W") else text)
+
+
+def _bytes_per_second(text: str, numbers: NumberFormat) -> float:
+    number, prefix, is_binary, unit = _RATE.fullmatch(text).groups()  # type: ignore[union-attr]
+    amount = float(text if number == text else numbers.number(number))
+    return float(amount * (1024 if is_binary else 1000) ** _RATE_POWERS[prefix] / (8 if unit in ("b", "bit") else 1))

@@ -1,0 +1,164 @@
+"""`Energy` against calculations by hand, and its tables, notices and errors."""
+
+import dataclasses
+
+import pandas as pd
+import pytest
+
+import k8slab
+from k8slab.analysis import Energy
+from k8slab.errors import InputError, InputWarning, PluginError
+from k8slab.simulation import (
+    ClusterAutoscaler,
+    Deployment,
+    InstanceType,
+    ListedFailures,
+    Load,
+    NodeGroup,
+    cluster_of,
+)
+
+NODES = {"node": ["a", "b"], "zone": ["east", "west"], "cpu": 10, "memory": "16Gi"}
+LINEAR = {"node_type": ["*"], "idle_watts": 100, "max_watts": 300}
+
+
+def on_a(name, requested, used):
+    spec = {"nodeSelector": {"kubernetes.io/hostname": "a"}}
+    return Deployment(name, {"cpu": requested}, load=Load(cpu=used), spec=spec)
+
+
+def run_with(reporter, *workloads, nodes=NODES, **settings):
+    workloads = workloads or [on_a("web", 4, 4), on_a("db", 4, 1)]
+    return k8slab.Simulation(k8slab.Cluster.from_frame(nodes), workloads, reporters=[reporter], **settings).run("2h")
+
+
+def column(frame, name):
+    return dict(zip(frame.iloc[:, 0], frame[name], strict=True))
+
+
+def test_pods_share_idle_power_by_requests_and_the_rest_by_usage():
+    run = run_with(Energy(LINEAR, carbon=500))
+    # Node a is half used, at 200 W. Each pod has 40 W of its idle power, and they share the other 100 W as 4 to 1.
+    assert column(run.frames.energy, "energy_kwh") == pytest.approx({"a": 0.4, "b": 0.2})
+    expected = {"web": 0.24, "db": 0.12, "(unrequested capacity)": 0.24}
+    assert column(run.frames.energy_by_workload, "energy_kwh") == pytest.approx(expected)
+    assert run.frames.energy_by_workload["carbon_kg"].sum() == pytest.approx(0.3)
+    assert run.metrics["energy"] == (pytest.approx(0.6), "kWh")
+    assert run.metrics["carbon"] == (pytest.approx(0.3), "kg CO2e")
+    assert run.frames.power["power_kw"].tolist() == pytest.approx([0.3] * 24)
+
+
+def test_curve_is_interpolated_by_node_type_and_ends_at_full_load():
+    power = {"node_type": ["big", "b"], "idle_watts": [100, 10], "watts_at_25": [200, None], "max_watts": [500, 20]}
+    nodes = NODES | {"label:node.kubernetes.io/instance-type": "big", "label:karpenter.sh/nodepool": "default"}
+    run = run_with(Energy(power), nodes=nodes)
+    assert column(run.frames.energy, "energy_kwh") == pytest.approx({"a": 0.6, "b": 0.02})
+    assert "carbon" not in run.metrics
+    overloaded = run_with(Energy(power), on_a("web", 4, 40), nodes=nodes, usage="workloads")
+    assert overloaded.metrics["energy"][0] == pytest.approx(1.02)
+
+
+def test_carbon_follows_the_intensity_of_each_zone_within_a_bin():
+    times = ["2026-01-01 00:00", "2026-01-01 01:30", "2026-01-01 03:00", "2026-01-01 00:00"]
+    carbon = {"time": times, "zone": ["east"] * 3 + ["west"], "carbon_intensity": [100, 300, 0, 50]}
+    run = run_with(Energy(LINEAR, carbon, start="2026-01-01T01:00", step="1h"))
+    expected = {"a": 0.2 * (0.5 * 0.1 + 1.5 * 0.3), "b": 0.2 * 0.05}
+    assert column(run.frames.energy, "carbon_kg") == pytest.approx(expected)
+
+
+def test_gpus_add_their_power_by_their_usage():
+    power = LINEAR | {"gpu_idle_watts": 50, "gpu_max_watts": 250}
+    training = Deployment("training", {"gpu": 2}, load=Load(cpu=0))
+    usage = pd.DataFrame({"workload": ["training"], "gpu": [1]})
+    run = run_with(Energy(power), training, nodes=NODES | {"gpu": [4, 0]}, usage=usage)
+    assert column(run.frames.energy, "energy_kwh") == pytest.approx({"a": 2 * (0.1 + 4 * 0.05 + 0.2), "b": 0.2})
+    assert column(run.frames.energy_by_workload, "energy_kwh")["training"] == pytest.approx(2 * (2 * 0.05 + 0.2))
+
+
+def test_machine_that_is_down_is_idle():
+    outage = ListedFailures(events=[{"at": "119m", "duration": "1h", "node": "a"}])
+    run = run_with(Energy(LINEAR, step="1m"), faults=[outage])
+    assert run.metrics["energy"][0] == pytest.approx(0.6 - 0.1 / 60)
+
+
+@pytest.mark.parametrize(("boot", "name"), [("10m", "pool"), ("3h", "(machines that never joined)")])
+def test_launched_machine_is_idle_while_it_boots(boot, name):
+    machine = InstanceType(name="small", resources={"cpu": 10, "memory": "16Gi"}, price_per_hour=1, boot=boot)
+    groups = [NodeGroup(name="pool", instance_type=machine, min_size=1, max_size=2)]
+    web = Deployment("web", {"cpu": 8}, replicas=2, load=Load(cpu=0))
+    reporter = Energy(LINEAR | {"node_type": ["small"]}, carbon=500)
+    simulation = k8slab.Simulation(
+        cluster_of(groups), web, autoscalers=[ClusterAutoscaler(groups=groups)], reporters=[reporter]
+    )
+    run = simulation.run("1h")
+    assert run.frames.energy["node"].iloc[-1].startswith(name)
+    assert run.metrics["energy"][0] == pytest.approx(0.1 * run.frames.node_intervals["hours"].sum())
+    assert run.frames.energy_by_workload["carbon_kg"].sum() == pytest.approx(run.metrics["energy"][0] / 2)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "settings", "message"),
+    [
+        ([LINEAR | {"node_type": ["*", "m5"]}], {}, r"1 node type \(m5\) match no node"),
+        ([LINEAR, {"time": 0, "zone": ["east", "west", "north"], "intensity": 9}], {}, r"\(north\) match no node"),
+        ([LINEAR, {"time": [0, 60], "carbon_intensity": 9}], {}, "do not cover the whole run"),
+        ([LINEAR], {"nodes": NODES | {"gpu": [0, 1]}}, r"1 node \(b\) does not follow their GPUs"),
+        ([LINEAR], {"nodes": NODES | {"foreign:cpu_milli": 1000}}, "no known pod"),
+    ],
+)
+def test_notice_names_what_is_unused_or_missing(arguments, settings, message):
+    with pytest.warns(InputWarning, match=message):
+        run_with(Energy(*arguments), **settings)
+
+
+def test_assumed_usage_is_a_notice():
+    with pytest.warns(InputWarning, match="Energy: The CPU usage of 1 pod is assumed"):
+        run_with(Energy(LINEAR), Deployment("web", {"cpu": 1}))
+
+
+def test_node_without_a_curve_or_an_intensity_is_an_error():
+    with pytest.raises(PluginError, match="no row for 'b'"):
+        run_with(Energy(LINEAR | {"node_type": ["a"]}))
+    with pytest.raises(PluginError, match="not for 'b' in west"):
+        run_with(Energy(LINEAR, {"time": [0], "zone": "east", "carbon_intensity": 100}))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ({"power": {"node_type": ["a"], "watts": 1}}, "expected rows with node_type, idle_watts, max_watts"),
+        ({"power": LINEAR | {"max_watts": 50}}, "row 0: expected idle_watts, and max_watts of at least as much"),
+        ({"power": LINEAR | {"gpu_max_watts": 50}}, "expected gpu_idle_watts"),
+        ({"power": LINEAR | {"idle_watts": "1 kW"}}, "expected watts"),
+        ({"power": LINEAR | {"node_type": ["a", "a"]}}, "one row for each node type"),
+        ({"carbon": -1}, "0 or more"),
+        ({"carbon": {"time": [0, 0], "carbon_intensity": [10, 20]}}, "one value for each time"),
+        ({"carbon": 100, "start": "2026-01-01"}, "needs a table of carbon intensities with dates"),
+    ],
+)
+def test_invalid_input_is_rejected(arguments, message):
+    with pytest.raises(InputError, match=message):
+        Energy(**{"power": LINEAR} | arguments)
+
+
+def test_kilograms_are_doubted():
+    with pytest.warns(InputWarning, match="Multiply kilograms"):
+        Energy(LINEAR, carbon=0.4)
+
+
+def test_files_are_read_with_the_headings_and_numbers_that_people_write(tmp_path):
+    (tmp_path / "power.csv").write_text(
+        "Instance type;Instance @ Idle;Instance @ 50%;Instance @ 100%\n*;99,5;250 W;300\n"
+    )
+    headings = "Datetime (UTC),Carbon intensity gCO₂eq/kWh (direct),Carbon intensity gCO₂eq/kWh (Life cycle)"
+    (tmp_path / "carbon.csv").write_text(f"{headings}\n2026-01-01 00:00:00,400,500\n", encoding="utf-8")
+    with pytest.warns(InputWarning, match=r"skipped 1 column: .*\(direct\)"):
+        reporter = Energy(tmp_path / "power.csv", tmp_path / "carbon.csv")
+    with pytest.warns(InputWarning, match="skipped 1 column"):
+        run = run_with(dataclasses.replace(reporter, step="1h"))
+    assert run.metrics["carbon"][0] == pytest.approx(0.5 * 2 * (0.25 + 0.0995))
+
+
+def test_manifest_identifies_the_tables():
+    first, second = (run_with(Energy(LINEAR | {"max_watts": watts})).manifest()["reporters"] for watts in (300, 301))
+    assert first != second
