@@ -117,7 +117,8 @@ class Simulation:
         The prices of spot nodes over time.
     usage : Usage, RandomUsage, RecordedUsage, mapping, pandas.DataFrame or path, optional
         What pods use, in place of the workloads' own `usage`: one value for all pods, or a `Usage` by workload name. A
-        frame or a file is read by `RecordedUsage`. "workloads" keeps the workloads' own.
+        frame or a file is read by `RecordedUsage`. "workloads" keeps the workloads' own. With any of these, CPU is
+        throttled, containers above their memory limits are killed, and nodes that are short of memory evict pods.
 
     Attributes
     ----------
