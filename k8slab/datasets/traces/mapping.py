@@ -13,7 +13,7 @@ from k8slab.datasets.tables.headings import squash
 from k8slab.datasets.tables.times import DATE_FORMS, TIME_UNITS, check_seconds, read_durations, read_times
 from k8slab.datasets.traces.fields import FIELDS, INSTANTS, RESOURCES, TEXT_FIELDS, Fields, TraceFormat
 from k8slab.datasets.traces.parents import read_parents
-from k8slab.datasets.traces.table import TraceTable, as_texts
+from k8slab.datasets.traces.table import TraceTable, as_labels, as_texts
 from k8slab.datasets.traces.trace import Trace
 from k8slab.domain.job_columns import (
     DUE_IN_S,
@@ -41,7 +41,7 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     is_sized = any(name in fields for name in ("pods", "processors", "min_count")) or format.per_pod
     has_totals = "processors" not in fields and (bool(fields.totals) or not is_sized or "nodes" in fields.mapped)
     jobs = _read_times(fields) | _read_requests(fields, format, has_totals)
-    jobs |= {name: as_texts(fields.cells(name)) for name in TEXT_FIELDS if name in fields and name != "job"}
+    jobs |= {name: as_labels(fields.cells(name)) for name in TEXT_FIELDS if name in fields and name != "job"}
     names = fields.cells("job") if "job" in fields else table.as_cells(table.default_names, "job")
     names.reject(names.values.isna().to_numpy(), "an identifier")
     jobs["job"] = names.values if names.values.dtype == np.int64 else as_texts(names)

@@ -140,7 +140,7 @@ class TraceTable:
             try:
                 is_number = not is_text(heading) and self.holds_numbers(at)
                 is_typed = isinstance(column.dtype, np.dtype) and column.dtype.kind in "ifb" and not is_text(heading)
-                others[name] = column if is_typed else cells.numbers() if is_number else as_texts(cells)
+                others[name] = column if is_typed else cells.numbers() if is_number else as_labels(cells)
             except InputError:
                 others[name] = column.astype(str).where(column.notna())
         return others
@@ -173,3 +173,10 @@ def as_texts(cells: Cells) -> pd.Series[str]:
         return cells.values
     codes, values = cells.distinct()
     return pd.Series(np.array([*map(cell_text, values.tolist()), None], dtype=object)[codes])
+
+
+def as_labels(cells: Cells) -> pd.Series[str]:
+    """Like `as_texts`, with missing values for blank strings too, which a data frame can hold."""
+    texts = as_texts(cells)
+    blanks = [text for text in texts.unique().tolist() if isinstance(text, str) and not text.strip()]
+    return texts.mask(texts.isin(blanks)) if blanks else texts

@@ -149,3 +149,15 @@ def test_table_of_pods_reads_dates_and_timedeltas():
     times = {"submit_s": ["3/14/2026 8:00 AM", "3/14/2026 1:00 PM"], "duration_s": ["0 days 01:00:00", "1 day"]}
     pods = Workload.from_frame({"pod": ["a", "b"], "cpu": 1, "memory": "1Gi", **times})
     assert [(pods.arrival_ns // 10**9).tolist(), (pods.duration_ns // 10**9).tolist()] == [[0, 18_000], [3600, 86_400]]
+
+
+@pytest.mark.parametrize("blank", ["", " "])
+def test_blank_texts_of_a_frame_are_missing_values(blank):
+    jobs = pd.DataFrame({"job": ["a", "b"], "submit": 0, "duration": 10, "pods": 2, "gpu": 1})
+    texts = {"topology_key": "zone", "gpu_model": "A100", "tenant": "x", "preferred_topology": "zone"}
+    blanks, missing = (
+        load_trace(jobs.assign(**{name: [text, empty] for name, text in texts.items()})).workload()
+        for empty in (blank, None)
+    )
+    assert blanks.labels[TOPOLOGY_KEY].to_array().tolist() == [ZONE] * 2 + [None] * 2
+    pd.testing.assert_frame_equal(blanks.to_frame(), missing.to_frame())
