@@ -62,13 +62,22 @@ def _allocator_notices(run: RunRecord) -> list[Notice]:
     allocator = run.world.parts.allocator
     if allocator is None:
         return []
-    if not allocator.unplaced:
-        return allocator.notices
-    message = (
-        f"Queue {run.simulation.queue.name} asked for {counted(allocator.unplaced, 'start')} that did not fit the "
-        "nodes, so those jobs waited. The free resources were fragmented, or a filter ruled them out."
-    )
-    return [*allocator.notices, Notice("unplaced-allocations", message, allocator.unplaced)]
+    notices = list(allocator.notices)
+    queue = run.simulation.queue.name
+    if allocator.unplaced:
+        message = (
+            f"Queue {queue} asked for {counted(allocator.unplaced, 'start')} that did not fit the "
+            "nodes, so those jobs waited. The free resources were fragmented, or a filter ruled them out."
+        )
+        notices.append(Notice("unplaced-allocations", message, allocator.unplaced))
+    if allocator.intrusions:
+        message = (
+            f"Under queue {queue}, {counted(allocator.intrusions, 'start')} took room that was reserved for another "
+            "job, which may have delayed it. A custom filter or a constraint between pods rejected the planned nodes. "
+            "Reservations follow only requests, taints and node labels, so express the rule with those if you can."
+        )
+        notices.append(Notice("broken-reservations", message, allocator.intrusions))
+    return notices
 
 
 def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:

@@ -81,8 +81,8 @@ class ActiveJob(QueuedJob):
     @property
     def pod_rows(self) -> Ints:
         """int64[size]: the rows of the running pods."""
-        running = self._inputs.progress.running
-        return self._trial[0] if self._trial else running.get(self._jobs, self._table.members[:0])
+        pods = self._trial[0] if self._trial else self._inputs.progress.running.get(self._jobs)
+        return self._table.members[:0] if pods is None else pods
 
     @property
     def node_rows(self) -> Ints:
@@ -97,15 +97,25 @@ class ActiveJob(QueuedJob):
     @property
     def min_size(self) -> int:
         """The fewest pods with which the job can run."""
-        succeeded = np.count_nonzero(self._inputs.state.pod_phase[self._table.pods_of(self._jobs)] == _SUCCEEDED)
-        return max(self._table.min_count.item(self._jobs) - int(succeeded), 1)
+        min_count: int = self._table.min_count.item(self._jobs)
+        if min_count == 1:
+            return 1
+        phases: list[int] = self._inputs.state.pod_phase[self._table.pods_of(self._jobs)].tolist()
+        return max(min_count - phases.count(_SUCCEEDED), 1)
 
     @property
     def max_size(self) -> int:
         """The most pods with which the job can run."""
+        return len(self._unfinished_pods)
+
+    @property
+    def _unfinished_pods(self) -> Ints:
         state = self._inputs.state
         pods = self._table.pods_of(self._jobs)
-        return int(np.count_nonzero(state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)))
+        if len(pods) == 1:  # most jobs, and NumPy is slow for one pod
+            pod = pods.item(0)
+            return pods if state.pod_alive.item(pod) and state.pod_phase.item(pod) < _SUCCEEDED else pods[:0]
+        return pods[state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)]
 
     @property
     def _is_elastic(self) -> bool:

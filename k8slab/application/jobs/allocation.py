@@ -16,6 +16,7 @@ from k8slab.application.jobs.allocation_capacity import Capacity as Capacity
 from k8slab.application.jobs.allocation_capacity import NodeCapacity as NodeCapacity
 from k8slab.application.jobs.preemptive_pass import JobStopperPort
 from k8slab.application.jobs.progress import StopReason
+from k8slab.application.jobs.queue_policy import submit_time
 from k8slab.application.jobs.queued_job import sort_positions
 from k8slab.application.jobs.reservations import Profile, Room, nodes_with_labels
 from k8slab.application.jobs.scheduling_pass import PlacedPods, QueueParts, SchedulingPass
@@ -56,6 +57,7 @@ class Allocator:
     function    : the run's copy of `allocate`
     rejected    : the jobs that the function has rejected
     unplaced    : the number of starts that did not fit the nodes, under ``when_blocked="skip"``
+    intrusions  : the number of starts that took room that a built-in function had reserved for a later start
     """
 
     def __init__(
@@ -70,6 +72,9 @@ class Allocator:
         self._sets_speeds = sets_speeds
         self.rejected: list[int] = []
         self.unplaced = 0
+        self.intrusions = 0
+        # The jobs of the last call by number, in its order.
+        self._views: dict[int, ActiveJob] = {}
         # The jobs of which the hooks have heard the arrival, but not the end.
         self._announced: set[int] = set()
         self._period_ns = 0 if parts.queue.every is None else duration_ns(parts.queue.every)
@@ -80,8 +85,6 @@ class Allocator:
 
     def run(self, now_ns: int) -> int:
         """Allocate if a call is due. Return the time of the next call that needs no event, or NEVER."""
-        state = self._parts.state
-        table = self._parts.table
         progress = self._inputs.progress
         period_ns = self._period_ns
         self._inputs.now_ns = now_ns
@@ -95,15 +98,26 @@ class Allocator:
             earliest_ns = max(now_ns, self._last_ns + 1)
             self._round_ns = earliest_ns + -earliest_ns % period_ns
         if not period_ns or now_ns >= min(self._round_ns, self._asked_ns):
-            pods = np.concatenate([table.members[:0], *progress.running.values()])
-            ending = set(table.job_of[pods[is_terminating(state, pods)]].tolist())
-            active = {*progress.running, *self._parts.tracker.waiting} - ending
-            self._allocate(np.fromiter(active, dtype=np.int64), now_ns)
+            self._allocate(*self._active(), now_ns)
             progress.update_timed_speeds(now_ns)
             self._update_speeds(now_ns)
             self._last_ns = now_ns
             self._round_ns = (now_ns // period_ns + 1) * period_ns if period_ns else NEVER
         return min(self._round_ns, self._asked_ns)
+
+    def _active(self) -> tuple[Ints, Ints]:
+        """Return the running and the waiting jobs that no eviction is stopping, and their running pods."""
+        parts = self._parts
+        running = self._inputs.progress.running
+        jobs = np.fromiter(running.keys() | parts.tracker.waiting.keys(), dtype=np.int64)
+        pods = np.fromiter(parts.tracker.running, dtype=np.int64)
+        if not np.count_nonzero(is_terminating(parts.state, pods)):
+            return jobs, pods
+        # Unlike the tracker, the progress omits the terminating pods that have been replaced.
+        pods = np.concatenate([pods[:0], *running.values()])
+        holders = parts.table.job_of[pods]
+        ending = holders[is_terminating(parts.state, pods)]
+        return jobs[~np.isin(jobs, ending)], pods[~np.isin(holders, ending)]
 
     def _call_hooks(self, now_ns: int) -> None:
         parts = self._parts
@@ -124,8 +138,7 @@ class Allocator:
         try:
             hook(ActiveJob(self._inputs, job), now_ns / SECOND_NS)
         except Exception as error:
-            where = f"queue {queue.name} at {format_duration(now_ns)}"
-            raise PluginError(f"{where}: {name} failed with {type(error).__name__}: {error}") from error
+            raise self._error(f"{name} failed with {type(error).__name__}: {error}") from error
         self._update_speeds(now_ns)
 
     def _update_speeds(self, now_ns: int) -> None:
@@ -137,28 +150,32 @@ class Allocator:
             if progress.speeds.speed(job, now_ns) != progress.speed[job]:
                 progress.update_speed(job, now_ns)
 
-    def _allocate(self, jobs: Ints, now_ns: int) -> None:
+    def _allocate(self, jobs: Ints, running_pods: Ints, now_ns: int) -> None:
         parts = self._parts
         inputs = self._inputs
         jobs = parts.table.by_submission(jobs)
-        jobs = jobs[sort_positions(parts.queue.order, inputs, jobs)]
+        if parts.queue.order is not submit_time:
+            jobs = jobs[sort_positions(parts.queue.order, inputs, jobs)]
         inputs.progress.position[jobs] = np.arange(len(jobs))
-        views = {ActiveJob(inputs, job): job for job in jobs.tolist()}
-        capacity = Capacity(parts, np.concatenate([jobs[:0], *(view.pod_rows for view in views)]), now_ns)
-        where = f"queue {parts.queue.name} at {format_duration(now_ns)}"
+        known = self._views
+        self._views = {job: known[job] if job in known else ActiveJob(inputs, job) for job in jobs.tolist()}
+        capacity = Capacity(parts, running_pods, now_ns)
         try:
-            answer = self.function(list(views), capacity)
+            answer = self.function(list(self._views.values()), capacity)
         except Exception as error:
-            raise PluginError(f"{where}: allocate failed with {type(error).__name__}: {error}") from error
+            raise self._error(f"allocate failed with {type(error).__name__}: {error}") from error
         if not isinstance(answer, Mapping):
-            raise PluginError(f"{where}: allocate returned {type(answer).__name__}; expected a dict from job to size")
+            raise self._error(f"allocate returned {type(answer).__name__}; expected a dict from job to size")
         self._asked_ns = capacity._next_ns
         try:
-            changes = self._changes(answer, views, capacity._profile)
+            changes = self._changes(answer, capacity)
             self._reject(capacity._rejected, changes)
             self._apply(changes, now_ns)
         except (InputError, _DoesNotFit) as error:
-            raise PluginError(f"{where}: infeasible allocation: {error}") from None
+            raise self._error(f"infeasible allocation: {error}") from None
+
+    def _error(self, message: str) -> PluginError:
+        return PluginError(f"queue {self._parts.queue.name} at {format_duration(self._inputs.now_ns)}: {message}")
 
     def _reject(self, jobs: Sequence[ActiveJob], changes: Mapping[int, _Wanted]) -> None:
         state = self._parts.state
@@ -171,20 +188,25 @@ class Allocator:
             self._announced.discard(job.number)
             self.rejected.append(job.number)
 
-    def _changes(
-        self, answer: Mapping[Any, Any], views: Mapping[ActiveJob, int], profile: Profile | None
-    ) -> dict[int, _Wanted]:
+    def _changes(self, answer: Mapping[Any, Any], capacity: Capacity) -> dict[int, _Wanted]:
         """Return the jobs whose size or nodes the answer changes. Those that it omits must wait."""
-        omitted = {view: 0 for view in views if view not in answer}
+        profile = capacity._profile
+        reserved = {} if profile is None else profile.reserved
+        sizes = capacity._sizes
+        omitted = dict(self._views)
         changes = {}
-        for view, value in {**answer, **omitted}.items():
-            if view not in views:
+        for view, value in answer.items():
+            if not isinstance(view, ActiveJob) or omitted.pop(view._jobs, None) is None:
                 raise InputError(f"the key {view!r} is not one of the jobs of this call")
+            job = view._jobs
+            if type(value) is int and value == sizes.get(job) and job not in reserved:
+                continue  # most jobs run on as they are
             wanted = self._read(view, value)
-            if profile is not None and wanted.nodes is None and profile.starts_now(view, wanted.size):
-                changes[views[view]] = wanted._replace(profile=profile)
+            if profile is not None and wanted.nodes is None and profile.starts_now(job, wanted.size):
+                changes[job] = wanted._replace(profile=profile)
             elif not _is_unchanged(view, wanted):
-                changes[views[view]] = wanted
+                changes[job] = wanted
+        changes.update({job: _Wanted(0) for job in omitted if job in sizes})
         return changes
 
     def _read(self, job: ActiveJob, value: Any) -> _Wanted:
@@ -224,12 +246,16 @@ class Allocator:
         starts = [(job, wanted) for job, wanted in changes.items() if wanted.size]
         # The jobs with the least freedom go first.
         for job, wanted in sorted(starts, key=lambda item: (item[1].nodes is None, item[1].allowed is None)):
+            placing = _Placing(parts, self._inputs, self._stopper)
             try:
-                _Placing(parts, self._inputs, self._stopper).start(job, wanted)
+                placing.start(job, wanted)
             except _DoesNotFit:
                 if parts.queue.when_blocked != "skip":
                     raise
                 self.unplaced += 1
+            # A job that starts in this call too finds other room or counts as unplaced.
+            if placing.has_intruded and wanted.profile is not None:
+                self.intrusions += wanted.profile.is_overbooked(only_later=True)
         progress.sync(now_ns)
 
 
@@ -258,9 +284,11 @@ def _is_unchanged(job: ActiveJob, wanted: _Wanted) -> bool:
 class _Placing(SchedulingPass):
     """Starts jobs with given sizes. The placement policy applies its filters, and chooses among the allowed nodes."""
 
+    # Whether a start has taken room that was reserved for another job.
+    has_intruded = False
+
     def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort) -> None:
         super().__init__(parts, inputs)
-        self._job_inputs = inputs
         self._stopper = stopper
 
     def start(self, job: int, wanted: _Wanted) -> None:
@@ -298,10 +326,9 @@ class _Placing(SchedulingPass):
         """
         parts = self._parts
         needs = parts.model.needs
-        view = ActiveJob(self._job_inputs, job)
-        reservation = profile.reserved[view]
+        reservation = profile.reserved[job]
         pods = self._waiting[job].pods[: wanted.size]
-        free = profile.free_for(view)
+        free = profile.free_for(job)
         has_room = (np.maximum(free.resources, 0) >= needs.request[pods].min(axis=0)).all(axis=1)
         room = self._choose_room(job, pods, has_room if wanted.allowed is None else has_room & wanted.allowed)
         if room is None or not kernels.reservations.has_room(free, needs, *room):
@@ -311,12 +338,12 @@ class _Placing(SchedulingPass):
             if may_fit and self._bind_room(job, reservation.room._replace(pods=pods)):
                 return
             room = self._choose_room(job, pods, wanted.allowed)
+            self.has_intruded = room is not None and not kernels.reservations.has_room(free, needs, *room)
         if room is None:
             name = parts.table.name_of(job)
             raise _DoesNotFit(f"job {name} cannot run on its reserved nodes or any others: a filter rejects them")
         parts.bind(room.pods, room.nodes)
-        if not all(map(np.array_equal, room, reservation.room)):
-            profile.reserve(view, reservation._replace(room=room))
+        profile.reserve(job, reservation._replace(room=room))
 
     def _choose_room(self, job: int, pods: Ints, allowed: Mask | None) -> Room | None:
         """Return where the policy places all of these pods of a job, without binding them."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from functools import cached_property
 from numbers import Real
@@ -10,12 +11,12 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from k8slab.application.jobs.active_job import ActiveJob
-from k8slab.application.jobs.reservations import Profile, nodes_with_labels
+from k8slab.application.jobs.reservations import Profile, Room, nodes_with_labels
 from k8slab.application.jobs.scheduling_pass import QueueParts
 from k8slab.application.jobs.tracker import WaitingJob
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS, milli_units
+from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
@@ -74,8 +75,11 @@ class Capacity:
     def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int) -> None:
         model = parts.model
         names = parts.table.resources
-        free = model.free()
-        model.release(free, pod_rows)
+        # The room of the running pods, the job of each, and the number of them in each job.
+        self._held = Room(pod_rows, *model.held(pod_rows))
+        self._holders: list[int] = parts.table.job_of[pod_rows].tolist()
+        self._sizes = Counter(self._holders)
+        free = model.without(self._held)
         self._parts = parts
         self._free = free
         self._state = parts.state
@@ -84,14 +88,14 @@ class Capacity:
         self._profile: Profile | None = None
         self._now_ns = now_ns
         self._next_ns = NEVER
-        self._rows = np.flatnonzero(model.needs.allowed.any(axis=0))
-        amounts = np.maximum(free.resources[self._rows], 0)
+        self._rows = np.logical_or.reduce(model.needs.allowed).nonzero()[0]
+        amounts = np.maximum(free.resources.take(self._rows, axis=0), 0)
         self._milli_cpu = amounts[:, names.index(CPU)]
         self._memory = amounts[:, names.index(MEMORY)]
-        self._milli_gpus = amounts @ milli_units(names)
+        self._milli_gpus = amounts @ parts.table.milli_gpus
         self.now_s = now_ns / SECOND_NS
-        self.cpu = int(self._milli_cpu.sum()) / 1000
-        self.gpus = int(self._milli_gpus.sum()) / MILLI_PER_GPU
+        self.cpu = int(np.add.reduce(self._milli_cpu)) / 1000
+        self.gpus = int(np.add.reduce(self._milli_gpus)) / MILLI_PER_GPU
         self.memory_bytes = sum(self._memory.tolist())
 
     @cached_property
@@ -122,6 +126,10 @@ class Capacity:
         """
         model = self._parts.model
         pods = self._parts.table.pods_of(job.number)
+        queued = self._parts.tracker.waiting.get(job.number)
+        is_whole = queued is not None and len(queued.pods) == len(pods) and queued.needed == job.min_size
+        if is_whole and not labels and model.is_drained(self._free):
+            return model.fits_drained(job.number)  # which is kept for each shape of job
         waiting = WaitingJob(pods, job.min_size, is_extra=False, peer_node=-1)
         if labels and not model.fits_on(self._free, waiting, nodes_with_labels(self._state, labels)):
             return False

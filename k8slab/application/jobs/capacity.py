@@ -28,6 +28,7 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
+    from k8slab.application.jobs.reservations import Room
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
 
 
@@ -215,6 +216,15 @@ class CapacityModel:
         self.release(free, np.fromiter(self._tracker.running, dtype=np.int64))
         return free
 
+    def without(self, held: Room) -> FreeCapacity:
+        """Return the free capacity without some running pods of jobs. The caller must not change it."""
+        if len(held.pods) == len(self._tracker.running):
+            self._drained = self._drained or self.drained()
+            return self._drained
+        free = self.free()
+        kernels.capacity.add_pods(free, self.needs, *held, 1)
+        return free
+
     def release(self, free: FreeCapacity, pods: Ints) -> None:
         """Add what bound pods hold to a copy of the free capacity."""
         nodes, units = self.held(pods)
@@ -224,6 +234,10 @@ class CapacityModel:
         """Undo `release`."""
         nodes, units = self.held(pods)
         kernels.capacity.add_pods(free, self.needs, pods, nodes, units, -1)
+
+    def is_drained(self, free: FreeCapacity) -> bool:
+        """Return whether this is the capacity that `fits_drained` tests."""
+        return free is self._drained
 
     def fits_drained(self, job: int) -> bool:
         """Return whether a waiting job would fit if no job ran."""

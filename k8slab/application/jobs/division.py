@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 import numpy as np
 
 from k8slab import kernels
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, held_room
+from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, copy_of, held_room
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NEVER
 
@@ -25,23 +25,26 @@ class Division:
     and otherwise that of the running jobs that come last.
 
     bidders : the jobs that will ask for room, in order
-    kept    : running jobs that keep their room in any case
-    rooms   : the room of each job that has got a grant
+    kept    : the numbers of running jobs that keep their room in any case
+    rooms   : the room of each job that has got a grant, by its number
     """
 
-    def __init__(self, capacity: Capacity, bidders: Iterable[ActiveJob], kept: Collection[ActiveJob] = ()) -> None:
-        self.rooms: dict[ActiveJob, Room] = {}
+    def __init__(self, capacity: Capacity, bidders: Iterable[ActiveJob], kept: Collection[int] = ()) -> None:
+        self.rooms: dict[int, Room] = {}
         self._capacity = capacity
         self._needs = capacity._parts.model.needs
         self._kept = kept
-        self._undecided = {job: held_room(job.pod_rows, capacity) for job in bidders if job.size}
+        running = (job for job in bidders if job.number in capacity._sizes)
+        self._held = {job.number: held_room(job.pod_rows, capacity) for job in running}
+        self._undecided = dict(self._held)
         # The jobs whose room is not where they run.
-        self._moved: set[ActiveJob] = set()
+        self._moved: set[int] = set()
         # What no job has been granted, and the part of that on which no undecided job runs.
-        self._ungranted = _copy(capacity._free)
-        kept_pods = np.concatenate([np.zeros(0, dtype=np.int64), *(job.pod_rows for job in kept)])
-        self._add(self._ungranted, held_room(kept_pods, capacity), -1)
-        self._idle = _copy(self._ungranted)
+        self._ungranted = copy_of(capacity._free)
+        if kept:
+            is_kept = np.fromiter(map(kept.__contains__, capacity._holders), dtype=np.bool_)
+            self._add(self._ungranted, capacity._held.where(is_kept), -1)
+        self._idle = copy_of(self._ungranted)
         for room in self._undecided.values():
             self._add(self._idle, room, -1)
 
@@ -59,9 +62,10 @@ class Division:
         avoided : bool[N]  nodes that it leaves or does not take if there is idle room elsewhere
         accepts : returns whether the job wants the room that was found
         """
-        if job in self._undecided:
-            self._add(self._idle, self._undecided.pop(job), 1)
-        earlier = self.rooms.get(job) or (held_room(job.pod_rows, self._capacity) if job in self._kept else None)
+        number = job.number
+        if number in self._undecided:
+            self._add(self._idle, self._undecided.pop(number), 1)
+        earlier = self.rooms.get(number) or (self._held_room(job) if number in self._kept else None)
         if earlier is not None:
             self._add_grant(earlier, 1)
         own = self._own_room(job, size, allowed)
@@ -75,30 +79,31 @@ class Division:
                 self._add_grant(earlier, -1)
             return False
         self._add_grant(room, -1)
-        self.rooms[job] = room
+        self.rooms[number] = room
         if room is own:
-            self._moved.discard(job)
+            self._moved.discard(number)
         else:
-            self._moved.add(job)
+            self._moved.add(number)
         return True
 
-    def profile(self, end_ns: dict[ActiveJob, int]) -> Profile:
+    def profile(self, end_ns: Mapping[int, int] | None = None) -> Profile:
         """Return the kept jobs and the grants as reservations that last until these times, by default for good."""
-        now_ns = self._capacity._now_ns
-        staying = [job for job in {**dict.fromkeys(self._kept), **self.rooms} if self._stays(job)]
-        running = {job: end_ns.get(job, NEVER) for job in staying}
-        starting = [job for job in self.rooms if job not in running]
-        reserved = {job: Reservation(now_ns, end_ns.get(job, NEVER), self.rooms[job]) for job in starting}
-        return Profile(self._capacity, running, reserved)
+        capacity = self._capacity
+        running = dict.fromkeys([*self._kept, *self.rooms], NEVER) if end_ns is None else dict(end_ns)
+        reserved = {}
+        for job, room in self.rooms.items():
+            if job in self._moved or len(room.pods) != capacity._sizes[job]:
+                reserved[job] = Reservation(capacity._now_ns, running.pop(job), room)
+        return Profile(capacity, running, reserved)
 
-    def _stays(self, job: ActiveJob) -> bool:
-        return job not in self.rooms or (job not in self._moved and len(self.rooms[job].pods) == job.size)
+    def _held_room(self, job: ActiveJob) -> Room:
+        return self._held.get(job.number) or held_room(job.pod_rows, self._capacity)
 
     def _own_room(self, job: ActiveJob, size: int, allowed: Mask | None) -> Room | None:
         """Return the room of a running job's first pods, if it has that many and no other job has been granted it."""
         if size > job.size:
             return None
-        room = held_room(job.pod_rows[:size], self._capacity)
+        room = self._held_room(job).first(size)
         if allowed is not None and not allowed[room.nodes].all():
             return None
         return room if kernels.reservations.has_room(self._ungranted, self._needs, *room) else None
@@ -125,7 +130,3 @@ class Division:
     def _add(self, free: FreeCapacity, room: Room, sign: int) -> None:
         """Release room with a sign of 1, or charge it with -1."""
         kernels.capacity.add_pods(free, self._needs, *room, sign)
-
-
-def _copy(free: FreeCapacity) -> FreeCapacity:
-    return free._replace(resources=free.resources.copy(), gpus=free.gpus.copy(), total=free.total.copy())

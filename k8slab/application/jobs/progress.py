@@ -186,6 +186,10 @@ class JobProgress:
 
     def done_at(self, jobs: int | Ints, now_ns: int) -> Floats:
         """Return the work that jobs have done, in nanoseconds."""
+        if isinstance(jobs, int):  # NumPy is slow for one job
+            run_ns = max(now_ns - max(self.since_ns.item(jobs), self.resume_ns.item(jobs)), 0)
+            done = self.done_ns.item(jobs) + float(round(run_ns * min(self.speed.item(jobs), float(NEVER))))
+            return np.float64(min(done, self._table.duration_ns.item(jobs)))  # type: ignore[return-value]
         ran_ns = np.maximum(now_ns - np.maximum(self.since_ns[jobs], self.resume_ns[jobs]), 0)
         done_ns = self.done_ns[jobs] + np.rint(ran_ns * np.minimum(self.speed[jobs], NEVER))
         return np.minimum(done_ns, self._table.duration_ns[jobs])  # type: ignore[no-any-return]

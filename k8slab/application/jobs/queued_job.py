@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.devices import MILLI_PER_GPU
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import PluginError
@@ -90,12 +90,12 @@ class QueuedJob:
     @property
     def memory_bytes(self) -> Any:
         """The memory request of all pods together."""
-        return self._table.total[self._jobs, self._table.resources.index(MEMORY)].astype(np.float64)
+        return self._table.total[self._jobs, self._table.resources.index(MEMORY)] * 1.0
 
     @property
     def gpus(self) -> Any:
         """The GPU request of all pods together, in devices."""
-        return self._table.total[self._jobs] @ milli_units(self._table.resources) / MILLI_PER_GPU
+        return self._table.total[self._jobs] @ self._table.milli_gpus / MILLI_PER_GPU
 
     @property
     def priority(self) -> Any:
@@ -133,7 +133,7 @@ class QueuedJob:
         """`duration_s` minus `done_s`."""
         duration_ns = self._table.duration_ns[self._jobs]
         left_ns = duration_ns - self._progress.done_at(self._jobs, self._inputs.now_ns)
-        return np.where(duration_ns == NEVER, np.inf, left_ns / SECOND_NS)[()]
+        return _or_infinity(left_ns / SECOND_NS, duration_ns == NEVER)
 
     @property
     def attained_s(self) -> Any:
@@ -168,7 +168,13 @@ class QueuedJob:
 
 
 def _seconds(duration_ns: Any) -> Any:
-    return np.where(duration_ns == NEVER, np.inf, duration_ns / SECOND_NS)[()]
+    return _or_infinity(duration_ns / SECOND_NS, duration_ns == NEVER)
+
+
+def _or_infinity(values: Any, is_infinite: Any) -> Any:
+    if isinstance(is_infinite, np.ndarray):
+        return np.where(is_infinite, np.inf, values)
+    return np.float64(np.inf) if is_infinite else values  # `np.where` is slow for one value
 
 
 def sort_positions(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Ints) -> Ints:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cached_property
+from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
@@ -11,14 +12,12 @@ import numpy as np
 from k8slab import kernels
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
-from k8slab.domain.models import POD_PHASES, PodPhase
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
     from k8slab.application.jobs.allocation_capacity import Capacity
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds
 
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _PAST_NS: Final = -1
 
 
@@ -32,6 +31,10 @@ class Room(NamedTuple):
     def first(self, count: int) -> Room:
         """Return the part of the first pods."""
         return Room(self.pods[:count], self.nodes[:count], self.units[:count])
+
+    def where(self, mask: Mask) -> Room:
+        """Return the part of some pods, bool[n]."""
+        return Room(self.pods[mask], self.nodes[mask], self.units.compress(mask, axis=0))
 
 
 class Reservation(NamedTuple):
@@ -51,16 +54,13 @@ class Demand(NamedTuple):
     @classmethod
     def of(cls, job: ActiveJob, size: int, capacity: Capacity) -> Demand:
         """Return the demand of a job that starts with this many pods."""
-        parts = capacity._parts
-        pods = parts.table.pods_of(job.number)
-        pods = pods[parts.state.pod_alive[pods] & (parts.state.pod_phase[pods] < _SUCCEEDED)][:size]
-        return cls.of_pods(job, pods, capacity)
+        return cls.of_pods(job.number, job._unfinished_pods[:size], capacity)
 
     @classmethod
-    def of_pods(cls, job: ActiveJob, pods: Ints, capacity: Capacity) -> Demand:
+    def of_pods(cls, job: int, pods: Ints, capacity: Capacity) -> Demand:
         """Return the demand of a job that starts with these pods."""
         parts = capacity._parts
-        return cls(pods, parts.model.domains_by(parts.table.topology.item(job.number))[0])
+        return cls(pods, parts.model.domains_by(parts.table.topology.item(job))[0])
 
     def found_room(self, needs: PodNeeds) -> Room:
         """Return the room that the last successful trial packing has found for the pods."""
@@ -73,8 +73,20 @@ def held_room(pods: Ints, capacity: Capacity) -> Room:
     return Room(pods, *capacity._parts.model.held(pods))
 
 
+def copy_of(free: FreeCapacity) -> FreeCapacity:
+    """Return a free capacity that shares no array with this one."""
+    return kernels.capacity.FreeCapacity(free.resources.copy(), free.gpus.copy(), free.total.copy())
+
+
+class _Staying(NamedTuple):
+    """What the jobs that stay on their nodes leave free, and the events at which they return their room."""
+
+    free: FreeCapacity
+    returns: Ints
+
+
 class Profile:
-    """The reservations of all jobs in one call of an allocation function.
+    """The reservations of all jobs in one call of an allocation function. Jobs are given by their numbers.
 
     As `Capacity._profile`, it confines the starts of the answer: the placement policy may choose any nodes that break
     no other reservation.
@@ -83,41 +95,63 @@ class Profile:
     reserved : the reservations of the other jobs. The profile changes this mapping.
     """
 
-    def __init__(
-        self, capacity: Capacity, running: Mapping[ActiveJob, int], reserved: dict[ActiveJob, Reservation]
-    ) -> None:
+    def __init__(self, capacity: Capacity, running: Mapping[int, int], reserved: dict[int, Reservation]) -> None:
         self.reserved = reserved
         self._capacity = capacity
         self._running = running
+        self._outdated: dict[int, None] = {}
         self._needs = capacity._parts.model.needs
 
     @cached_property
-    def _events(self) -> Ints:
-        """The table of `kernels.jobs.reservations`."""
-        pods = [job.pod_rows for job in self._running]
-        held = held_room(np.concatenate([np.zeros(0, dtype=np.int64), *pods]), self._capacity)
-        spans = [(job.number, _PAST_NS, end_ns) for job, end_ns in self._running.items()]
-        spans += [(job.number, item.start_ns, item.end_ns) for job, item in self.reserved.items()]
-        rooms = [item.room for item in self.reserved.values()]
-        counts = [*map(len, pods), *(len(room.pods) for room in rooms)]
-        return _in_order(_events_of(spans, counts, Room(*map(np.concatenate, zip(held, *rooms, strict=True)))))
+    def _staying(self) -> _Staying:
+        capacity = self._capacity
+        room = capacity._held
+        end_ns = np.fromiter(map(self._running.get, capacity._holders, repeat(_PAST_NS)), dtype=np.int64)
+        if len(self._running) < len(capacity._sizes):
+            stays = end_ns != _PAST_NS
+            room = room.where(stays)
+            end_ns = end_ns[stays]
+        free = copy_of(capacity._free)
+        kernels.capacity.add_pods(free, self._needs, *room, -1)
+        return _Staying(free, _events_at(end_ns, 1, capacity._parts.table.job_of[room.pods], room))
 
-    def reserve(self, job: ActiveJob, reservation: Reservation) -> None:
+    @cached_property
+    def _events(self) -> Ints:
+        """The table of `kernels.jobs.reservations`, which begins at `_staying.free`."""
+        if not self.reserved:
+            return _in_order(self._staying.returns)
+        if len(self.reserved) == 1:
+            return _with_reservation(self._staying.returns, *next(iter(self.reserved.items())))
+        rooms = [item.room for item in self.reserved.values()]
+        spans = np.array([(job, item.start_ns, item.end_ns) for job, item in self.reserved.items()], dtype=np.int64)
+        jobs, start_ns, end_ns = spans.repeat([len(room.pods) for room in rooms], axis=0).T
+        room = Room(*map(np.concatenate, zip(*rooms, strict=True)))
+        return _with_reservation(self._staying.returns, jobs, Reservation(start_ns, end_ns, room))
+
+    def reserve(self, job: int, reservation: Reservation) -> None:
         """Add a job's reservation, in place of its earlier one."""
-        others = self._events[self._events[:, kernels.reservations.JOB] != job.number]
-        span = (job.number, reservation.start_ns, reservation.end_ns)
-        own = _events_of([span], [len(reservation.room.pods)], reservation.room)
-        self._events = _in_order(np.concatenate([others, own]))
+        # The table is not needed again after the last start of a call, so it is updated when it is read.
+        self._outdated[job] = None
         self.reserved[job] = reservation
 
-    def earliest(self, job: ActiveJob, demand: Demand, length_ns: int, before_ns: int = NEVER) -> Reservation | None:
+    def _current_events(self, ignored: int = -1) -> Ints:
+        """Return the table of events, in which those of one job may be out of date."""
+        if "_events" not in vars(self):
+            self._outdated.clear()
+        for job in self._outdated.keys() - {ignored}:
+            others = self._events.compress(self._events[:, kernels.reservations.JOB] != job, axis=0)
+            self._events = _with_reservation(others, job, self.reserved[job])
+            del self._outdated[job]
+        return self._events
+
+    def earliest(self, job: int, demand: Demand, length_ns: int, before_ns: int = NEVER) -> Reservation | None:
         """Return the first interval that starts before `before_ns` and in which the other jobs leave room for a job."""
         capacity = self._capacity
         start_ns = kernels.reservations.earliest_start(
-            capacity._free,
+            self._staying.free,
             self._needs,
-            self._events,
-            job.number,
+            self._current_events(job),
+            job,
             demand.pods,
             demand.domains,
             capacity._now_ns,
@@ -128,7 +162,7 @@ class Profile:
             return None
         return Reservation(start_ns, min(start_ns + length_ns, NEVER), demand.found_room(self._needs))
 
-    def move_forward(self, job: ActiveJob) -> None:
+    def move_forward(self, job: int) -> None:
         """Move a job's reservation to the earliest time at which there is room, if that is earlier."""
         reservation = self.reserved[job]
         demand = Demand.of_pods(job, reservation.room.pods, self._capacity)
@@ -136,25 +170,32 @@ class Profile:
         if (earlier := self.earliest(job, demand, length_ns, reservation.start_ns)) is not None:
             self.reserve(job, earlier)
 
-    def is_overbooked(self) -> bool:
-        """Return whether any reservation has lost its room, as to a job that overruns or with a node that has gone."""
+    def is_overbooked(self, *, only_later: bool = False) -> bool:
+        """Return whether any reservation has lost its room, as to a job that overruns or with a node that has gone.
+
+        only_later : ignore the reservations that begin now
+        """
+        if not self.reserved:
+            return False
         devices = self._capacity._parts.model.device_count
         if any(item.room.units.shape[1] != devices for item in self.reserved.values()):
             return True
-        capacity = self._capacity
-        return bool(kernels.reservations.is_overbooked(capacity._free, self._needs, self._events, capacity._now_ns))
+        from_ns = self._capacity._now_ns + only_later
+        events = self._current_events()
+        return bool(kernels.reservations.is_overbooked(self._staying.free, self._needs, events, from_ns))
 
-    def starts_now(self, job: ActiveJob, size: int) -> bool:
+    def starts_now(self, job: int, size: int) -> bool:
         """Return whether a job has a reservation for this many pods that begins now."""
         reservation = self.reserved.get(job)
         is_due = reservation is not None and reservation.start_ns == self._capacity._now_ns
         return is_due and len(self.reserved[job].room.pods) == size
 
-    def free_for(self, job: ActiveJob) -> FreeCapacity:
+    def free_for(self, job: int) -> FreeCapacity:
         """Return what the other jobs leave free during a job's reservation."""
         reservation = self.reserved[job]
+        events = self._current_events(job)
         return kernels.reservations.free_during(  # type: ignore[no-any-return]
-            self._capacity._free, self._needs, self._events, job.number, reservation.start_ns, reservation.end_ns
+            self._staying.free, self._needs, events, job, reservation.start_ns, reservation.end_ns
         )
 
 
@@ -174,18 +215,26 @@ def nodes_with_labels(state: Any, labels: Mapping[str, str]) -> Mask:
     return matches
 
 
-def _events_of(spans: list[tuple[int, int, int]], counts: list[int], room: Room) -> Ints:
-    """Return the takes and the returns of pods. A span is (job, start, end), and covers the next `counts` pods."""
+def _events_at(time_ns: int | Ints, sign: int, jobs: int | Ints, room: Room) -> Ints:
+    """Return one event for each pod. Times and jobs are one value, or int64[n]."""
     columns = kernels.reservations
-    jobs, start_ns, end_ns = np.array(spans, dtype=np.int64).reshape(-1, 3).repeat(counts, axis=0).T
-    events = np.empty((2, len(jobs), columns.UNITS + room.units.shape[1]), dtype=np.int64)
-    events[:, :, columns.TIME] = start_ns, end_ns
-    events[:, :, columns.SIGN] = (-1,), (1,)
-    events[:, :, columns.JOB] = jobs
-    events[:, :, columns.POD] = room.pods
-    events[:, :, columns.NODE] = room.nodes
-    events[:, :, columns.UNITS :] = room.units
-    return events.reshape(-1, events.shape[2])
+    events = np.empty((len(room.pods), columns.UNITS + room.units.shape[1]), dtype=np.int64)
+    events[:, columns.TIME] = time_ns
+    events[:, columns.SIGN] = sign
+    events[:, columns.JOB] = jobs
+    events[:, columns.POD] = room.pods
+    events[:, columns.NODE] = room.nodes
+    events[:, columns.UNITS :] = room.units
+    return events
+
+
+def _with_reservation(events: Ints, jobs: int | Ints, reservation: Reservation) -> Ints:
+    """Return a sorted table with the takes and the returns of a reservation too. Its times may be one for each pod."""
+    takes = _events_at(reservation.start_ns, -1, jobs, reservation.room)
+    returns = takes.copy()
+    returns[:, kernels.reservations.TIME] = reservation.end_ns
+    returns[:, kernels.reservations.SIGN] = 1
+    return _in_order(np.concatenate([events, returns, takes]))
 
 
 def _in_order(events: Ints) -> Ints:

@@ -10,6 +10,7 @@ import numpy.typing as npt
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, PodColumns, with_room
+from k8slab.domain.devices import milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import (
     ESTIMATE_S,
@@ -44,7 +45,9 @@ class JobTable:
 
     def __init__(self, resources: Sequence[str]) -> None:
         self.resources = tuple(resources)
+        self.milli_gpus = milli_units(self.resources)
         self.count = self.member_count = 0
+        self.has_elastic = False
         self.tenants: dict[str, int] = {}
         self.topology_keys: dict[str, int] = {}
         self._joined: dict[int, Ints] = {}
@@ -58,6 +61,8 @@ class JobTable:
 
     def requested_pods(self, jobs: int | Ints) -> Ints:
         """Return the number of pods of jobs; for an elastic job, as in its trace."""
+        if isinstance(jobs, int):  # `np.where` is slow for one value
+            return self.nominal[jobs] or self.size[jobs]  # type: ignore[no-any-return]
         return np.where(self.nominal[jobs] > 0, self.nominal[jobs], self.size[jobs])[()]
 
     def pods_of(self, job: int) -> Ints:
@@ -160,6 +165,7 @@ class JobTable:
         nominal = np.nan_to_num(_array(pods, NOMINAL_PODS)[leader])
         total = per_job(np.add, pods.requests)
         if nominal.any():
+            self.has_elastic = True
             total = np.where(nominal[:, None] > 0, pods.requests[leader] * nominal.astype(np.int64)[:, None], total)
         self._batches.append((pods, leader))
         self._append(

@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel
 from k8slab.kernels.arrays import Ints
-from k8slab.kernels.jobs.capacity import NEVER, Domains, FreeCapacity, PodNeeds, add_pod, covers, first_domain
+from k8slab.kernels.jobs.capacity import NEVER, Domains, FreeCapacity, PodNeeds, add_pod, covers, first_domain, fits_any
 
 # The columns of an event. SIGN is -1 for a take and 1 for a return. The units of each GPU device start at UNITS.
 TIME, SIGN, JOB, POD, NODE, UNITS = range(6)
@@ -96,13 +96,22 @@ def earliest_start(
     free = _copy(capacity)
     event = 0
     start_ns = now_ns
+    may_fit = True
     while start_ns < before_ns:
-        event = _advance(free, needs, events, job, event, start_ns)
-        if covers(free.total, least) and first_domain(free, needs, pods, count, domains, 0) >= 0:
-            end_ns = start_ns + min(length_ns, NEVER - start_ns)
-            lowest = _lowest(free, needs, events, job, event, end_ns, least)
-            if covers(lowest.total, least) and first_domain(lowest, needs, pods, count, domains, 0) >= 0:
-                return start_ns
+        while event < events.shape[0] and events[event, TIME] <= start_ns:
+            if events[event, JOB] != job:
+                # After a failed test, only a node that fits a pod, before or after its event, can change the answer.
+                may_fit = may_fit or fits_any(free, needs, pods, events[event, NODE])
+                _apply(free, needs, events, event)
+                may_fit = may_fit or fits_any(free, needs, pods, events[event, NODE])
+            event += 1
+        if may_fit and covers(free.total, least):
+            may_fit = first_domain(free, needs, pods, count, domains, 0) >= 0
+            if may_fit:
+                end_ns = start_ns + min(length_ns, NEVER - start_ns)
+                lowest = _lowest(free, needs, events, job, event, end_ns, least)
+                if covers(lowest.total, least) and first_domain(lowest, needs, pods, count, domains, 0) >= 0:
+                    return start_ns
         start_ns = int(events[event, TIME]) if event < events.shape[0] else NEVER
     return NEVER
 

@@ -52,8 +52,9 @@ def test_conservative_protects_the_second_waiting_job_and_easy_does_not():
 class Promises(sim.ConservativeBackfilling):
     def __call__(self, jobs, capacity):
         answer = super().__call__(jobs, capacity)
-        for job, reservation in self._reserved.items():
-            vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_ns / 1e9)
+        for job in jobs:
+            if reservation := self._reserved.get(job.number):
+                vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_ns / 1e9)
         return answer
 
 

@@ -16,6 +16,7 @@ class Job:
     """The attributes of `ActiveJob`. The requests are those of all pods together."""
 
     name: str
+    number: int = 0
     cpu: float = 1
     gpus: float = 0
     memory_bytes: int = 0

@@ -21,7 +21,8 @@ def total(capacity: Capacity | NodeCapacity) -> Floats:
 
 def request(job: ActiveJob, size: int) -> Floats:
     """Return what a job requests with this number of pods."""
-    return np.asarray(np.rint(np.array([1000 * job.cpu, job.memory_bytes, 1000 * job.gpus]) * size / job.pods))
+    pods = int(job.pods)
+    return np.rint([1000 * job.cpu * size / pods, job.memory_bytes * size / pods, 1000 * job.gpus * size / pods])
 
 
 def usual_size(job: ActiveJob) -> int:
@@ -31,12 +32,17 @@ def usual_size(job: ActiveJob) -> int:
 
 def dominant_share(amounts: Floats, capacity: Floats) -> float:
     """Return the largest fraction of any resource."""
-    return float(np.max(amounts / np.maximum(capacity, 1)))
+    return float(max((amounts / np.maximum(capacity, 1)).tolist()))
 
 
 def runnable(jobs: list[ActiveJob], capacity: Capacity) -> list[ActiveJob]:
     """Return the jobs that run or could run. Any other would hold back the rest for good."""
     return [job for job in jobs if job.size or capacity.could_run(job)]
+
+
+def by_number(jobs: list[ActiveJob]) -> dict[int, ActiveJob]:
+    """Return the jobs in order. Numbers are several times faster than jobs as keys, which counts at every event."""
+    return {job._jobs: job for job in jobs}
 
 
 def nodes_for(job: ActiveJob, size: int, nodes: list[NodeCapacity]) -> list[str]:

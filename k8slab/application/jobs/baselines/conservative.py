@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.application.jobs.baselines.amounts import total, usual_size
+from k8slab.application.jobs.baselines.amounts import by_number, total, usual_size
 from k8slab.application.jobs.reservations import Demand, Profile, Reservation, held_room
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
@@ -32,10 +32,10 @@ class ConservativeBackfilling:
       breaks a reservation, all of them are made anew.
     - A reservation names nodes and GPUs, which it finds by first fit, and assumes a speed of 1. When the job starts,
       the placement policy may choose any other nodes that break no reservation. If a custom filter or a constraint
-      between pods rejects all of those, the job takes any nodes, which can delay others.
+      between pods rejects all of those, the job takes any nodes, which can delay others. The run then has a notice.
     """
 
-    _reserved: dict[ActiveJob, Reservation] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _reserved: dict[int, Reservation] = field(default_factory=dict, init=False, repr=False, compare=False)
     _resources: Floats = field(default_factory=lambda: np.zeros(3), init=False, repr=False, compare=False)
 
     def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
@@ -55,46 +55,51 @@ class ConservativeBackfilling:
         """
         now_ns = capacity._now_ns
         reserved = self._reserved
-        ended = reserved.keys() - set(jobs)
+        views = by_number(jobs)
+        sizes = capacity._sizes
+        ended = reserved.keys() - views.keys()
         for job in ended:
             del reserved[job]
         resources = total(capacity)
         may_move = bool(ended) or (resources > self._resources).any()
         self._resources[:] = resources
-        running = {job: self._expected_end_ns(job, capacity) for job in jobs if job.size}
-        waiting = [job for job in jobs if job not in running]
-        profile = Profile(capacity, running, {job: reserved.pop(job) for job in waiting if job in reserved})
-        missed = {job for job, reservation in profile.reserved.items() if reservation.start_ns < now_ns}
+        waiting = [job for job in views if job not in sizes]
+        earlier = {job: reserved.pop(job) for job in waiting if job in reserved}
+        running = {job: item.end_ns for job, item in reserved.items() if item.end_ns > now_ns}
+        if len(running) + len(waiting) < len(views):
+            for job in views.keys() - running.keys() - set(waiting):
+                running[job] = self._extend(views[job], capacity)
+        profile = Profile(capacity, running, earlier)
+        missed = {job for job, reservation in earlier.items() if reservation.start_ns < now_ns}
         if missed or profile.is_overbooked():
             profile = Profile(capacity, running, {})
         for job in waiting:
             if job not in profile.reserved:
-                _reserve(job, profile, capacity, has_missed=job in missed)
+                _reserve(views[job], profile, capacity, has_missed=job in missed)
             elif may_move:
                 profile.move_forward(job)
         reserved.update(profile.reserved)
         capacity._profile = profile
         later_ns = [item.start_ns for item in profile.reserved.values() if item.start_ns > now_ns]
         capacity._call_at_ns(min(later_ns, default=NEVER))
-        starting = {job for job, reservation in profile.reserved.items() if reservation.start_ns == now_ns}
-        return {job: job.size or usual_size(job) for job in jobs if job in running or job in starting}
+        starting = {job: usual_size(views[job]) for job, item in profile.reserved.items() if item.start_ns == now_ns}
+        granted = {**sizes, **starting}
+        return {view: granted[job] for job, view in views.items() if job in granted}
 
-    def _expected_end_ns(self, job: ActiveJob, capacity: Capacity) -> int:
-        """Return the end of a running job's reservation, after extending it if the job has exceeded its estimate."""
-        now_ns = capacity._now_ns
-        if job not in self._reserved or self._reserved[job].end_ns <= now_ns:
-            end_ns = now_ns + _length_ns(max(job.attained_s, _MIN_OVERRUN_S))
-            self._reserved[job] = Reservation(now_ns, end_ns, held_room(job.pod_rows, capacity))
-        return self._reserved[job].end_ns
+    def _extend(self, job: ActiveJob, capacity: Capacity) -> int:
+        """Give a running job that has exceeded its estimate a new reservation, and return its end."""
+        end_ns = capacity._now_ns + _length_ns(max(job.attained_s, _MIN_OVERRUN_S))
+        self._reserved[job.number] = Reservation(capacity._now_ns, end_ns, held_room(job.pod_rows, capacity))
+        return end_ns
 
 
 def _reserve(job: ActiveJob, profile: Profile, capacity: Capacity, *, has_missed: bool) -> None:
     """Give a job the earliest reservation. It gets none if it will never fit, so that it holds back no other job."""
     # A very short job that a filter rejects would otherwise be retried without a pause.
     length_s = max(job.estimate_s - job.done_s, _MIN_OVERRUN_S if has_missed else 0.0)
-    reservation = profile.earliest(job, Demand.of(job, usual_size(job), capacity), _length_ns(length_s))
+    reservation = profile.earliest(job.number, Demand.of(job, usual_size(job), capacity), _length_ns(length_s))
     if reservation is not None:
-        profile.reserve(job, reservation)
+        profile.reserve(job.number, reservation)
 
 
 def _length_ns(length_s: float) -> int:

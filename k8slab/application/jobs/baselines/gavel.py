@@ -108,7 +108,7 @@ class GavelLas:
         for job in without_gpus:
             if division.grant(job, usual_size(job)):
                 answer[job] = usual_size(job)
-        capacity._profile = division.profile({})
+        capacity._profile = division.profile()
         # Jobs are placed in this order. Small ones last leave fewer gaps.
         return dict(sorted(answer.items(), key=lambda item: -item[0].gpus))
 

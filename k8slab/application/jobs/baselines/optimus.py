@@ -56,7 +56,7 @@ class Optimus:
                 gains[job] = self.gain(job, sizes[job], capacity) if sizes[job] < job.max_size else 0.0
             else:
                 del gains[job]
-        capacity._profile = division.profile({})
+        capacity._profile = division.profile()
         return sizes
 
     def gain(self, job: ActiveJob, size: int, capacity: Capacity) -> float:

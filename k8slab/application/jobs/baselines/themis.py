@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
-from k8slab.application.jobs.baselines.amounts import dominant_share, request, runnable, total, usual_size
+from k8slab.application.jobs.baselines.amounts import by_number, dominant_share, request, total, usual_size
 from k8slab.application.jobs.division import Division
 from k8slab.application.jobs.reservations import Demand, Profile, Reservation, nodes_mask
 from k8slab.domain.columns import NEVER
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 class _Next(NamedTuple):
     """The first job that got no offer, and the earliest lease that it can get."""
 
-    job: ActiveJob
+    job: int
     reservation: Reservation
 
 
@@ -31,15 +32,19 @@ class _History:
     time_s: float = 0.0
     job_count: int = 0
     job_seconds: float = 0.0
-    at_arrival: dict[ActiveJob, float] = field(default_factory=dict)
-    lease_end_ns: dict[ActiveJob, int] | None = None
+    at_arrival: dict[int, float] = field(default_factory=dict)
+    lease_end_ns: dict[int, int] = field(default_factory=dict)
     next: _Next | None = None
 
-    def record(self, jobs: list[ActiveJob], now_s: float) -> None:
+    def record(self, jobs: Set[int], now_s: float) -> None:
         self.job_seconds += self.job_count * (now_s - self.time_s)
         self.time_s = now_s
         self.job_count = len(jobs)
-        self.at_arrival = {job: self.at_arrival.get(job, self.job_seconds) for job in jobs}
+        for job in self.at_arrival.keys() ^ jobs:
+            if job in jobs:
+                self.at_arrival[job] = self.job_seconds
+            else:
+                del self.at_arrival[job]
 
 
 @dataclass(frozen=True)
@@ -87,37 +92,48 @@ class Themis:
         """
         history = self._history
         lease_ns = duration_ns(self.lease)
-        jobs = runnable(jobs, capacity)
-        history.record(jobs, capacity.now_s)
-        earlier = history.lease_end_ns or {}
-        leases = {job: earlier[job] for job in jobs if earlier.get(job, 0) > capacity._now_ns and job.size}
-        resources = total(capacity)
+        now_ns = capacity._now_ns
+        views = by_number(jobs)
+        for job in views.keys() - capacity._sizes.keys():
+            if not capacity.could_run(views[job]):  # it would hold back the rest for good
+                del views[job]
+        history.record(views.keys(), capacity.now_s)
+        leases = {job: end_ns for job, end_ns in history.lease_end_ns.items() if end_ns > now_ns}
+        for job in (leases.keys() - views.keys()) | (leases.keys() - capacity._sizes.keys()):
+            del leases[job]
+        elastic = [view for view in views.values() if view._is_elastic] if capacity._parts.table.has_elastic else []
         # An elastic job takes part in the offers during its lease too, because it may grow.
-        ranked = [job for job in jobs if job not in leases or _can_grow(job, job.size)]
+        growing = {view.number for view in elastic if _can_grow(view, view.size)}
+        ranked = [view for job, view in views.items() if job not in leases or job in growing]
         if len(ranked) > 1:
+            resources = total(capacity)
             ranked.sort(key=lambda job: -self._unfairness(job, lease_ns / 1e9, resources))
-        offers = _Offers(capacity, [job for job in ranked if job not in leases], leases, lease_ns)
-        offers.make(history.next if history.next is not None and history.next.job in jobs else None)
+        offers = _Offers(capacity, [job for job in ranked if job.number not in leases], leases, lease_ns)
+        offers.make(history.next if history.next is not None and history.next.job in views else None)
         offers.grow(ranked)
         history.lease_end_ns = offers.leases
         history.next = offers.next
         capacity._profile = offers.profile()
-        sizes = {job: offers.size(job) for job in offers.leases}
-        if len(sizes) < len(jobs) or any(_can_grow(job, size) for job, size in sizes.items()):
+        sizes = offers.sizes()
+        # The jobs that keep their leases come first, in the queue's order.
+        answer = {view: sizes[job] for job, view in views.items() if job in leases}
+        answer.update({job: sizes[job.number] for job in offers.granted})
+        if len(answer) < len(views) or any(_can_grow(job, answer[job]) for job in elastic):
             capacity._call_at_ns(min(offers.leases.values(), default=NEVER))
-        return sizes
+        return answer
 
     def _unfairness(self, job: ActiveJob, lease_s: float, resources: Floats) -> float:
         history = self._history
-        if job.duration_s == float("inf"):
+        duration_s = job.duration_s
+        if duration_s == float("inf"):
             return 0.0
         ahead_s = lease_s + job.remaining_s
         life_s = job.wait_s + ahead_s
-        mean_jobs = (history.job_seconds - history.at_arrival[job] + history.job_count * ahead_s) / life_s
+        mean_jobs = (history.job_seconds - history.at_arrival[job.number] + history.job_count * ahead_s) / life_s
         size = usual_size(job)
         least_slowdown = size / job.max_size if job._is_elastic else 1.0
         slowdown = max(mean_jobs * dominant_share(request(job, size), resources), least_slowdown)
-        return float(life_s / max(job.duration_s * slowdown, 1e-9))
+        return float(life_s / max(duration_s * slowdown, 1e-9))
 
 
 def _can_grow(job: ActiveJob, size: int) -> bool:
@@ -128,13 +144,13 @@ class _Offers:
     """The offers of one call.
 
     bidders : the jobs without a lease, from the most unfairly treated
-    leases  : when the lease of each job ends
+    leases  : when the lease of each job ends, by its number
+    granted : the bidders that have got a lease
     """
 
-    def __init__(
-        self, capacity: Capacity, bidders: list[ActiveJob], leases: dict[ActiveJob, int], lease_ns: int
-    ) -> None:
+    def __init__(self, capacity: Capacity, bidders: list[ActiveJob], leases: dict[int, int], lease_ns: int) -> None:
         self.leases = dict(leases)
+        self.granted: list[ActiveJob] = []
         self.next: _Next | None = None
         self._capacity = capacity
         self._bidders = bidders
@@ -144,32 +160,37 @@ class _Offers:
 
     def size(self, job: ActiveJob) -> int:
         """Return the number of pods of a job that has a lease."""
-        room = self._division.rooms.get(job)
+        room = self._division.rooms.get(job.number)
         return job.size if room is None else len(room.pods)
+
+    def sizes(self) -> dict[int, int]:
+        """Return `size` by job number."""
+        return {**self._capacity._sizes, **{job: len(room.pods) for job, room in self._division.rooms.items()}}
 
     def make(self, last: _Next | None) -> None:
         """Give each bidder a lease if there is room. `last` is the reservation of the previous call."""
         if last is not None:
             self._avoided = nodes_mask(last.reservation.room.nodes, self._capacity)
         for job in self._bidders:
-            if last is not None and job == last.job and self.next is None:
+            if last is not None and job.number == last.job and self.next is None:
                 self._avoided = None
             size = usual_size(job)
             least = min(job.min_size, size) if job._is_elastic else size
             if self._grant(job, size) or (least < size and self._grant(job, least)):
-                self.leases[job] = min(self._capacity._now_ns + self._lease_ns, NEVER)
-                self._shorten_lease(job)
+                self.leases[job.number] = min(self._capacity._now_ns + self._lease_ns, NEVER)
+                self.granted.append(job)
+                self._shorten_lease(job.number)
             elif self.next is None:
                 self._reserve(job, least)
 
     def grow(self, jobs: list[ActiveJob]) -> None:
         """Give the remaining room to the elastic ones of these jobs, one pod for each in turn."""
-        growing = [job for job in jobs if job in self.leases and _can_grow(job, self.size(job))]
+        growing = [job for job in jobs if job.number in self.leases and _can_grow(job, self.size(job))]
         while growing:
             growing = [job for job in growing if _can_grow(job, self.size(job))]
             for job in list(growing):
                 if self._add_pod(job):
-                    self._shorten_lease(job)
+                    self._shorten_lease(job.number)
                 else:
                     growing.remove(job)
 
@@ -186,7 +207,7 @@ class _Offers:
     def _add_pod(self, job: ActiveJob) -> bool:
         """Give a job one more pod if there is room and that makes it faster."""
         size = self.size(job)
-        room = self._division.rooms.get(job)
+        room = self._division.rooms.get(job.number)
         before = self._speed(job, job.node_rows if room is None else room.nodes)
         return self._division.grant(job, size + 1, accepts=lambda room: self._speed(job, room.nodes) > before)
 
@@ -195,12 +216,12 @@ class _Offers:
 
     def _reserve(self, job: ActiveJob, size: int) -> None:
         demand = Demand.of(job, size, self._capacity)
-        reservation = self._division.profile(self.leases).earliest(job, demand, self._lease_ns)
+        reservation = self._division.profile(self.leases).earliest(job.number, demand, self._lease_ns)
         if reservation is not None:
-            self.next = _Next(job, reservation)
+            self.next = _Next(job.number, reservation)
             self._avoided = nodes_mask(reservation.room.nodes, self._capacity)
 
-    def _shorten_lease(self, job: ActiveJob) -> None:
+    def _shorten_lease(self, job: int) -> None:
         """End a job's lease at the start of the reservation if it has been granted a reserved node."""
         if self.next is not None and self._avoided is not None and self._avoided[self._division.rooms[job].nodes].any():
             self.leases[job] = min(self.leases[job], self.next.reservation.start_ns)

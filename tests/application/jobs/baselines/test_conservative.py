@@ -89,6 +89,20 @@ def test_job_that_a_filter_rejects_keeps_its_room_for_at_least_a_minute():
     assert starts(result) == [70, 75]
 
 
+def test_start_that_a_filter_pushes_onto_reserved_room_has_a_notice():
+    @k8slab.node_filter
+    def large_nodes_only(node, pod):
+        return pod.gpu_milli != 2000 or node.allocatable_gpu_milli > 2000
+
+    # "b" has reserved all of n0 from 100 s. The long job "c" is planned on n1, which the filter rejects.
+    pods = pods_of(submit=[0, 10, 20], duration=[100, 100, 900], gpu=[4, 8, 2])
+    simulation = k8slab.Simulation(nodes_of([8, 2]), pods, queue="conservative", policy="first-fit")
+    assert starts(simulation.run("completion")) == [0, 100, 20]
+    with pytest.warns(k8slab.errors.InputWarning, match="1 start took room that was reserved for another job"):
+        result = simulation.replaced(policy=k8slab.policy("first-fit").with_filter(large_nodes_only)).run("completion")
+    assert starts(result) == [0, 920, 20]
+
+
 def test_gang_with_one_pod_per_node_takes_other_nodes_than_its_reserved_one():
     # Each gang is reserved one whole node.
     assert starts(run([2, 2], duration=[100, 100], pods=2, gpu=1, max_per_node=1, tenant=["x", "y"])) == [0, 0]
@@ -97,8 +111,8 @@ def test_gang_with_one_pod_per_node_takes_other_nodes_than_its_reserved_one():
 class Promises(ConservativeBackfilling):
     def __call__(self, jobs, capacity):
         answer = super().__call__(jobs, capacity)
-        for job, reservation in self._reserved.items():
-            vars(self).setdefault("promised_s", {}).setdefault(job.name, reservation.start_ns / 1e9)
+        for job in jobs:
+            vars(self).setdefault("promised_s", {}).setdefault(job.name, self._reserved[job.number].start_ns / 1e9)
         return answer
 
 

@@ -14,11 +14,11 @@ def run(gpus, policy="first-fit", speed=None, **jobs):
 
 
 def test_unfairness_uses_the_mean_number_of_jobs_since_the_arrival():
-    policy, others = Themis(), [Job("x"), Job("y"), Job("z")]
+    policy, others = Themis(), {1, 2, 3}
     job = Job("a", cpu=3, duration_s=500, remaining_s=300, wait_s=100)
     policy._history.record(others, 50)
-    policy._history.record([*others, job], 100)
-    policy._history.record([others[0], job], 200)
+    policy._history.record({*others, job.number}, 100)
+    policy._history.record({1, job.number}, 200)
     # Its life has 100 s with 4 jobs and 600 + 300 s with 2, so 2.2 on average. Alone on 1 / 2.2 of the cluster, it
     # would take 500 s * 2.2 * 3 / 4 = 825 s.
     assert policy._unfairness(job, 600, RESOURCES) == pytest.approx(1000 / 825)
@@ -27,14 +27,14 @@ def test_unfairness_uses_the_mean_number_of_jobs_since_the_arrival():
 @pytest.mark.parametrize(("max_size", "unfairness"), [(2, 14), (8, 28)])
 def test_elastic_job_is_compared_with_the_largest_size_that_its_share_allows(max_size, unfairness):
     policy, job = Themis(), Job("a", max_size=max_size, _is_elastic=True)
-    policy._history.record([job], 0)
+    policy._history.record({job.number}, 0)
     assert policy._unfairness(job, 600, RESOURCES) == pytest.approx(unfairness)
 
 
 @pytest.mark.parametrize(("duration_s", "unfairness"), [(float("inf"), 0), (0, 700e9), (100, 7)])
 def test_unfairness_of_a_job_alone(duration_s, unfairness):
     policy, job = Themis(), Job("a", duration_s=duration_s)
-    policy._history.record([job], 0)
+    policy._history.record({job.number}, 0)
     assert policy._unfairness(job, 600, RESOURCES) == pytest.approx(unfairness)
 
 
