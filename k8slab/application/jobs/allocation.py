@@ -108,13 +108,11 @@ class Allocator:
     def _active(self) -> tuple[Ints, Ints]:
         """Return the running and the waiting jobs that no eviction is stopping, and their running pods."""
         parts = self._parts
-        running = self._inputs.progress.running
-        jobs = np.fromiter(running.keys() | parts.tracker.waiting.keys(), dtype=np.int64)
-        pods = np.fromiter(parts.tracker.running, dtype=np.int64)
+        progress = self._inputs.progress
+        jobs = np.fromiter({**progress.running, **parts.tracker.waiting}, dtype=np.int64)
+        pods = progress.running_pods()
         if not np.count_nonzero(is_terminating(parts.state, pods)):
             return jobs, pods
-        # Unlike the tracker, the progress omits the terminating pods that have been replaced.
-        pods = np.concatenate([pods[:0], *running.values()])
         holders = parts.table.job_of[pods]
         ending = holders[is_terminating(parts.state, pods)]
         return jobs[~np.isin(jobs, ending)], pods[~np.isin(holders, ending)]

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 import numpy as np
 
 from k8slab import kernels
@@ -20,34 +18,35 @@ class Candidates:
     two groups, the last in the queue goes first.
 
     jobs       : int64[n]     the waiting and the running jobs, in the queue's order
-    running    : job -> its bound pods, for one job or more
+    pods       : int64[p]     the bound pods of the running jobs; one or more
     least      : int64[n, R]  `JobTracker.least` of each of the jobs, at the start of the pass
     free_total : int64[R]     the free capacity at that time
     """
 
-    def __init__(
-        self, parts: QueueParts, jobs: Ints, running: Mapping[int, Ints], least: Ints, free_total: Ints
-    ) -> None:
+    def __init__(self, parts: QueueParts, jobs: Ints, pods: Ints, least: Ints, free_total: Ints) -> None:
         self._parts = parts
         self._jobs = jobs
-        pods = np.concatenate(list(running.values()))
-        bounds = np.zeros(len(running) + 1, dtype=np.int64)
-        np.fromiter(map(len, running.values()), dtype=np.int64).cumsum(out=bounds[1:])
-        self._running = kernels.victims.RunningJobs(bounds, pods, *parts.model.held(pods))
         place_of = np.empty(parts.table.count, dtype=np.int64)
         place_of[jobs] = np.arange(len(jobs))
+        pod_places = place_of[parts.table.job_of[pods]]
+        pods = pods[pod_places.argsort(kind="stable")]
+        sizes = np.bincount(pod_places)
         # The place in the queue of each running job.
-        self._place = place_of[np.fromiter(running, dtype=np.int64)]
+        (self._place,) = sizes.nonzero()
+        bounds = np.zeros(len(self._place) + 1, dtype=np.int64)
+        sizes[self._place].cumsum(out=bounds[1:])
+        self._running = kernels.victims.RunningJobs(bounds, pods, *parts.model.held(pods))
         stays = ~np.logical_or.reduceat(is_terminating(parts.state, pods), bounds[:-1])
         requests = np.add.reduceat(parts.state.pod_request.take(pods, axis=0), bounds[:-1])
         # By place in the queue. A terminating job keeps its capacity, so it neither frees nor asks for any.
-        self._requests = np.zeros_like(least)
-        self._requests[self._place] = requests * stays[:, None]
+        requests[~stays] = 0
+        self._requests = np.zeros(least.shape, dtype=np.int64)
+        self._requests[self._place] = requests
         wanted = least.copy()
-        wanted[self._place] = self._requests[self._place]
+        wanted[self._place] = requests
         within_capacity = np.empty(len(jobs), dtype=np.bool_)
-        kernels.victims.fill_in_order(free_total + self._requests.sum(axis=0), wanted, within_capacity)
-        order = np.argsort(within_capacity[self._place] * len(jobs) - self._place)
+        kernels.victims.fill_in_order(free_total + np.einsum("ij->j", requests), wanted, within_capacity)
+        order = (within_capacity[self._place] * len(jobs) - self._place).argsort()
         self._order = order[stays[order]]
 
     def may_make_room(self, places: Ints, free_total: Ints) -> Mask:

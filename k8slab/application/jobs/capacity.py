@@ -206,7 +206,8 @@ class CapacityModel:
         """Return a copy of the current free capacity."""
         state: Any = self._state  # the released port has no devices
         gpus = self._device_capacity - state.node_devices.used if self.device_count else self._device_capacity
-        by_resource = (state.allocatable - state.requested) * state.node_alive
+        by_resource = state.allocatable - state.requested
+        by_resource *= state.node_alive
         total = np.add.reduce(np.maximum(by_resource, 0), axis=1)
         return kernels.capacity.FreeCapacity(resources=by_resource.T.copy(), gpus=gpus, total=total)
 
@@ -258,8 +259,10 @@ class CapacityModel:
     def held(self, pods: Ints) -> tuple[Ints, Ints]:
         """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
         state: Any = self._state
-        units = state.pod_devices.amounts.take(pods, axis=0)[:, : self.device_count]
-        return state.pod_node[pods].astype(np.int64), np.ascontiguousarray(units, dtype=np.int64)
+        nodes = state.pod_node[pods].astype(np.int64)
+        if not (devices := self.device_count):
+            return nodes, np.empty((len(pods), 0), dtype=np.int64)
+        return nodes, np.ascontiguousarray(state.pod_devices.amounts.take(pods, axis=0)[:, :devices], dtype=np.int64)
 
     @property
     def tree(self) -> DomainTree:

@@ -87,8 +87,7 @@ class PreemptivePass(SchedulingPass):
         return self._timer_ns(jobs)
 
     def _active_jobs(self) -> Ints:
-        running = self._progress.running
-        return np.fromiter([*running, *(self._waiting.keys() - running.keys())], dtype=np.int64)
+        return np.fromiter({**self._progress.running, **self._waiting}, dtype=np.int64)
 
     def _sorted(self, jobs: Ints) -> Ints:
         """Sort jobs by the queue's order, and record the keys and positions, which the order can read next time."""
@@ -132,9 +131,9 @@ class PreemptivePass(SchedulingPass):
     @cached_property
     def _candidates(self) -> Candidates | None:
         """This is first read before a job is stopped, so the progress still has the running jobs of the start."""
-        running = self._progress.running
+        pods = self._progress.running_pods()
         start = self._start
-        return Candidates(self._parts, start.jobs, running, start.least, start.free_total) if running else None
+        return Candidates(self._parts, start.jobs, pods, start.least, start.free_total) if len(pods) else None
 
     def _preempt_for(self, place: int) -> bool:
         """Stop the candidates that a job needs, and start it. If that fails, stop none and return False."""

@@ -13,7 +13,7 @@ from k8slab.application.jobs.table import JobTable
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, with_room
-from k8slab.domain.devices import MILLI_PER_GPU, milli_units
+from k8slab.domain.devices import MILLI_PER_GPU
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort
@@ -160,7 +160,6 @@ class JobProgress:
         self.checkpoints = checkpoints
         self._interval_ns = checkpoints.interval_ns
         self._start_cost_ns, self._restart_cost_ns = checkpoints.costs_ns
-        self._milli_gpus = milli_units(table.resources)
         ints: Ints = np.zeros(0, dtype=np.int64)
         floats: Floats = np.zeros(0)
         self.done_ns = self.attained_ns = self.since_ns = self.resume_ns = self.cost_ns = ints
@@ -168,6 +167,7 @@ class JobProgress:
         self.attained_gpu_s = self.speed = self.gpus = self.last_key = floats
         self.position = self._pod_done = self._pod_saved = self._pod_end = ints
         self.running: dict[int, Ints] = {}
+        self._pod_runs = np.zeros(0, dtype=np.bool_)
         # The parts of `lost_ns`, apart from those of preemptions in a compiled loop.
         self.losses: list[Loss] = []
         # A heap of (end, job). An entry is stale if the job's first pod to end no longer ends then.
@@ -183,6 +183,10 @@ class JobProgress:
         self.grow()
 
     # -- Queries ---------------------------------------------------------------------------
+
+    def running_pods(self) -> Ints:
+        """Return the pods of `running`, in ascending order."""
+        return self._pod_runs.nonzero()[0]
 
     def done_at(self, jobs: int | Ints, now_ns: int) -> Floats:
         """Return the work that jobs have done, in nanoseconds."""
@@ -219,11 +223,8 @@ class JobProgress:
         state = self._state
         jobs = self._table.jobs_of(pod_rows)
         done_ns = self._pod_done[pod_rows]
-        is_bound = is_known = state.pod_node[pod_rows] >= 0
-        if np.count_nonzero(is_bound):
-            is_running = np.zeros(state.pod_count, dtype=np.bool_)
-            is_running[np.concatenate([pod_rows[:0], *self.running.values()])] = True
-            is_known = is_bound & is_running[pod_rows]
+        is_bound = state.pod_node[pod_rows] >= 0
+        is_known = is_bound & self._pod_runs[pod_rows]
         speeds = np.where(is_known, self.speed[jobs], speed)
         for job in set(jobs[is_bound & ~is_known].tolist()):  # bound since the last `sync`
             speeds[is_bound & (jobs == job)] = self.speed_with(job, jobs[:0], jobs[:0], now_ns)
@@ -386,6 +387,7 @@ class JobProgress:
         if len(self._pod_end) < (pods := self._state.pod_count):
             self._pod_done = with_room(self._pod_done, pods)
             self._pod_saved = with_room(self._pod_saved, pods)
+            self._pod_runs = with_room(self._pod_runs, pods)
             self._pod_end = with_room(self._pod_end, pods, NEVER)
 
     def export_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
@@ -400,17 +402,19 @@ class JobProgress:
         jobs : those that it has changed, except for any that both arrived and ended in it
         """
         self._seen = self._state.version
+        self.grow()
         has_started = (self.attained_ns[jobs] > 0) | (self.since_ns[jobs] < NEVER) | np.isin(jobs, list(self.running))
         for job in jobs[has_started].tolist():
             pods = self._table.pods_of(job)
-            self.running.pop(job, None)
+            self._pod_runs[self.running.pop(job, pods)] = False
             self.gpus[job] = 0.0
             self._pod_done[pods] = self.done_ns[job]
             self._pod_saved[pods] = saved_ns[job]
             self._pod_end[pods] = end_ns[job]
             if self.since_ns[job] < NEVER:
                 self.running[job] = pods
-                self.gpus[job] = self._table.total[job] @ self._milli_gpus / MILLI_PER_GPU
+                self._pod_runs[pods] = True
+                self.gpus[job] = self._table.total_gpus[job] / MILLI_PER_GPU
                 if end_ns[job] < NEVER:
                     heapq.heappush(self._timers, (end_ns.item(job), job))
 
@@ -456,6 +460,7 @@ class JobProgress:
     def _forget(self, job: int) -> None:
         """Mark a job as not running."""
         pods = self.running.pop(job)
+        self._pod_runs[pods] = False
         self._pod_end[pods] = NEVER
         self.since_ns[job] = self.resume_ns[job] = NEVER
         self.speed[job] = self.gpus[job] = 0.0
@@ -464,9 +469,12 @@ class JobProgress:
         """Update a job from the pods that are now bound."""
         state = self._state
         pods = self._table.pods_of(job)
-        # A terminating pod works on, unless its workload has replaced it.
-        is_replaced = is_terminating(state, pods) & (state.pod_owner[pods] >= 0)
-        pods = pods[(state.pod_node[pods] >= 0) & ~is_replaced]
+        if len(pods) == 1 and state.pod_owner.item(pods.item(0)) < 0:  # most jobs, and NumPy is slow for one pod
+            pods = pods if state.pod_node.item(pods.item(0)) >= 0 else pods[:0]
+        else:
+            # A terminating pod works on, unless its workload has replaced it.
+            is_replaced = is_terminating(state, pods) & (state.pod_owner[pods] >= 0)
+            pods = pods[(state.pod_node[pods] >= 0) & ~is_replaced]
         self._set_pods(job, pods, now_ns)
         if not len(pods):
             return
@@ -487,6 +495,7 @@ class JobProgress:
                 self._interrupt(job, now_ns, saves=True)
                 self.resizes[job] += 1
             self._pod_end[before] = NEVER
+            self._pod_runs[before] = False
             if not len(pods):
                 self._forget(job)
         if not len(pods):
@@ -496,9 +505,10 @@ class JobProgress:
                 if orphaned and (before is None or pod not in before):
                     self._pod_done[pod] = self._pod_saved[pod] = min(orphaned.pop(0), self._table.duration_ns[job])
         self.running[job] = pods
+        self._pod_runs[pods] = True
         self.since_ns[job] = now_ns
         self.done_ns[job] = max(self._pod_done[pods].tolist())
-        self.gpus[job] = sum((state.pod_request.take(pods, axis=0) @ self._milli_gpus).tolist()) / MILLI_PER_GPU
+        self.gpus[job] = sum(state.pod_request.take(pods, axis=0).dot(self._table.milli_gpus).tolist()) / MILLI_PER_GPU
 
     def _resume(self, job: int, all_running_ns: int) -> None:
         """Let a job that does not advance do so, once all its containers run and it has paid its cost."""

@@ -85,17 +85,17 @@ class QueuedJob:
     @property
     def cpu(self) -> Any:
         """The CPU request of all pods together, in cores."""
-        return self._table.total[self._jobs, self._table.resources.index(CPU)] / 1000
+        return self._table.total[:, self._table.resources.index(CPU)][self._jobs] / 1000
 
     @property
     def memory_bytes(self) -> Any:
         """The memory request of all pods together."""
-        return self._table.total[self._jobs, self._table.resources.index(MEMORY)] * 1.0
+        return self._table.total[:, self._table.resources.index(MEMORY)][self._jobs] * 1.0
 
     @property
     def gpus(self) -> Any:
         """The GPU request of all pods together, in devices."""
-        return self._table.total[self._jobs] @ self._table.milli_gpus / MILLI_PER_GPU
+        return self._table.total_gpus[self._jobs] / MILLI_PER_GPU
 
     @property
     def priority(self) -> Any:
@@ -152,7 +152,7 @@ class QueuedJob:
     def position(self) -> Any:
         """The job's place in the last order of a preemptive queue, from 0. Infinite for a new job."""
         position = self._progress.position[self._jobs]
-        return np.where(position == NEVER, np.inf, position)[()]
+        return _or_infinity(position * 1.0, position == NEVER)
 
     @property
     def last_key(self) -> Any:
@@ -200,7 +200,7 @@ def order_keys(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Int
                     "It must take a QueuedJob and return a number or a tuple of numbers"
                 ) from error
             keys = keys.reshape(len(jobs), -1).T
-    if not len(keys) or np.isnan(keys).any():
+    if not len(keys) or np.count_nonzero(np.isnan(keys)):
         job = inputs.table.name_of(jobs.item(np.argmax(np.isnan(keys).any(axis=0))))
         raise PluginError(f"queue order {name} returned NaN or nothing for job {job}; expected a number or a tuple")
     return keys

@@ -38,6 +38,7 @@ class JobTable:
     tenant      : int64[J]     an index into `tenants`
     topology    : int64[J]     an index into `topology_keys`, or -1
     total       : int64[J, R]  the sum of the pods' requests; for an elastic job, of `nominal` pods
+    total_gpus  : int64[J]     the milli-GPU of `total`
     nominal     : int64[J]     the size of an elastic job in its trace, and 0 for any other job
 
     A controller can add pods to its gang later. `members` then holds only the first ones, and `pods_of` all.
@@ -57,6 +58,7 @@ class JobTable:
         empty: Ints = np.zeros(0, dtype=np.int64)
         self.job_of = self.members = self.first = self.size = self.min_count = self.nominal = empty
         self.submit_ns = self.duration_ns = self.estimate_ns = self.priority = self.tenant = self.topology = empty
+        self.total_gpus = empty
         self.total: Ints = np.zeros((0, len(resources)), dtype=np.int64)
 
     def requested_pods(self, jobs: int | Ints) -> Ints:
@@ -136,6 +138,7 @@ class JobTable:
         self._joined[job] = pods.rows[np.lexsort(-_size_keys(pods))]
         self.size[job] = len(pods)
         self.total[job] = pods.requests.sum(axis=0)
+        self.total_gpus[job] = self.total[job] @ self.milli_gpus
         self.job_of = with_room(self.job_of, int(pods.rows.max(initial=-1)) + 1, -1)
         self.job_of[pods.rows] = job
 
@@ -180,6 +183,7 @@ class JobTable:
             tenant=tenant,
             topology=per_job(np.maximum, topology),
             total=total,
+            total_gpus=total @ self.milli_gpus,
             nominal=nominal,
         )
         self._append(self.member_count, members=pods.rows[order])

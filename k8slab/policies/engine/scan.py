@@ -9,13 +9,13 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cached_property, partial
+from functools import cache, cached_property, partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.claim_masks import ClaimMasks
@@ -238,6 +238,16 @@ class Scan:
         )
 
 
+def _logs(count: int) -> Floats:
+    """Return log(size + 2) for the first sizes, with the rounding of `math.log`."""
+    return _log_table(count.bit_length())[:count].copy()
+
+
+@cache
+def _log_table(bits: int) -> Floats:
+    return np.array([math.log(size + 2) for size in range(2**bits)])
+
+
 def _sample(run: PlacementRun) -> Sample | None:
     from k8slab.kernels.scheduling.sampling import Sample
 
@@ -324,7 +334,7 @@ class InterPodEncoder:
             layout=self._layouts.table(len(self._snapshot.nodes), np.int32),
             counter=counter,
             seen=seen,
-            logs=np.array([math.log(size + 2) for size in range(self._max_domains() + 1)]),
+            logs=_logs(self._max_domains() + 1),
             start=start,
             rows=rows,
         )

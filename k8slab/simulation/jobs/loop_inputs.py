@@ -340,7 +340,9 @@ def _shape_bits(shape: Ints) -> Ints:
 
 
 def _event_buffer(size: int) -> EventBuffer:
-    return EventBuffer(at_ns=zeros(size), event_type=np.zeros(size, dtype=np.int8), pod=zeros(size), node=zeros(size))
+    # Most intervals write a few events, and clearing the buffer would take longer than they do.
+    at_ns, pod, node = np.empty((3, size), dtype=np.int64)
+    return EventBuffer(at_ns=at_ns, event_type=np.empty(size, dtype=np.int8), pod=pod, node=node)
 
 
 def _initial_order(parts: QueueParts, progress: JobProgress | None) -> _InitialOrder:

@@ -9,14 +9,13 @@ from __future__ import annotations
 from ctypes import CFUNCTYPE, c_void_p, cast
 from dataclasses import replace
 from functools import partial
-from typing import Final, Protocol
+from typing import Protocol
 
 import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.devices import SPEC_LABEL
-from k8slab.domain.ports import EVENT_TYPES
 from k8slab.domain.resources import CPU
 from k8slab.kernels.jobs.chooser import DEVICE, NODE, POD, Chooser
 from k8slab.kernels.jobs.loop_state import NOW, STOPPED, Loop
@@ -32,8 +31,6 @@ from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.node_plugins.inputs import reads_other_pods, reads_usage
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.simulation.runtime.world import World
-
-_CHANGES_NODES: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
 
 
 class _Scores(Protocol):
@@ -114,7 +111,7 @@ class NodeChooser:
         # What `_scores` was built from.
         self._estimate: object = None
         self._index: object = None
-        self._version = world.state.version
+        self._nodes: list[object] = []
 
     def load(self, loop: Loop, rows: Ints, view: IndexView) -> Chooser | None:
         """Return the chooser of a new loop for these pods, or None if the policy or the state rules one out."""
@@ -124,12 +121,12 @@ class NodeChooser:
         # The loop's free capacity follows the requests, but the scores read what the pods are charged.
         if estimate is None or any(spec.adjustments for spec in nodes.bound_specs):
             return None
-        has_new_nodes = _CHANGES_NODES[state.record(self._version).event_type].any()
-        if has_new_nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
+        scored_nodes = _scored_attributes(self._world.policy, nodes, loop)
+        if scored_nodes != self._nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
             self._scores = self._new_scores(replace(nodes, bound=None), rows, view, loop)
         self._estimate = estimate
         self._index = view.scores.bonus
-        self._version = state.version
+        self._nodes = scored_nodes
         scores = self._scores
         if scores is None:
             return None
@@ -196,6 +193,18 @@ class NodeChooser:
         except BaseException as error:
             self.error = error
             loop.state.counts[STOPPED] = True
+
+
+def _scored_attributes(policy: Policy, nodes: NodeColumns, loop: Loop) -> list[object]:
+    """Return a copy of what `_Scores` can read of the nodes.
+
+    cluster-autoscaler changes soft taints at most scans, and those matter only to the index.
+    """
+    arrays = [nodes.alive, nodes.state, nodes.allocatable, loop.needs.allowed, *nodes.arrays.values()]
+    if any(item.source.declared for item in node_plugins_of(policy)):  # a declared input can read any attribute
+        arrays += [nodes.taints.codes, nodes.images.codes]
+    labels = [(key, column.codes.tobytes(), tuple(column.values)) for key, column in nodes.labels.items()]
+    return [*(array.tobytes() for array in arrays), *nodes.arrays, *labels]
 
 
 def node_chooser(world: World) -> NodeChooser | None:
