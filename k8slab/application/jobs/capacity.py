@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 
 from k8slab import kernels
+from k8slab.application.jobs.allowed_nodes import AllowedNodes
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
 from k8slab.domain.arrays import Floats, Ints, Mask
@@ -19,13 +20,11 @@ from k8slab.domain.resources import PODS
 from k8slab.domain.topology.placement import DomainTree
 from k8slab.errors import InputError
 from k8slab.policies import Policy
-from k8slab.policies.engine.compiled import allowed_nodes, group_equal_rows, unsupported_field
+from k8slab.policies.engine.compiled import group_equal_rows, unsupported_field
 from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.incremental.victims import without_pods
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.reservations import Room
@@ -62,7 +61,6 @@ class CapacityModel:
         self.levels = levels
         self._tree: DomainTree | None = None
         self._state = state
-        self._policy = policy
         self._table = table
         self._tracker = tracker
         self._has_devices = any(map(tracks_devices, policy.profiles))
@@ -70,8 +68,7 @@ class CapacityModel:
         self._classes: dict[tuple[int, ...], int] = {}
         self._samples: list[int] = []
         self._keys: list[tuple[int, ...]] = []
-        # For the first classes, the nodes that pass the static filters.
-        self._allowed: list[Mask] = []
+        self._static = AllowedNodes(state, policy)
         self._largest_job = 1
         self._needs: PodNeeds | None = None
         self._domains: dict[int, tuple[Domains, Ints]] = {}
@@ -105,6 +102,7 @@ class CapacityModel:
         classes = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
         self._node_class[rows] = np.array(classes)[inverse]
         self._replace_changed_samples(earlier_classes)
+        self._static.pods_changed()
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
         if self._needs is not None and len(self._samples) == known and self._largest_job == len(self._needs.trial_node):
@@ -135,11 +133,13 @@ class CapacityModel:
             else:
                 del self._classes[key]
 
-    def nodes_changed(self) -> None:
-        """Discard everything that depends on the nodes' attributes."""
+    def nodes_changed(self, rows: Ints) -> None:
+        """Discard everything that depends on the attributes of these nodes."""
         self._needs = None
-        self._allowed = []
-        self._domains = {}
+        self._static.nodes_changed(rows)
+        # The domain of all nodes depends only on their number.
+        whole = self._domains.get(-1)
+        self._domains = {-1: whole} if whole and len(whole[1]) == self._state.node_count else {}
         self._tree = None
         self.other_pods_changed()
 
@@ -178,10 +178,6 @@ class CapacityModel:
         if self.passing_taint:
             kept = [tuple(taint for taint in own if taint.key != self.passing_taint) for own in nodes.taints.values]
             nodes = replace(nodes, taints=Codes(nodes.taints.codes, tuple(kept)))
-        new_samples = np.array(self._samples[len(self._allowed) :], dtype=np.int64)
-        # Static filters read no other pods, and counting these would take longer than the filters.
-        snapshot = SchedulingSnapshot(without_pods(nodes), state.pod_columns(new_samples))
-        self._allowed += [allowed_nodes(self._policy, snapshot, pod) & nodes.alive for pod in range(len(new_samples))]
         self._device_capacity = np.zeros((len(nodes), 0), dtype=np.int64)
         gpu_size = np.full(len(nodes), -1)
         if self._has_devices and nodes.devices is not None and nodes.devices.used.shape[1]:
@@ -191,7 +187,7 @@ class CapacityModel:
             request=state.pod_request,
             gpu_request=self._gpu_request,
             node_class=self._node_class,
-            allowed=np.array(self._allowed, dtype=np.bool_).reshape(len(self._allowed), len(nodes)),
+            allowed=self._static.table(nodes, self._samples),
             gpu_size=gpu_size,
             trial_node=np.zeros(self._largest_job, dtype=np.int64),
             trial_units=np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64),

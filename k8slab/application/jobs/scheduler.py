@@ -285,7 +285,7 @@ class JobScheduler(SchedulingController):
         elif change.event_type == "POD_UPDATED":
             self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
         elif change.event_type in _NODE_EVENTS:
-            self._model.nodes_changed()
+            self._model.nodes_changed(change.node_rows)
         if change.event_type in _USAGE_EVENTS and -1 in self._table.jobs_of(rows).tolist():
             self._model.other_pods_changed()
         # Only a new peak counts as growth. Otherwise the replacement of failed nodes could block the queue for good.

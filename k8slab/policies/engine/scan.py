@@ -86,9 +86,12 @@ class Scan:
 
     def load_segment(self, start: int, stop: int) -> None:
         """Compute the static tables for the pods of one segment."""
+        self._load_static(self._snapshot, start, stop)
+
+    def _load_static(self, snapshot: SchedulingSnapshot, start: int, stop: int) -> None:
         present = np.unique(self._constraint_class[self._problem.pod_class[start:stop]])
         samples = self._samples[present].tolist()
-        rows, self._static = static_tables(self._run.policy, self._snapshot, self._problem.bonus, samples)
+        rows, self._static = static_tables(self._run.policy, snapshot, self._problem.bonus, samples)
         class_rows = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
         class_rows[:, present] = rows
         self._classes.key[:4] = class_rows[:, self._constraint_class]

@@ -68,6 +68,13 @@ def node_key(nodes: NodeColumns, row: int, ignore_labels: bool, ignore_hostname:
     return attributes, labels, nodes.allocatable[:, row].tobytes(), arrays
 
 
+def attributes_except_taints(nodes: NodeColumns) -> list[object]:
+    """Return a copy of the static attributes, to tell whether an update has changed only the nodes' taints."""
+    arrays = [nodes.alive, nodes.state, nodes.allocatable, nodes.images.codes, *nodes.arrays.values()]
+    labels = [(key, column.codes.tobytes()) for key, column in nodes.labels.items()]
+    return [*(array.tobytes() for array in arrays), *nodes.arrays, *labels]
+
+
 def static_results(policy: Policy, snapshot: SchedulingSnapshot, pods: Ints) -> tuple[Mask, Ints, Mask]:
     """Evaluate the static filters and scores on every node for some pods of a snapshot.
 

@@ -3,7 +3,8 @@
 The tables are built from a snapshot whose pods to schedule are one sample of each pod class. Before each decision,
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
-or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it.
+or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it,
+and so do new taints, which node autoscalers set at most of their scans.
 """
 
 from __future__ import annotations
@@ -20,22 +21,25 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import tracked_devices
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
-from k8slab.policies.engine.compiled import EncodedProblem, tie_break_args, unsupported_field
+from k8slab.policies.engine.compiled import EncodedProblem, active_scores, tie_break_args, unsupported_field
 from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.dispatch import _cannot_scan
 from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, prepares, without_node_plugins
 from k8slab.policies.engine.stepwise import PlacementRun
+from k8slab.policies.incremental.node_classes import attributes_except_taints
 from k8slab.policies.incremental.pod_classes import PodClassTable
 from k8slab.policies.node_plugins.inputs import reads_other_pods, reads_usage
 from k8slab.policies.policy import Policy
 from k8slab.policies.results import Decisions
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 from k8slab.policies.ties import Ties
+from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
     from k8slab.policies.engine.device_scores import ScoredDevices
 
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
+_NODE_UPDATED: Final = EVENT_TYPES.index("NODE_UPDATED")
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
 # Copying this many topology counts takes as long as undoing the placement of one pod.
 _COPIED_PER_POD: Final = 32_768
@@ -66,6 +70,14 @@ class ResidentScan(DeviceScan):
         self._table = PodClassTable(snapshot.pods, label_keys)
         self._class_of_sample = problem.pod_class
         self._objects = state.objects
+        # None if more than the static tables can depend on taints.
+        self._node_attributes: list[object] | None = None
+        has_user_inputs = any(item.source.declared for item in node_plugins) or any(
+            isinstance(score, UserScore) for score, _ in run.policy.scores
+        )
+        if not (has_user_inputs or snapshot.counters or run.policy.sampling):
+            self._node_attributes = attributes_except_taints(snapshot.nodes)
+        self._active_scores = active_scores(run.policy, snapshot)
         self.version = state.version
         # The amounts, int64[2, R, N], by which Requested and NonZeroRequested exceed the sum of the pods' requests.
         self._extra = np.array([snapshot.nodes.requested, snapshot.nonzero]) - state.requested
@@ -109,9 +121,12 @@ class ResidentScan(DeviceScan):
         if state.version == self.version:
             return self._sync_estimate(nodes)
         record = state.record(self.version)
-        if np.count_nonzero(_IS_NODE_EVENT[record.event_type]):
+        node_events = record.event_type[_IS_NODE_EVENT[record.event_type]]
+        if len(node_events) and not self._sync_taints(nodes, node_events):
             return False
-        touched = self._recount(record.pod, set(record.pod[_CHANGES_CLASS[record.event_type]].tolist()))
+        touched = self._recount(
+            record.pod[record.pod >= 0], set(record.pod[_CHANGES_CLASS[record.event_type]].tolist())
+        )
         if touched is None:
             return False
         # A pod that returned to its node may hold other devices there.
@@ -121,6 +136,18 @@ class ResidentScan(DeviceScan):
             return False
         self.version = state.version
         return self._sync_estimate(nodes)
+
+    def _sync_taints(self, nodes: NodeColumns, event_types: Ints) -> bool:
+        """Follow events of nodes. Return False if they have changed more than the static tables can express."""
+        if (event_types != _NODE_UPDATED).any() or self._node_attributes != attributes_except_taints(nodes):
+            return False
+        snapshot = SchedulingSnapshot(nodes, self._snapshot.pods)
+        # The first soft taint gives weight to a score that the tables lack, and the last one takes it away.
+        if active_scores(self._run.policy, snapshot) != self._active_scores:
+            return False
+        self._problem = replace(self._problem, pod_class=self._class_of_sample)
+        self._load_static(snapshot, 0, len(snapshot.pods))
+        return True
 
     def _sync_estimate(self, nodes: NodeColumns) -> bool:
         """Follow the estimate of the workload. Return False if the tables were built without one."""

@@ -138,6 +138,8 @@ def workload_of(snapshot: SchedulingSnapshot) -> PodColumns:
 class WorkloadInputs:
     """The argument of a plugin's `prepare`: each attribute of `pod`, as an array with one row per pod."""
 
+    _has_read_nodes = False
+
     def __init__(self, function: NodeFunction, pods: PodColumns, nodes: NodeColumns) -> None:
         self._pods, self._nodes, self._sources = pods, nodes, _pod_sources(function, pods)
 
@@ -182,6 +184,7 @@ class WorkloadInputs:
     @property
     def model_capacity(self) -> Floats:
         """float64[G + 1]: the cluster's number of GPUs for each value of `node.gpu_model`."""
+        self._has_read_nodes = True
         gpus = milli_units(self._nodes.schema.names) @ self._nodes.allocatable * self._nodes.alive
         return np.bincount(self._node_models(), gpus, len(self.gpu_models) + 1) / MILLI_PER_GPU
 

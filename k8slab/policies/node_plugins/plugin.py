@@ -25,7 +25,7 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.user import NodeInput, _check_weight
 
-# The results of `prepare`, with the GPU capacity that it saw. A simulation's decisions share a workload for a while.
+# The results of `prepare`, with the GPU capacity if it read that. Decisions share a workload for a while.
 _PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, tuple[Any, Any]]]] = WeakKeyDictionary()
 
 
@@ -106,9 +106,12 @@ class NodePlugin:
         if self.source.prepare is not None:
             pods = workload_of(snapshot)
             workload, prepared = WorkloadInputs(self.source, pods, snapshot.nodes), _PREPARED.setdefault(pods, {})
-            capacity = workload.model_capacity.tolist()
-            if self not in prepared or prepared[self][0] != capacity:
-                prepared[self] = capacity, self._run_prepare(self.source.prepare, workload)
+            if self not in prepared or (
+                prepared[self][0] is not None and prepared[self][0] != workload.model_capacity.tolist()
+            ):
+                parameters = self._run_prepare(self.source.prepare, workload)
+                # Parameters that do not depend on the capacity outlast the changes of an autoscaler.
+                prepared[self] = workload.model_capacity.tolist() if workload._has_read_nodes else None, parameters
             values = {**values, **prepared[self][1]}
         return [values[name] for name in self.source.arguments]
 

@@ -55,13 +55,14 @@ def usability_tables(workload: Any, exponent: float = 0.5, scarcity: float = 2.0
     weights = accepts.T * np.sqrt(np.maximum(gpus, 1.0))
     by_model = [np.bincount(cells, weight / max(weight.sum(), 1.0), math.prod(shape)) for weight in weights]
     fitting = np.reshape(by_model, (-1, *shape)).cumsum(1).cumsum(2).cumsum(3)
+    load = np.zeros(accepts.shape[1]) if accepts.all() else _model_load(gpus, accepts, workload.model_capacity)
     return {
         "usable": fitting.reshape(-1, len(sizes) + 1) ** exponent,
         "share_size": np.searchsorted(sizes[sizes < 1], np.arange(1001) / 1000, side="right"),
         "idle_size": np.searchsorted(sizes, np.arange(MAX_DEVICES + 1), side="right"),
         "scales": scales,
         "gpus_per": [gpus.sum() / amount.sum() / _MARGIN if amount.any() else 1e9 for amount in amounts],
-        "prices": scarcity * _model_load(gpus, accepts, workload.model_capacity),
+        "prices": scarcity * load,
     }
 
 

@@ -27,6 +27,7 @@ from k8slab.policies.engine.device_scan import cannot_score_devices, scan_inputs
 from k8slab.policies.engine.device_scores import ScoredDevices
 from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, prepares, without_node_plugins
 from k8slab.policies.incremental.indexed_placer import IndexView
+from k8slab.policies.incremental.node_classes import attributes_except_taints
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.policies.node_plugins.inputs import reads_other_pods, reads_usage
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -200,11 +201,10 @@ def _scored_attributes(policy: Policy, nodes: NodeColumns, loop: Loop) -> list[o
 
     cluster-autoscaler changes soft taints at most scans, and those matter only to the index.
     """
-    arrays = [nodes.alive, nodes.state, nodes.allocatable, loop.needs.allowed, *nodes.arrays.values()]
+    attributes = [*attributes_except_taints(nodes), loop.needs.allowed.tobytes()]
     if any(item.source.declared for item in node_plugins_of(policy)):  # a declared input can read any attribute
-        arrays += [nodes.taints.codes, nodes.images.codes]
-    labels = [(key, column.codes.tobytes(), tuple(column.values)) for key, column in nodes.labels.items()]
-    return [*(array.tobytes() for array in arrays), *nodes.arrays, *labels]
+        attributes.append(nodes.taints.codes.tobytes())
+    return attributes
 
 
 def node_chooser(world: World) -> NodeChooser | None:
