@@ -85,14 +85,15 @@ class Traffic(Reporter):
         shares = {domain: _shares(pods, domain) for domain in ("node", "zone")}
         edges_s = np.append(np.arange(0, run.until_ns, duration_ns(self.step)), run.until_ns) / SECOND_NS
         availability = run.frames.availability
-        rows = []
-        for source, destination, rate in flows.itertuples(index=False):
+        rows = np.zeros((len(flows), len(_DISTANCES) + 1))
+        # Most rows of a matrix are 0.
+        for row, source, destination, rate in flows[flows["bytes_per_second"] > 0].itertuples():
             sent = rate * _seconds_both_serve(availability, source, destination, edges_s)
             same_node, same_zone = (_overlap(own, source, destination, edges_s) @ sent for own in shares.values())
             parts = [same_node, same_zone - same_node, sent.sum() - same_zone, rate * edges_s[-1] - sent.sum()]
-            rows.append(np.maximum(np.round(parts), 0))
+            rows[row] = np.maximum(np.round(parts), 0)
         frame = flows[["source", "destination"]].copy()
-        frame[[f"{name}_bytes" for name in (*_DISTANCES, "unsent")]] = np.array(rows)
+        frame[[f"{name}_bytes" for name in (*_DISTANCES, "unsent")]] = rows
         if prices := self._prices():
             frame["cost"] = sum(price * frame[f"{distance}_bytes"] / _GB for distance, price in prices.items())
         return {"traffic": frame}

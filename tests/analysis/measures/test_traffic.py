@@ -34,6 +34,11 @@ def test_traffic_within_a_workload_covers_all_pairs_of_its_pods():
     assert values(run_with(Traffic(FLOW | {"destination": "default/web"}))) == pytest.approx([4 / 16, 6 / 16, 6 / 16])
 
 
+def test_pair_without_traffic_keeps_its_row():
+    run = run_with(Traffic({"source": ["db", "web"], "destination": ["web", "db"], "bytes_per_second": [0, 1e6]}))
+    assert run.frames.traffic["between_zones_bytes"].tolist() == [0, 0.25e9]
+
+
 def test_pods_on_a_machine_that_is_down_send_nothing():
     outage = ListedFailures(events=[{"at": 600, "duration": "1h", "node": "d"}])
     expected = [0.6 / 4 + 0.4 / 3, 0.6 / 2 + 0.4 * 2 / 3, 0.6 / 4]
