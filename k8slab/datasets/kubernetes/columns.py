@@ -10,6 +10,7 @@ import numpy as np
 
 from k8slab.datasets.kubernetes.devices import check_gpu_index, gpu_labels, node_gpus
 from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
+from k8slab.datasets.kubernetes.fingerprints import fingerprint
 from k8slab.datasets.kubernetes.moving import disruption_properties
 from k8slab.datasets.kubernetes.pods import (
     ParsedPod,
@@ -64,7 +65,7 @@ class NodeSource(Protocol):
     def taints(self) -> Codes[Taints]: ...
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class NodeTable:
     """The columns of Node objects, named as the arguments of Cluster.of."""
 
@@ -94,8 +95,8 @@ def node_table(nodes: list[ApiObject]) -> NodeTable:
     )
 
 
-def assigned_pod_columns(nodes: NodeSource, bound: list[ApiObject], nominated: list[ApiObject], source: str) -> Columns:
-    """Return a cluster's columns for bound and nominated pods, with a schema that covers nodes and pods."""
+def assigned_pod_columns(nodes: NodeSource, bound: list[ApiObject], nominated: list[ApiObject]) -> Columns:
+    """Return the columns of bound and nominated pods, with a schema that covers nodes and pods, and no source."""
     reader = PodReader(bound=True)
 
     @once_per_object
@@ -111,9 +112,9 @@ def assigned_pod_columns(nodes: NodeSource, bound: list[ApiObject], nominated: l
         check_gpu_index(pod, nodes.names[row], devices[row])
     return {
         "schema": schema,
-        "bound": _pod_columns(bound, bound_parsed, schema, source) if bound else None,
+        "bound": _pod_columns(bound, bound_parsed, schema, "") if bound else None,
         "bound_node": np.array(bound_rows, dtype=np.int64)[_replica_rows(bound)],
-        "nominated": _pod_columns(nominated, nominated_parsed, schema, source) if nominated else None,
+        "nominated": _pod_columns(nominated, nominated_parsed, schema, "") if nominated else None,
         "nominated_node": np.array([nodes.names.row(nominated_node(pod)) for pod in nominated], dtype=np.int64),
     }
 
@@ -153,12 +154,12 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
 
 def _images(nodes: list[ApiObject]) -> Codes[Images]:
     # Nodes list the same images in different orders, so parse each image once.
-    known: dict[str, Image] = {}
+    known: dict[bytes, Image] = {}
     listed: list[Images | None] = []
     for node in nodes:
         images = []
         for fields in node.status.items("images"):
-            cache_key = repr(fields.content)
+            cache_key = fingerprint(fields.content)
             if cache_key not in known:
                 known[cache_key] = Image(fields.texts("names"), fields.integer("sizeBytes", 0, _LARGEST, 0))
             images.append(known[cache_key])

@@ -135,8 +135,10 @@ class _Expansion:
 
     def _report_other_template(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> None:
         with_its_pods = any(pod.file_start == controller.file_start for pod in pods)
+        if controller.is_live and with_its_pods:
+            return
         revisions = {(pod.labels.get(TEMPLATE_HASH), pod.labels.get(REVISION_HASH)) for pod in pods}
-        is_rollout = controller.is_live and (with_its_pods or (self._simulated and len(revisions) > 1))
+        is_rollout = controller.is_live and self._simulated and len(revisions) > 1
         if pods and not is_rollout and not templates.matches_template(pods[0], template):
             reason = "in one file with its pods" if with_its_pods else "a live object, not a manifest"
             self._report.add("not-rolled-out", f"{controller.title} ({reason})", len(pods))

@@ -134,6 +134,11 @@ class OtherName(NamedTuple):
         return cls(api_group(item.api_version), item.kind, str(namespace), str(metadata.get("name")))
 
 
+class _Result(NamedTuple):
+    inputs: tuple[object, ...]
+    value: Any
+
+
 class Dump:
     """A set of Kubernetes objects, identified by kind, namespace and name.
 
@@ -164,6 +169,8 @@ class Dump:
         self._objects: dict[str, dict[str, ApiObject]] = {kind: {} for kind in API_VERSIONS}
         # By kind, the results of `summary`. Copies share the inner dicts until they change an object of that kind.
         self._summaries: dict[str, dict[str, Any]] = {kind: {} for kind in API_VERSIONS}
+        # By function, the first result of `reused`. All copies share this dict.
+        self._reusable: dict[str, _Result] = {}
         self._kueue: dict[tuple[str, str], ApiObject] = {}
         self._config_maps: dict[str, ApiObject] = {}
         self._names: list[str] = []
@@ -175,6 +182,7 @@ class Dump:
     def __setstate__(self, state: dict[str, Any]) -> None:
         vars(self).update(state)
         self._summaries = {kind: {} for kind in API_VERSIONS}  # Older pickles lack them.
+        self._reusable = {}
 
     @classmethod
     def read(cls, source: Source) -> Dump:
@@ -190,6 +198,7 @@ class Dump:
         other.others, other.report = self.others.copy(), deepcopy(self.report)
         other._objects |= {kind: dict(objects) for kind, objects in self._objects.items()}
         other._summaries = dict(self._summaries)
+        other._reusable = self._reusable
         other._names, other._numbers = list(self._names), count(next(self._numbers))
         other._snapshot_ns, other._kueue = self._snapshot_ns, dict(self._kueue)
         other._config_maps = dict(self._config_maps)
@@ -293,6 +302,20 @@ class Dump:
         if key not in known:
             known[key] = summarize(self.of(kind))
         return known[key]
+
+    def reused(self, convert: Callable[..., T], *inputs: object) -> T:
+        """Return the result of a module's function, which must read only its inputs. It must not be modified.
+
+        A dump and its copies keep the first result, which serves each edit that leaves the inputs equal. Objects are
+        compared by identity.
+        """
+        key = f"{convert.__module__}.{convert.__qualname__}"
+        known = self._reusable.get(key)
+        if known is None or known.inputs != inputs:
+            known = _Result(inputs, convert(*inputs))
+            self._reusable.setdefault(key, known)
+        result: T = known.value
+        return result
 
     def count(self, kind: str) -> int:
         """Return the number of objects of one kind."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import marshal
 from collections.abc import Callable, Mapping
+from hashlib import sha256
 from typing import Any, Final, Generic, TypeVar
 
 T = TypeVar("T")
@@ -34,7 +35,8 @@ class ResultsByContent(Generic[T]):
 
     def get(self, inputs: object, convert: Callable[[], T]) -> T:
         """Return the result for equal inputs, or else convert. An error is not kept, so it names the right object."""
-        key = fingerprint(inputs)
+        # A digest keeps neither the memory nor the secrets of the inputs.
+        key = sha256(fingerprint(inputs)).digest()
         result = self._results.get(key)
         if result is None:
             if len(self._results) >= _MAX_RESULTS:

@@ -8,7 +8,7 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.server_version import server_version
 from k8slab.domain.api_objects import ApiObjects, Controller, DisruptionBudget, Service
@@ -23,6 +23,7 @@ _OwnedPod = tuple[str, str, Mapping[str, str]]
 
 _INT32: Final = 2**31 - 1
 _WITH_SCALE: Final = ("ReplicaSet", "StatefulSet", "ReplicationController", "Deployment")
+_SPREADING_KINDS: Final = ("ReplicationController", "ReplicaSet", "StatefulSet")
 _WITHOUT_SCALE: Final = ("Job", "DaemonSet", "Node")
 
 
@@ -31,8 +32,8 @@ def api_objects(dump: Dump) -> ApiObjects:
     server = server_version(dump)
     return ApiObjects(
         namespaces={obj.name: obj.labels for obj in dump.of("Namespace")},
-        services=tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in dump.of("Service")),
-        controllers=tuple(_controllers(dump)),
+        services=dump.summary("Service", _services),
+        controllers=tuple(_controller(obj) for kind in _SPREADING_KINDS for obj in dump.of(kind)),
         budgets=tuple(_budgets(dump)),
         claims=claim_objects(dump),
         kubernetes_version=server.version,
@@ -40,14 +41,14 @@ def api_objects(dump: Dump) -> ApiObjects:
     )
 
 
-def _controllers(dump: Dump) -> Iterator[Controller]:
-    for kind, read in (
-        ("ReplicationController", _equality_selector),
-        ("ReplicaSet", _selector),
-        ("StatefulSet", _selector),
-    ):
-        for obj in dump.of(kind):
-            yield Controller(obj.namespace, Owner(API_VERSIONS[kind], kind, obj.name), read(obj))
+def _services(services: list[ApiObject]) -> tuple[Service, ...]:
+    return tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in services)
+
+
+@once_per_object
+def _controller(obj: ApiObject) -> Controller:
+    selector = _equality_selector(obj) if obj.kind == "ReplicationController" else _selector(obj)
+    return Controller(obj.namespace, Owner(API_VERSIONS[obj.kind], obj.kind, obj.name), selector)
 
 
 def _budgets(dump: Dump) -> Iterator[DisruptionBudget]:
@@ -104,6 +105,7 @@ def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:
     return "its status is SyncFailed" if failed and status_applies else ""
 
 
+@once_per_object
 def _budget_spec(obj: ApiObject) -> BudgetSpec:
     settings = {key: obj.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")}
     for key, value in settings.items():
@@ -115,6 +117,7 @@ def _budget_spec(obj: ApiObject) -> BudgetSpec:
         raise InputError(f"{obj}: {error}") from None
 
 
+@once_per_object
 def _selector(obj: ApiObject) -> Selector | None:
     return parse_selector(obj.spec.get("selector"), obj.spec.where("selector"))
 

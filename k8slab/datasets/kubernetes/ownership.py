@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.domain.api_parsing import parse_match_labels, parse_selector
 from k8slab.domain.pod_spec import Selector
@@ -43,6 +43,7 @@ def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, lis
     return owned
 
 
+@once_per_object
 def _selector(controller: ApiObject) -> Selector | None:
     selector, where = controller.spec.get("selector"), controller.spec.where("selector")
     if selector is None:

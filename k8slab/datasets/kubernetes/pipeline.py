@@ -12,6 +12,7 @@ from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.claims.checks import report_device_evictions, report_missing_objects, with_definitions
 from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
+from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.columns import (
     Columns,
     NodeSource,
@@ -87,11 +88,17 @@ def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns
     )
     found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
     found += f", {counted(len(nominated), 'nominated pod')}" if nominated else ""
-    columns = assigned_pod_columns(nodes, bound, nominated, dump.origin)
+    columns = dict(dump.reused(assigned_pod_columns, nodes, bound, nominated))
+    for key in ("bound", "nominated"):
+        columns[key] = columns[key] and {**columns[key], "source": dump.origin}
     objects = api_objects(dump)
-    report_missing_objects(bound, objects.claims, dump.report)
+    report_missing_objects(dump.reused(_with_claims, bound), objects.claims, dump.report)
     report_device_evictions(dump, objects.claims)
     return {**columns, "objects": objects, "source": f"{dump.origin}: {found}{skipped}"}
+
+
+def _with_claims(pods: list[ApiObject]) -> list[ApiObject]:
+    return list(filter(pod_claims, pods))
 
 
 @gc_paused()

@@ -25,12 +25,17 @@ def with_gang_labels(pod: ApiObject, dump: Dump) -> ApiObject:
     """Return the pod with the labels of its gang, or unchanged if it has none."""
     labels = _gang_labels(pod, dump)
     # An API server rejects a label value with a slash, which most topology keys have.
-    if pod.metadata.get("annotations") and (key := pod.metadata.inside("annotations").text(TOPOLOGY_KEY)):
+    if key := _annotated_topology_key(pod):
         labels = {TOPOLOGY_KEY: key, **labels}
     if not labels:
         return pod
     metadata = {**pod.metadata.content, "labels": {**pod.labels, **labels}}
     return replace(pod, content={**pod.content, "metadata": metadata})
+
+
+@once_per_object
+def _annotated_topology_key(pod: ApiObject) -> str:
+    return pod.metadata.inside("annotations").text(TOPOLOGY_KEY) if pod.metadata.get("annotations") else ""
 
 
 def group_reference(pod: ApiObject) -> tuple[str, ...]:

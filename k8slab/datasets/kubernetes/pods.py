@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 from k8slab.datasets.kubernetes.claims.pods import CLASS_PREFIX, EXTENDED_CLASSES, pod_claims
 from k8slab.datasets.kubernetes.devices import pod_gpus
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object, once_per_object
+from k8slab.datasets.kubernetes.fingerprints import fingerprint
 from k8slab.datasets.kubernetes.requests import (
     Amounts,
     default_adjustments,
@@ -35,6 +36,7 @@ from k8slab.domain.pod_spec import (
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import UnknownName
 
+K = TypeVar("K")
 T = TypeVar("T")
 
 TEMPLATE_KEYS: Final = ("affinity", "nodeSelector", "preemptionPolicy", "topologySpreadConstraints")
@@ -44,6 +46,7 @@ DEFAULT_SCHEDULER: Final = "default-scheduler"
 _FINISHED: Final = ("Succeeded", "Failed")
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
+_STATUS_FIELDS: Final = ("containerStatuses", "initContainerStatuses", "resources", "allocatedResources")
 _LARGEST_WEIGHT: Final = 100
 _INT32: Final = 2**31 - 1
 _NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(LEAVING))
@@ -124,9 +127,16 @@ class PodReader:
         self._requests: dict[str, tuple[Amounts, tuple[Adjustment, ...]]] = {}
         self._specs: dict[str, PodSpec] = {}
         self._tolerations: dict[str, Tolerations] = {}
+        self._running: dict[bytes, ParsedPod] = {}
 
     def read(self, pod: ApiObject) -> ParsedPod:
         """Parse a pod. Raises InputError, naming object and field, for values that an API server would reject."""
+        # Claims can depend on the name of their pod.
+        if not self._bound or self._keep_node or pod.controller is not None or pod_claims(pod):
+            return self._parse(pod)
+        return _cached(self._running, _running_pod_key(pod), lambda: self._parse(pod))
+
+    def _parse(self, pod: ApiObject) -> ParsedPod:
         containers = pod.spec.items("containers"), pod.spec.items("initContainers")
         request, adjustments = _cached(self._requests, _request_key(pod, *containers), lambda: self._request(pod))
         node = node_of(pod) if self._keep_node else ""
@@ -163,11 +173,20 @@ def template_spec(kind: str, metadata: Mapping[str, Any], spec: Mapping[str, Any
     return _spec(ApiObject(kind, {"metadata": metadata, "spec": spec}), default_adjustments(requests), "", is_new=True)
 
 
-def _cached(cache: dict[str, T], key: str, read: Callable[[], T]) -> T:
+def _cached(cache: dict[K, T], key: K, read: Callable[[], T]) -> T:
     value = cache.get(key)
     if value is None:
         value = cache[key] = read()
     return value
+
+
+def _running_pod_key(pod: ApiObject) -> bytes:
+    """Return a key that the running replicas of a controller share: all but their names, nodes and times."""
+    spec = {**pod.spec.content, "nodeName": bool(node_of(pod))}
+    metadata = [pod.metadata.get(key) for key in ("labels", "annotations", "ownerReferences")]
+    status = [pod.status.get(key) for key in _STATUS_FIELDS]
+    facts = pod.namespace, pod.has_uid, pod.is_live, resize_is_infeasible(pod), nominated_node(pod)
+    return fingerprint((spec, metadata, status, facts))
 
 
 def _request_key(pod: ApiObject, *containers: list[Fields]) -> str:

@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
 from k8slab.datasets.kubernetes.kinds.components import COMPONENT_KINDS, FLAGS_ANNOTATION, autoscaler_flags
 from k8slab.datasets.kubernetes.kinds.merging import APPLIED_FIELDS, LAST_APPLIED, RESTARTED_AT, field_names
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS, canonical, digest
@@ -22,6 +23,8 @@ Rule = Callable[[Any], Any]
 # Volumes of these types affect neither placement nor eviction.
 _CONFIGURATION_VOLUMES: Final = frozenset({"projected", "configMap", "secret", "downwardAPI", "gitRepo"})
 _ROUTINE_CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "ContainersReady")
+# A Deployment and its current ReplicaSet have the same template.
+_SPEC_FORMS: Final[ResultsByContent[tuple[Any, str]]] = ResultsByContent()
 _MAX_SHARED_VALUES: Final = 100_000
 # Counts the templates of a DaemonSet. Its pods have the number as their label pod-template-generation.
 DAEMON_GENERATION: Final = "deprecated.daemonset.template.generation"
@@ -173,10 +176,17 @@ def template_identity(template: Mapping[str, Any]) -> tuple[Any, dict[str, str],
     annotations = canonical(given, "annotations") if isinstance(given, Mapping) else {}
     stored_spec, _, stored_annotations = annotations.pop(TEMPLATE_DIGESTS, "").partition("-")
     kept = {name: text for name, text in annotations.items() if name.startswith(_SCHEDULING_ANNOTATIONS)}
-    whole, pruned = canonical(spec), canonical(_POD_SPEC(spec))
-    of_spec = stored_spec if whole == pruned else digest(whole)
+    pruned, of_whole = _SPEC_FORMS.get(spec, lambda: _spec_forms(spec))
+    of_spec = of_whole or stored_spec
     hidden = {name: text for name, text in annotations.items() if name not in kept}
     return pruned, kept, f"{of_spec}-{digest(hidden) if hidden else stored_annotations}"
+
+
+def _spec_forms(spec: Any) -> tuple[Any, str]:
+    """Return the canonical form of a pruned spec, and the digest of the whole spec if that has more fields."""
+    whole = canonical(spec)
+    pruned = canonical(_POD_SPEC(spec))
+    return pruned, "" if whole == pruned else digest(whole)
 
 
 def _template(template: dict[str, Any]) -> dict[str, Any]:

@@ -163,7 +163,9 @@ def admitted_controllers(before: Dump, dump: Dump, *, loses_nodes: bool) -> set[
 
     loses_nodes : whether the change also takes nodes away, which Kueue would replace in a topology assignment
     """
-    titles = set()
+    titles: set[str] = set()
+    if dump is before:
+        return titles
     for obj in (*dump.of("Job"), *dump.of("Deployment")):
         assigned = obj.spec.get(ASSIGNED_NODES)
         if assigned is not None and obj is not before.get(obj.kind, obj.full_name) and not (assigned and loses_nodes):

@@ -16,6 +16,7 @@ from k8slab.application.workloads.spec import Strategy
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.claims.checks import report_claims
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.pipeline import gc_paused
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.notices import Notice, emit_warnings
@@ -236,6 +237,7 @@ class Evaluation:
         """Return the cluster with the edited objects, as the start of further questions."""
         return replace(self._baseline, dump=self._dump, adoption=self._adoption, steady_states={})
 
+    @gc_paused()
     def change_answer(self) -> ChangeAnswer:
         """Return what the change does. If it fails in some order of placement, the answer shows that order."""
         answer = self._answer_in_order(0)
@@ -426,6 +428,7 @@ class Evaluation:
         with progress_bar("testing remedies", len(search.rules), show=self._baseline.progress, announce=False) as bar:
             return search.run(partial(self._try_remedies, order), bar)
 
+    @gc_paused()
     def _try_remedies(self, order: int, remedies: Collection[Remedy]) -> list[Finding]:
         trial = copy(self)
         trial._dump = self._dump.copy()

@@ -6,8 +6,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-import numpy as np
-
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.workloads.spec import WorkloadSpec
 from k8slab.datasets.cluster import Cluster
@@ -15,12 +13,9 @@ from k8slab.domain.api_objects import ApiObjects
 from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.objects import ClaimObjects, Volume, VolumeClaim
 from k8slab.domain.pod_spec import Image, NodeTerm, PodSpec, PodTerm, Requirement
+from k8slab.operations.what_if.replacements import prepare_for_replacements
 from k8slab.operations.what_if.steady_state import Start
-from k8slab.policies.claims.view import claim_ledger
-from k8slab.policies.incremental.service import PlacementService
-from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.runtime.checkpoint import Checkpoint, UnsupportedObject
-from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.imported import Imported
 
 # The descriptions from which runs are built. They are most of the objects of a run.
@@ -67,19 +62,9 @@ class Forks:
     def _save(self, start: Start) -> _Saved | None:
         if not self._is_supported:
             return None
-        _fill_caches(start.world)
+        prepare_for_replacements(start.world)
         try:
             return _Saved(start, Checkpoint(start, _INPUTS))
         except UnsupportedObject:
             self._is_supported = False
             return None
-
-
-def _fill_caches(world: World) -> None:
-    """Derive the tables that each continuation would otherwise derive again from all pods."""
-    _, budgets = ensure_evictor(world)
-    budgets.protects(np.zeros(0, dtype=np.int64))
-    if world.state.objects.claims:
-        claim_ledger(world.state.node_columns())
-    if isinstance(placer := world.placer, PlacementService):
-        placer._prepare_short_runs()

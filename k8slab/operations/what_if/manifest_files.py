@@ -137,6 +137,8 @@ def _likely_namespace(dump: Dump, objects: list[ApiObject]) -> str:
 
 def _namespaces_of_workloads(dump: Dump, manifests: list[ApiObject]) -> set[str]:
     """Return the namespaces in which the dump has the workloads that manifests define or scale."""
+    if not manifests:
+        return set()
     defined = {(obj.kind, str(obj.metadata.get("name"))) for obj in manifests}
     targets = [obj.spec.inside("scaleTargetRef") for obj in manifests if obj.kind == "HorizontalPodAutoscaler"]
     named = defined | {(target.text("kind"), target.text("name")) for target in targets}

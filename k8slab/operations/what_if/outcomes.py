@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 from operator import attrgetter
 from typing import Final, NamedTuple
 
@@ -15,7 +16,7 @@ from k8slab.application.disruption.evictor import CORDONED
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
@@ -264,8 +265,13 @@ class Comparison:
         return Cause.WORKLOAD_CHANGED
 
     def _has_local_data(self, pod: Pod) -> bool:
-        labels = self._before.world.state.pod_columns(np.array([pod.row])).labels
-        return not pod.is_node_bound and LOCAL_STORAGE in labels and labels[LOCAL_STORAGE][0] == "true"
+        column = self._local_storage
+        return not pod.is_node_bound and column is not None and column[pod.row] == "true"
+
+    @cached_property
+    def _local_storage(self) -> Codes[str] | None:
+        state = self._before.world.state
+        return state.pod_columns(np.arange(state.pod_count)).labels.get(LOCAL_STORAGE)
 
     def _without_replacement(self, departed: dict[str, list[Pod]]) -> Iterator[Outcome]:
         """Yield the pods that are gone, and the replicas that a controller cannot create."""

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from functools import cached_property
-from typing import Any
+from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.pipeline import gc_paused
@@ -31,6 +32,9 @@ from k8slab.policies import Policy, as_policy
 from k8slab.policies.routing import scheduler_names
 from k8slab.policies.versions import following_cluster, version_notices
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+
+# From this many pods on, loading includes the work that all questions share, so that the first is as quick as the next.
+_LARGE_DUMP: Final = 1000
 
 
 class ClusterWhatIf(PlanQuestions):
@@ -97,10 +101,19 @@ class ClusterWhatIf(PlanQuestions):
             self._adoption = adopt_without_autoscalers(
                 adopted, progress=lambda share: bar.set_completed(10 + int(90 * share))
             )
+            gc.collect(1)  # One pass over the new objects, instead of one for each young generation.
         self._report = adopted.report
         self.cluster = self._adoption.cluster
         emit_warnings(self.cluster.notices)
         self._policy = following_cluster(chosen, self.cluster.objects)
+        if self._dump.count("Pod") >= _LARGE_DUMP:
+            with gc_paused():
+                self._baseline().steady_state()
+                self.cluster.content_hash()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave out the simulations, which the next question repeats."""
+        return {name: value for name, value in vars(self).items() if name != "_forks"} | {"_baselines": {}}
 
     def drain(self, nodes: Names, *, one_by_one: bool = False, uncordon: bool = False) -> ChangeAnswer:
         """Drain nodes as `kubectl drain --ignore-daemonsets --delete-emptydir-data --force` does.

@@ -49,10 +49,12 @@ def _is_untouched(steady: SteadyState, rows: Ints) -> Mask:
     has_stayed = (bindings[rows] == 1) & (nodes == world.cluster.bound_node) & state.pod_alive[rows]
     has_stayed &= ~steady.is_pending(rows) & ~is_terminating(state, rows)
     # A pod can block a drain or become unreachable without an entry in the journal.
-    specs = state.pod_specs(rows)
-    is_exposed = (np.isin(nodes, steady.drained) | world.kubelets.down(nodes)) & ~is_node_bound(specs)
+    is_exposed = np.isin(nodes, steady.drained) | world.kubelets.down(nodes)
+    is_exposed[is_exposed] = ~is_node_bound(state.pod_specs(rows[is_exposed]))
     is_exposed |= np.isin(rows, steady.blocked_rows)
     # The workload of such a pod is known only from its spec.
-    has_controller = np.array([*(spec.owner is not None for spec in specs.values), False])[specs.codes]
-    has_other_controller = has_controller & (state.pod_owner[rows] < 0)
+    has_other_controller = state.pod_owner[rows] < 0
+    specs = state.pod_specs(rows[has_other_controller]).compact()
+    has_controller = np.array([*(spec.owner is not None for spec in specs.values), False])
+    has_other_controller[has_other_controller] = has_controller[specs.codes]
     return np.asarray(has_stayed & ~is_exposed & ~has_other_controller)

@@ -184,9 +184,9 @@ class Placer:
             self._scans = ScanCache(self._policy, self._state, self._seed, self._ties, numpy_decisions=1)
         return self._scans
 
-    def _build_tables(self) -> bool:
+    def _build_tables(self, expected: PodColumns) -> bool:
         """Build the tables of the compiled scan before the first batch. Return False if it would not use them."""
-        return self._scan_cache().build_tables(self._nodes())
+        return self._scan_cache().build_tables(self._nodes(), expected)
 
     def _place_after_assumed(self, nodes: NodeColumns, rows: Ints) -> Decisions:
         """Place the pods on a new snapshot that includes the assumed pods."""

@@ -114,12 +114,13 @@ class ScanCache:
             return decisions
         return None
 
-    def build_tables(self, nodes: NodeColumns) -> bool:
-        """Build the resident tables, and use them from the next call on. Return False if they do not apply."""
-        if self._tables is None or not len(nodes) or len(self._state.pod_node) <= SHORT_RUN:
+    def build_tables(self, nodes: NodeColumns, expected: PodColumns) -> bool:
+        """Build the resident tables for such pods, and use them from now on. Return False if they do not apply."""
+        if self._tables is None or not len(nodes):
             return False
-        with self._tables.current(nodes) as tables:
+        with self._tables.current(nodes, expected) as tables:
             if tables is not None:
+                tables.prepare_constraints(tables.find_classes(expected))
                 self._numpy_decisions = 0
             return tables is not None
 

@@ -37,7 +37,7 @@ _NO_STATE: Final = "The repositories do not keep their nodes in a ClusterState, 
 _MIXED: Final = "The pods use several profiles, which cannot share a score index."
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
 _ASSIGNED: Final = "Kueue assigns a node to each pod, so a score index would not save time."
-_SHORT_RUNS: Final = "The run is one of many short ones that share the tables of the compiled scan."
+_SMALL_BATCHES: Final = "Many workloads replace a few pods each, so a score index would not save time."
 _RESTRICTED: Final = "The pods must share a topology domain, and are evaluated on a snapshot of it."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
@@ -117,12 +117,12 @@ class PlacementService:
         """Do without the score index, because most pods will select one node, and each such class would rebuild it."""
         self._index_obstacle = _ASSIGNED
 
-    def _prepare_short_runs(self) -> None:
-        """Build the tables of the scan now, and do without the score index, whose classes each run would add anew."""
+    def _prepare_small_batches(self, expected: PodColumns) -> None:
+        """Build the tables of the scan for such pods, and do without the score index, which each would rebuild."""
         general = self._general or Placer(self._policy, self._required_state, seed=self._seed)
-        if general._build_tables():
+        if general._build_tables(expected):
             self._general = general
-            self._index_obstacle = _SHORT_RUNS
+            self._index_obstacle = _SMALL_BATCHES
 
     @property
     def paths(self) -> tuple[PathUse, ...]:

@@ -114,7 +114,7 @@ def adopt(
     """
     if not dump.of("Node"):
         pipeline.raise_no_nodes(dump)
-    nodes = node_table(ExtendedResources(dump).nodes())
+    nodes = dump.reused(node_table, ExtendedResources(dump).nodes())
     resolved = pipeline.resolve_pods(dump, nodes, simulated=True)
     workloads = converted = adopt_workloads(
         dump,

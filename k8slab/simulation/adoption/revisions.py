@@ -9,7 +9,7 @@ from typing import Final
 from k8slab.application.workloads.spec import Kind, Strategy
 from k8slab.datasets.kubernetes import templates
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.kinds.template_form import digest
 from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, is_applied, top_level
 from k8slab.datasets.kubernetes.pruning import DAEMON_GENERATION
@@ -59,7 +59,7 @@ class RevisionFinder:
     def __init__(self, dump: Dump) -> None:
         self.replica_sets: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
         for item in dump.of("ReplicaSet"):
-            if item.spec.inside("template", "spec").content and (owner := top_level(dump, item)) is not item:
+            if _has_template(item) and (owner := top_level(dump, item)) is not item:
                 self.replica_sets[owner].append(item)
 
     def find(self, controller: ApiObject, pods: list[ApiObject]) -> tuple[list[Revision], Revision]:
@@ -98,6 +98,11 @@ class RevisionFinder:
                 revision.template = template
                 revision.replica_set = item
         return sorted(found.values(), key=lambda item: item.created_at)
+
+
+@once_per_object
+def _has_template(replica_set: ApiObject) -> bool:
+    return bool(replica_set.spec.inside("template", "spec").content)
 
 
 def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | None:

@@ -10,11 +10,15 @@ from __future__ import annotations
 import threading
 from array import array
 from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterator, Sequence
 from contextlib import nullcontext, suppress
+from copy import copy
 from datetime import datetime, timedelta
 from enum import Enum
 from fractions import Fraction
 from functools import cache, partial
+from itertools import chain
+from operator import is_
 from re import Pattern
 from types import BuiltinMethodType, CellType, FunctionType, MappingProxyType, MethodType, ModuleType, NoneType
 from typing import Any, Final
@@ -28,6 +32,7 @@ _STATELESS: Final = (type, Enum, Fraction, datetime, timedelta, Pattern, ModuleT
 _CACHED_FUNCTION: Final = type(cache(id))
 _MAPPINGS: Final = (dict, defaultdict, Counter)
 _COLLECTIONS: Final = (list, array, deque, set, OrderedDict)
+_GROUP_SIZE: Final = 32
 
 
 class UnsupportedObject(Exception):
@@ -49,9 +54,9 @@ class Checkpoint:
 
     def __init__(self, root: object, shared: tuple[type, ...] = ()) -> None:
         self._skipped = (*_STATELESS, *shared)
+        self._dicts: list[dict[Any, Any]] = []
+        self._lists: list[list[Any]] = []
         # Each entry has an object and a copy of its contents.
-        self._mappings: list[tuple[dict[Any, Any], dict[Any, Any]]] = []
-        self._sequences: list[tuple[Any, Any]] = []
         self._arrays: list[tuple[np.ndarray, np.ndarray]] = []
         self._attributes: list[tuple[object, str, object]] = []
         self._others: list[tuple[Any, Any]] = []
@@ -64,28 +69,22 @@ class Checkpoint:
             if id(item) not in visited:
                 visited[id(item)] = item
                 waiting += [part for part in self._record(item) if type(part) not in _SCALARS]
+        self._groups = [
+            _Group(containers[start : start + _GROUP_SIZE])
+            for containers in (self._dicts, self._lists)
+            for start in range(0, len(containers), _GROUP_SIZE)
+        ]
 
     def restore(self) -> None:
         """Give all objects their recorded state. This may be repeated."""
-        for mapping, entries in self._mappings:
-            # Another thread may read an input of the run, which at most gains cached entries. So it is never emptied.
-            while len(mapping) > len(entries):
-                mapping.popitem()
-            if [*mapping] != [*entries]:
-                mapping.clear()
-            dict.update(mapping, entries)  # A Counter's own method would add the values.
-        for sequence, items in self._sequences:
-            sequence[:] = items
+        for group in self._groups:
+            group.restore()
         for values, recorded in self._arrays:
             values[...] = recorded
         for item, name, value in self._attributes:
             object.__setattr__(item, name, value)
         for collection, contents in self._others:
-            collection.clear()
-            if isinstance(collection, deque):
-                collection.extend(contents)
-            else:
-                collection.update(contents)
+            _refill(collection, contents)
         for function in self._cached_functions:
             function.cache_clear()
 
@@ -93,7 +92,7 @@ class Checkpoint:
         """Record the state of one object, and return the objects that it refers to."""
         kind = type(item)
         if kind in _MAPPINGS or (kind.__base__ is dict and _is_own(kind)):
-            self._mappings.append((item, dict(item)))
+            self._dicts.append(item)
             return [*item, *item.values(), getattr(item, "default_factory", None), getattr(item, "__dict__", None)]
         if kind in _COLLECTIONS:
             return self._record_collection(item)
@@ -113,10 +112,10 @@ class Checkpoint:
         return self._record_callable(item)
 
     def _record_collection(self, item: Any) -> list[Any]:
-        if isinstance(item, list | array):
-            self._sequences.append((item, item[:]))
+        if isinstance(item, list):
+            self._lists.append(item)
         else:
-            self._others.append((item, item.copy()))
+            self._others.append((item, copy(item)))
         return [*item, *item.values()] if isinstance(item, OrderedDict) else [*item]
 
     def _record_array(self, values: np.ndarray) -> list[Any]:
@@ -151,6 +150,45 @@ class Checkpoint:
                 self._attributes.append((item, "cell_contents", item.cell_contents))
                 return [item.cell_contents]
         raise UnsupportedObject(f"{type(item).__module__}.{type(item).__qualname__}")
+
+
+class _Group:
+    """Some dicts, or some lists. Few of them change, and testing all at once is faster than refilling each."""
+
+    def __init__(self, containers: Sequence[Any]) -> None:
+        self._containers = containers
+        self._has_dicts = isinstance(containers[0], dict)
+        self._copies = [dict(item) if self._has_dicts else list(item) for item in containers]
+        self._sizes = list(map(len, containers))
+        self._contents = list(self._current_contents())
+
+    def restore(self) -> None:
+        has_sizes = list(map(len, self._containers)) == self._sizes
+        if not (has_sizes and all(map(is_, self._current_contents(), self._contents))):
+            for container, contents in zip(self._containers, self._copies, strict=True):
+                _refill(container, contents)
+
+    def _current_contents(self) -> Iterator[object]:
+        values = map(dict.values, self._containers) if self._has_dicts else ()
+        return chain(*self._containers, *values)
+
+
+def _refill(container: Any, contents: Any) -> None:
+    if isinstance(container, list | array):
+        container[:] = contents
+    elif isinstance(container, deque):
+        container.clear()
+        container.extend(contents)
+    elif isinstance(container, set | OrderedDict):
+        container.clear()
+        container.update(contents)
+    else:
+        # Another thread may read an input of the run, which at most gains cached entries. So that is never emptied.
+        while len(container) > len(contents):
+            container.popitem()
+        if not all(map(is_, container, contents)):
+            container.clear()
+        dict.update(container, contents)  # A Counter's own method would add the values.
 
 
 def _is_own(definition: type | FunctionType) -> bool:

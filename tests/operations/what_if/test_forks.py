@@ -11,7 +11,7 @@ import pytest
 
 import k8slab
 from benchmarks import generated
-from k8slab.operations.what_if import evaluation, outcomes
+from k8slab.operations.what_if import evaluation, outcomes, steady_state
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.forks import Forks
 from k8slab.operations.what_if.untouched import untouched_rows
@@ -89,6 +89,7 @@ def random_edit(rng):
 def without_shortcuts():
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Forks, "_save", lambda self, start: None)
+        patch.setattr(steady_state, "prepare_for_replacements", lambda world: None)
         patch.setattr(outcomes, "untouched_rows", lambda before, after: np.zeros(0, dtype=np.int64))
         yield
 
@@ -157,8 +158,9 @@ def test_losses_with_an_autoscaler_equal_those_of_new_runs(autoscaler, restores)
 def test_compiled_tables_are_restored(restores):
     cluster = k8slab.ClusterWhatIf(generated.dump(12, load=0.8))
     changes = [{kind: f"node-{row}"} for row in range(2) for kind in ("lose_node", "drain")]
-    check_questions(cluster, [*changes, {"lose_zone": generated.ZONES[0]}, changes[0]])
-    assert len(restores) == 4
+    upgrade = {"drain": [f"node-{row}" for row in range(10)], "one_by_one": True, "uncordon": True}
+    check_questions(cluster, [*changes, {"lose_zone": generated.ZONES[0]}, changes[0], upgrade])
+    assert len(restores) == 5
 
 
 def small_cluster(**options):
@@ -201,6 +203,14 @@ def test_run_that_is_in_use_is_not_lent_again():
         assert outer.world is recorded.world
         assert inner.world is not outer.world
         assert not len(outer.world.state.pods_on(outer.drained))
+
+
+def test_large_dump_is_settled_by_loading_and_can_be_pickled(monkeypatch):
+    monkeypatch.setattr("k8slab.operations.what_if.questions._LARGE_DUMP", 4)
+    cluster = small_cluster()
+    assert cluster._baselines[0].settled
+    answer = cluster.drain("a")
+    assert_same(pickle.loads(pickle.dumps(cluster)).drain("a"), answer)
 
 
 def test_workloads_are_stored_without_their_conversions():

@@ -39,6 +39,11 @@ _DEFAULTS_BY_PARENT: Final[Mapping[tuple[str, str], object]] = {
     ("httpGet", "path"): "/",
 }
 _QUANTITY_FIELDS: Final = ("sizeLimit", "divisor")
+_SELECTOR_FIELDS: Final = ("labelSelector", "namespaceSelector")
+_SPECIAL_FIELDS: Final = frozenset(
+    {*_DEFAULTS, *(key for _, key in _DEFAULTS_BY_PARENT), *_SELECTOR_FIELDS, "imagePullPolicy"}
+)
+_EMPTY: Final[tuple[object, ...]] = (None, "", [], {})
 _SCALARS: Final = frozenset({str, int, bool})
 
 
@@ -61,10 +66,14 @@ def canonical(value: Any, field: str = "spec") -> Any:
     for key, child in value.items():
         is_canonical = type(child) in _SCALARS and key not in _QUANTITY_FIELDS  # Most fields need no call.
         form = child if is_canonical else canonical(child, key)
+        if key not in _SPECIAL_FIELDS:  # Most fields have no default.
+            if form or form not in _EMPTY:
+                fields[str(key)] = form
+            continue
         default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
-        is_unset = form in (None, "", [], {}, default, _DEFAULTS.get(key))
+        is_unset = form in (*_EMPTY, default, _DEFAULTS.get(key))
         # An empty selector selects everything, and a missing one nothing.
-        is_empty_selector = form == {} and key in ("labelSelector", "namespaceSelector")
+        is_empty_selector = form == {} and key in _SELECTOR_FIELDS
         if is_empty_selector or not is_unset:
             fields[str(key)] = form
     if "serviceAccount" in fields:  # A stored template has this deprecated alias too, and the other field overrides it.

@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from k8slab.application.disruption.budgets import DisruptionBudgets
+from k8slab.domain.arrays import Ints
 from k8slab.operations.what_if.findings.table import UNDRAINABLE, Finding
 from k8slab.operations.what_if.outcomes import Pod, pods_of
 from k8slab.operations.what_if.reasons import Cause, Reason
@@ -34,11 +36,25 @@ def undrainable_workloads(before: SteadyState, after: SteadyState) -> dict[Findi
     return found
 
 
+def _candidates(steady: SteadyState, budgets: DisruptionBudgets) -> Ints:
+    """Return the rows of the pods that have several budgets, or one that allows no eviction."""
+    rows = np.flatnonzero(steady.world.state.pod_alive)
+    budget_count = np.zeros(len(rows), dtype=np.int64)
+    is_held = np.zeros(len(rows), dtype=np.bool_)
+    for number, indices in budgets.group_by_budget(rows).items():
+        status = budgets.status(number, steady.world.clock.now())
+        budget_count[indices] += 1
+        if status.expected_pods <= status.desired_healthy:
+            is_held[indices] = True
+    return rows[is_held | (budget_count > 1)]
+
+
 def _blockers_by_workload(steady: SteadyState) -> dict[str, list[_Blocker]]:
     _, budgets = ensure_evictor(steady.world)
     if not budgets.budgets:
         return {}
-    pods = [pod for pod in pods_of(steady).values() if not pod.is_node_bound]  # A drain leaves those alone.
+    rows = _candidates(steady, budgets)
+    pods = [pod for pod in pods_of(steady, rows).values() if not pod.is_node_bound]  # A drain leaves those alone.
     reasons: dict[Pod, Reason] = {}
     covered: set[int] = set()
     for number, indices in budgets.group_by_budget(np.array([pod.row for pod in pods], dtype=np.int64)).items():

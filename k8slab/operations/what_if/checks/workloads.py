@@ -83,12 +83,13 @@ def _check_sysctls(pods: list[ApiObject], before: Dump, report: Report) -> None:
 
 
 def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump, after: Dump) -> None:
-    # A name that a running pod uses exists, even if the dump lacks its object.
-    in_use = {pod.spec.text(reference.field) for pod in before.of("Pod") if node_of(pod)}
+    in_use = None
     for pod in pods:
         name = pod.spec.text(reference.field)
         if not name or name in reference.built_in or after.get(reference.kind, name):
             continue
+        if in_use is None:  # A name that a running pod uses exists, even if the dump lacks its object.
+            in_use = {other.spec.text(reference.field) for other in before.of("Pod") if node_of(other)}
         # Only a workload's own pods show the overhead and the node selector of a RuntimeClass.
         is_new = (pod.controller or pod).previous is None
         if name not in in_use or (reference.kind == "RuntimeClass" and is_new):
