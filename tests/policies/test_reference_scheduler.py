@@ -403,6 +403,21 @@ def test_image_score_grows_with_size_and_spread() -> None:
     assert scores("ImageLocality", nodes, pod("p"))["late"] == (69, 69)  # trunc(1046 * 2/3): (697.33 - 23) / 977
 
 
+def test_image_index_follows_clusters_that_take_turns() -> None:
+    def cluster(mebibytes: int) -> list:
+        images = [
+            {"names": ["other:1"], "sizeBytes": 900 * MIB},
+            {"names": ["app:latest"], "sizeBytes": mebibytes * MIB},
+        ]
+        return [node("a", images=images), node("b", images=images), node("c", images=images[:1]), node("d")]
+
+    # There are more clusters than kept indexes, and each is seen twice. Half of the nodes have the image.
+    for mebibytes in [246, 446, 646, 846, 1046, 1246] * 2:
+        score = 100 * (mebibytes // 2 - 23) // 977
+        expected = {"a": (score, score), "b": (score, score), "c": (0, 0), "d": (0, 0)}
+        assert scores("ImageLocality", cluster(mebibytes), pod("p")) == expected
+
+
 def test_spread_score_weighs_domains_and_ignores_nodes_without_the_key() -> None:
     nodes = [*ZONES, node("bare")]
     bound = [pod(f"q{i}", on, labels=X) for i, on in enumerate(["a1", "a1", "a2", "b1"])]
