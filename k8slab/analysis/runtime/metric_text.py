@@ -119,12 +119,16 @@ def format_metric(value: float, unit: str) -> str:
 
     >>> format_metric(174_600, "s"), format_metric(0.01234, "kWh").split(), format_metric(1234, "count")
     ('2d 0h 30m', ['0.01234', 'kWh'], '1,234')
+    >>> format_metric(0.0324, "money")
+    '0.032'
     """
     if not np.isfinite(value):
         return "-"
     if unit == "s":
         return format_duration(round(value * SECOND_NS))
-    if unit in _DECIMALS or unit in _SYMBOLS:
+    if unit == "money" and 0 < abs(value) < 0.1:
+        text = f"{value:.2g}"
+    elif unit in _DECIMALS or unit in _SYMBOLS:
         # The mean of a count over several seeds can have a fraction.
         text = f"{value:z,.{1 if unit == 'count' and value % 1 else _DECIMALS.get(unit, 1)}f}"
     else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -76,16 +76,16 @@ _RATE_POWERS: Final = {None: 0, "k": 1, "K": 1, "M": 2, "G": 3, "T": 4}
 _MIN_PLAUSIBLE_GRAMS: Final = 2
 
 
-@dataclass(frozen=True, eq=False, repr=False)
 class CheckedTable:
     """The rows of a table under standard column names, and what was skipped. Manifests record its `repr`."""
 
-    frame: pd.DataFrame
-    notices: tuple[Notice, ...] = ()
+    def __init__(self, frame: pd.DataFrame, notices: tuple[Notice, ...] = ()) -> None:
+        self.frame = frame
+        self.notices = notices
 
     def __repr__(self) -> str:
         digest = hashlib.sha256(self.frame.to_csv(index=False, lineterminator="\n").encode()).hexdigest()
-        return f"<{counted(len(self.frame), 'row')}, sha256 {digest[:12]}>"
+        return f"<CheckedTable {counted(len(self.frame), 'row')}, sha256 {digest[:12]}>"
 
 
 def read_power_curves(source: TableSource) -> CheckedTable:

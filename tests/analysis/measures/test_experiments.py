@@ -53,6 +53,7 @@ def test_results_and_report_survive_saving(run, tmp_path):
         pd.testing.assert_frame_equal(loaded.frames[name], run.frames[name])
     assert loaded.methods() == run.methods()
     page = loaded.to_html(tmp_path / "run.html").read_text(encoding="utf-8")
+    assert "flows: 1 row, sha256" in page
     assert all(f"<h2>{title}</h2>" in page for title in ("Response times of web", "Energy", "Traffic"))
 
 
