@@ -70,12 +70,12 @@ class Case(NamedTuple):
 
 
 CASES: Final = {
-    "drain": Case("drain one node, with remedies", drain, 1),
+    "drain": Case("drain one node, with remedies", drain, 0.7),
     "apply": Case("apply one Deployment", apply, 1.2),
     "lose-any": Case("lose any node", lose_any_node, 35),
-    "upgrade": Case("upgrade all nodes one by one, with remedies", upgrade, 35),
-    "lose-zone": Case("lose a zone, with remedies", lose_zone, 40),
-    "consolidate": Case("consolidate, with the verification", consolidate, 30),
+    "upgrade": Case("upgrade all nodes one by one, with remedies", upgrade, 21),
+    "lose-zone": Case("lose a zone, with remedies", lose_zone, 13),
+    "consolidate": Case("consolidate, with the verification", consolidate, 45),
 }
 
 
@@ -108,14 +108,14 @@ def publish(title: str, seconds: float, parse_s: float, limit: float) -> None:
 def test_loading(loaded: Loaded) -> None:
     assert len(loaded.cluster.cluster.bound) > 15 * NODES
     check_answer(len(loaded.cluster.cluster.bound))
-    publish("load and settle", loaded.load_s, loaded.parse_s, limit=12)
+    publish("load and settle", loaded.load_s, loaded.parse_s, limit=15)
 
 
 def test_loading_with_quotas_and_small_pods(tmp_path: Path) -> None:
     loaded = measure_loading(tmp_path, quotas=True)
     assert len(loaded.cluster.cluster.bound) > 25 * NODES
     check_answer(len(loaded.cluster.cluster.bound))
-    publish("load and settle, with quotas, limit ranges and small pods", loaded.load_s, loaded.parse_s, limit=16)
+    publish("load and settle, with quotas, limit ranges and small pods", loaded.load_s, loaded.parse_s, limit=14)
 
 
 @pytest.mark.parametrize("name", CASES)
