@@ -6,6 +6,7 @@ before the control plane notices the outage.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -15,7 +16,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.runtime.history import Outages, StepFunction
-from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals
+from k8slab.simulation.workloads.availability import ready_intervals
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -115,26 +116,41 @@ def _demand(world: World, history: History, resource: int, edges: Ints, outages:
         means += integrals_outside(world, series, resource, edges, outages) / np.maximum(np.diff(edges), 1)
     if world.state.schema.names[resource] == CPU and world.usage.loads_by_owner:
         centers = (edges[:-1] + edges[1:]) // 2
-        ready = ready_intervals(world) if any(len(item.node) for item in left_out) else None
-        for owner, load in world.usage.loads_by_owner.items():
-            if ready is None:
-                share = np.where(history.pods_of(owner).value_at(centers) > 0, 1.0, 0.0)
-            else:
-                share = _share_of_load(history, world.state.pod_owner == owner, ready, left_out, centers)
+        shares = _shares_of_loads(world, history, left_out, centers)
+        for load, share in zip(world.usage.loads_by_owner.values(), shares, strict=True):
             means += share * load.at(centers)
     # Rounding can leave a tiny negative rest.
     return np.asarray(np.maximum(means, 0.0))
 
 
-def _share_of_load(
-    history: History, is_own: npt.NDArray[np.bool_], ready: PodIntervals, left_out: tuple[Outages, ...], at_ns: Ints
-) -> Floats:
-    """Return the part of a workload's load on the nodes that count. Its ready pods share it, or else its bound ones."""
-    own = is_own[ready.pod_rows]
-    times_ns = np.concatenate([ready.start_ns[own], ready.end_ns[own]])
-    changes = NodeChanges(times_ns, np.tile(ready.node_rows[own], 2), np.repeat([1, -1], own.sum()))
-    share = np.zeros(len(at_ns))
-    for pods in (bound(history, is_own), changes._take(times_ns.argsort(kind="stable"))):
-        total = pods.total().value_at(at_ns)
-        np.divide(pods.outside(*left_out).total().value_at(at_ns), total, out=share, where=total > 0)
-    return share
+def _shares_of_loads(world: World, history: History, left_out: tuple[Outages, ...], at_ns: Ints) -> Iterator[Floats]:
+    """Yield the part of each load on the nodes that count. Ready pods share it, or else bound ones."""
+    owners = list(world.usage.loads_by_owner)
+    outages = Outages(*map(np.concatenate, zip(*left_out, strict=True)))
+    if not len(outages.node):
+        yield from (np.where(history.pods_of(owner).value_at(at_ns) > 0, 1.0, 0.0) for owner in owners)
+        return
+    pod_owner = world.state.pod_owner
+    bound_ns, node, pod, sign = history.bindings()
+    bound_pods = _by_owner(NodeChanges(bound_ns, node, sign), pod_owner[pod], owners)
+    ready = ready_intervals(world)
+    signs = np.repeat([1, -1], len(ready.pod_rows))
+    readiness = NodeChanges(np.concatenate([ready.start_ns, ready.end_ns]), np.tile(ready.node_rows, 2), signs)
+    ready_pods = _by_owner(readiness, np.tile(pod_owner[ready.pod_rows], 2), owners)
+    for own in zip(bound_pods, ready_pods, strict=True):
+        share = np.zeros(len(at_ns))
+        for pods in own:
+            is_relevant = np.isin(outages.node, pods.node)
+            counted = pods.outside(Outages(*(column[is_relevant] for column in outages)))
+            total = pods.total().value_at(at_ns)
+            np.divide(counted.total().value_at(at_ns), total, out=share, where=total > 0)
+        yield share
+
+
+def _by_owner(changes: NodeChanges, owner: npt.NDArray[Any], owners: list[int]) -> Iterator[NodeChanges]:
+    """Yield the changes of each of `owners` in order of time. One sort spares each workload a pass over all changes."""
+    order = np.lexsort((changes.at_ns, owner))
+    starts = owner[order].searchsorted(owners)
+    stops = owner[order].searchsorted(owners, side="right")
+    for start, stop in zip(starts, stops, strict=True):
+        yield changes._take(order[start:stop])
