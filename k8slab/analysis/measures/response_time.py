@@ -224,9 +224,10 @@ class ResponseTime(Reporter):
         cpu_time_s = _seconds(self.cpu_time)
         rows = replicas.assign(backlog_s=_backlogs(replicas)).drop(columns=["pod_row", "node"])
         rows = rows.groupby(list(rows.columns), as_index=False).size()
-        load, cores, siblings, node_cores = (
-            rows[name].to_numpy() for name in ("load", "cores", "siblings", "node_cores")
-        )
+        load = rows["load"].to_numpy()
+        cores = rows["cores"].to_numpy()
+        siblings = rows["siblings"].to_numpy()
+        node_cores = rows["node_cores"].to_numpy()
         # The replica's own CPU and that of its node are two bottlenecks, and the tighter one counts.
         alone = Queues.steady(cores, load, cpu_time_s)
         together = Queues.steady(node_cores, siblings * load, cpu_time_s)
