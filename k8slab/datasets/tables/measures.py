@@ -70,7 +70,9 @@ _TRAFFIC: Final = Layout(
     },
     ("saved",),
 )
-_RATE: Final = re.compile(r"(?P<number>.*?) ?(?:(?P<prefix>[kKMGT])(?P<binary>i)?)?(?P<unit>B|bit|b)?(?:/s|ps)?")
+_RATE: Final = re.compile(
+    r"(?P<number>.*?) ?(?:(?P<prefix>[kKMGT])(?P<binary>i)?)?(?P<unit>B|bit|b)?(?:/s|ps)?", re.DOTALL
+)
 _RATE_POWERS: Final = {None: 0, "k": 1, "K": 1, "M": 2, "G": 3, "T": 4}
 # No grid stays below this many grams per kWh, but most do in kilograms.
 _MIN_PLAUSIBLE_GRAMS: Final = 2
@@ -206,7 +208,7 @@ def _watts(text: str, numbers: NumberFormat) -> float:
 
 def _bytes_per_second(text: str, numbers: NumberFormat) -> float:
     parts = _RATE.fullmatch(text)
-    assert parts is not None, "any line matches, with all of it as the number"
+    assert parts is not None, "any text matches, with all of it as the number"
     amount = float(text if parts["number"] == text else numbers.number(parts["number"]))
     base = 1024 if parts["binary"] else 1000
     units_per_byte = 8 if parts["unit"] in ("b", "bit") else 1

@@ -80,3 +80,8 @@ def test_invalid_input_is_rejected():
     for cell in (-1, None, "5 GB/day"):
         with pytest.raises(InputError, match=r"row 0: bytes_per_second is .*expected a rate"):
             Traffic(FLOW | {"bytes_per_second": cell})
+
+
+def test_rate_with_a_line_break_is_refused():
+    with pytest.raises(InputError, match="row 0: bytes_per_second"):
+        Traffic({"source": ["a"], "destination": "b", "bytes_per_second": "5 MB/s\n6 MB/s"})
