@@ -75,6 +75,7 @@ class Allocator:
         self.intrusions = 0
         # The jobs of the last call by number, in its order.
         self._views: dict[int, ActiveJob] = {}
+        self._capacity: Capacity | None = None
         # The jobs of which the hooks have heard the arrival, but not the end.
         self._announced: set[int] = set()
         self._period_ns = 0 if parts.queue.every is None else duration_ns(parts.queue.every)
@@ -98,24 +99,44 @@ class Allocator:
             earliest_ns = max(now_ns, self._last_ns + 1)
             self._round_ns = earliest_ns + -earliest_ns % period_ns
         if not period_ns or now_ns >= min(self._round_ns, self._asked_ns):
-            self._allocate(*self._active(), now_ns)
+            self._allocate(now_ns)
             progress.update_timed_speeds(now_ns)
             self._update_speeds(now_ns)
             self._last_ns = now_ns
             self._round_ns = (now_ns // period_ns + 1) * period_ns if period_ns else NEVER
         return min(self._round_ns, self._asked_ns)
 
-    def _active(self) -> tuple[Ints, Ints]:
+    def _active(self) -> tuple[set[int], Ints]:
         """Return the running and the waiting jobs that no eviction is stopping, and their running pods."""
         parts = self._parts
         progress = self._inputs.progress
-        jobs = np.fromiter({**progress.running, **parts.tracker.waiting}, dtype=np.int64)
+        jobs = {*progress.running, *parts.tracker.waiting}
         pods = progress.running_pods()
         if not np.count_nonzero(is_terminating(parts.state, pods)):
             return jobs, pods
         holders = parts.table.job_of[pods]
         ending = holders[is_terminating(parts.state, pods)]
-        return jobs[~np.isin(jobs, ending)], pods[~np.isin(holders, ending)]
+        return jobs.difference(ending.tolist()), pods[~np.isin(holders, ending)]
+
+    def _update_views(self, active: set[int]) -> None:
+        """Make `_views` hold these jobs, in the queue's order."""
+        parts = self._parts
+        inputs = self._inputs
+        views = self._views
+        is_by_submission = parts.queue.order is submit_time
+        changed = active.symmetric_difference(views)
+        if is_by_submission and not changed:
+            return
+        for job in changed:
+            if views.pop(job, None) is None:
+                views[job] = ActiveJob(inputs, job)
+        listed = np.fromiter(views, dtype=np.int64, count=len(views))
+        jobs = parts.table.by_submission(listed)
+        if not is_by_submission:
+            jobs = jobs[sort_positions(parts.queue.order, inputs, jobs)]
+        inputs.progress.position[jobs] = np.arange(len(jobs))
+        if np.count_nonzero(jobs != listed):
+            self._views = {job: views[job] for job in jobs.tolist()}
 
     def _call_hooks(self, now_ns: int) -> None:
         parts = self._parts
@@ -148,25 +169,24 @@ class Allocator:
             if progress.speeds.speed(job, now_ns) != progress.speed[job]:
                 progress.update_speed(job, now_ns)
 
-    def _allocate(self, jobs: Ints, running_pods: Ints, now_ns: int) -> None:
-        parts = self._parts
-        inputs = self._inputs
-        jobs = parts.table.by_submission(jobs)
-        if parts.queue.order is not submit_time:
-            jobs = jobs[sort_positions(parts.queue.order, inputs, jobs)]
-        inputs.progress.position[jobs] = np.arange(len(jobs))
-        known = self._views
-        self._views = {job: known[job] if job in known else ActiveJob(inputs, job) for job in jobs.tolist()}
-        capacity = Capacity(parts, running_pods, now_ns)
+    def _allocate(self, now_ns: int) -> None:
+        jobs, running_pods = self._active()
+        self._update_views(jobs)
+        capacity = self._capacity = Capacity(self._parts, running_pods, now_ns, self._capacity)
+        # A built-in function can leave out the jobs that run on as they are. A subclass may change its whole answer.
+        revise = vars(type(self.function)).get("_revise_sizes")
         try:
-            answer = self.function(list(self._views.values()), capacity)
+            if revise is None:
+                answer = self.function(list(self._views.values()), capacity)
+            else:
+                answer = revise(self.function, self._views, capacity)
         except Exception as error:
             raise self._error(f"allocate failed with {type(error).__name__}: {error}") from error
         if not isinstance(answer, Mapping):
             raise self._error(f"allocate returned {type(answer).__name__}; expected a dict from job to size")
         self._asked_ns = capacity._next_ns
         try:
-            changes = self._changes(answer, capacity)
+            changes = self._changes(answer, capacity, is_whole=revise is None)
             self._reject(capacity._rejected, changes)
             self._apply(changes, now_ns)
         except (InputError, _DoesNotFit) as error:
@@ -186,41 +206,47 @@ class Allocator:
             self._announced.discard(job.number)
             self.rejected.append(job.number)
 
-    def _changes(self, answer: Mapping[Any, Any], capacity: Capacity) -> dict[int, _Wanted]:
-        """Return the jobs whose size or nodes the answer changes. Those that it omits must wait."""
+    def _changes(self, answer: Mapping[Any, Any], capacity: Capacity, *, is_whole: bool) -> dict[int, _Wanted]:
+        """Return the jobs whose size or nodes the answer changes. Those that a whole answer omits must wait."""
         profile = capacity._profile
         reserved = {} if profile is None else profile.reserved
         sizes = capacity._sizes
         omitted = dict(self._views)
         changes = {}
+        masks: dict[str, Mask] = {}
         for view, value in answer.items():
             if not isinstance(view, ActiveJob) or omitted.pop(view._jobs, None) is None:
                 raise InputError(f"the key {view!r} is not one of the jobs of this call")
             job = view._jobs
             if type(value) is int and value == sizes.get(job) and job not in reserved:
                 continue  # most jobs run on as they are
-            wanted = self._read(view, value)
+            wanted = self._read(view, value, masks)
             if profile is not None and wanted.nodes is None and profile.starts_now(job, wanted.size):
                 changes[job] = wanted._replace(profile=profile)
             elif not _is_unchanged(view, wanted):
                 changes[job] = wanted
-        changes.update({job: _Wanted(0) for job in omitted if job in sizes})
+        if is_whole:
+            changes.update({job: _Wanted(0) for job in omitted if job in sizes})
         return changes
 
-    def _read(self, job: ActiveJob, value: Any) -> _Wanted:
+    def _read(self, job: ActiveJob, value: Any, masks: dict[str, Mask]) -> _Wanted:
+        """Check one job's part of an answer. `masks` keeps the nodes of each set of labels in that answer."""
         state: Any = self._parts.state
         if isinstance(value, tuple) and len(value) == 2 and isinstance(value[1], Mapping):
-            allowed = nodes_with_labels(state, value[1])
-            if value[0] and not allowed.any():
-                raise InputError(f"job {job.name} was given nodes with the labels {dict(value[1])}, and there are none")
-            return self._read(job, value[0])._replace(allowed=allowed)
+            labels = repr(dict(value[1]))
+            if labels not in masks:
+                masks[labels] = nodes_with_labels(state, value[1])
+            allowed = masks[labels]
+            if value[0] and not np.count_nonzero(allowed):
+                raise InputError(f"job {job.name} was given nodes with the labels {labels}, and there are none")
+            return self._read(job, value[0], masks)._replace(allowed=allowed)
         if isinstance(value, Sequence) and not isinstance(value, str) and all(isinstance(n, str) for n in value):
             if -1 in (rows := [state.node_row(name) for name in value]):
                 raise InputError(f"job {job.name} was given node {value[rows.index(-1)]!r}, which does not exist")
-            return self._read(job, len(value))._replace(nodes=rows)
+            return self._read(job, len(value), masks)._replace(nodes=rows)
         if isinstance(value, list) and all(isinstance(item, tuple) and len(item) == 2 for item in value):
             gpus = [_gpu_indexes(job, indexes) for _, indexes in value]
-            return self._read(job, [node for node, _ in value])._replace(gpus=gpus)
+            return self._read(job, [node for node, _ in value], masks)._replace(gpus=gpus)
         if not isinstance(value, Integral) and not (isinstance(value, float) and value.is_integer()):
             expected = "a number of pods, (number, node labels), or for each pod a node name or (node name, GPUs)"
             raise InputError(f"job {job.name} was given {value!r}; expected {expected}")
@@ -276,7 +302,7 @@ def _is_unchanged(job: ActiveJob, wanted: _Wanted) -> bool:
         return Counter(zip(wanted.nodes, wanted.gpus, strict=True)) == Counter(held)
     if wanted.nodes is not None:
         return Counter(wanted.nodes) == Counter(job.node_rows.tolist())
-    return wanted.allowed is None or bool(wanted.allowed[job.node_rows].all())
+    return wanted.allowed is None or all(wanted.allowed[job.node_rows].tolist())
 
 
 class _Placing(SchedulingPass):

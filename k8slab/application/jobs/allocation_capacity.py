@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from functools import cached_property
 from numbers import Real
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
@@ -20,6 +20,9 @@ from k8slab.domain.devices import MILLI_PER_GPU, MODEL_LABELS
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
 
 
 class NodeCapacity(NamedTuple):
@@ -48,6 +51,39 @@ class NodeCapacity(NamedTuple):
         return next(({key: self.labels[key]} for key in MODEL_LABELS if key in self.labels), {})
 
 
+class Holdings(NamedTuple):
+    """The room of the running pods, the job of each as int64[n] and as a list, and the number of them in each job."""
+
+    room: Room
+    jobs: Ints
+    job_list: list[int]
+    sizes: dict[int, int]
+
+    @classmethod
+    def of(cls, parts: QueueParts, pods: Ints) -> Holdings:
+        """Return what these running pods hold."""
+        jobs = parts.table.job_of[pods]
+        job_list = jobs.tolist()
+        return cls(Room(pods, *parts.model.held(pods)), jobs, job_list, dict(Counter(job_list)))
+
+
+class Supply:
+    """The schedulable nodes and what they offer, which stays the same from call to call while `free` and `needs` do."""
+
+    def __init__(self, parts: QueueParts, free: FreeCapacity, needs: PodNeeds) -> None:
+        names = parts.table.resources
+        self.free = free
+        self.needs = needs
+        self.rows = np.logical_or.reduce(needs.allowed).nonzero()[0]
+        amounts = np.maximum(free.resources.take(self.rows, axis=0), 0)
+        self.node_milli_cpu = amounts[:, names.index(CPU)]
+        self.node_memory_bytes = amounts[:, names.index(MEMORY)]
+        self.node_milli_gpus = amounts @ parts.table.milli_gpus
+        self.cpu = int(np.add.reduce(self.node_milli_cpu)) / 1000
+        self.gpus = int(np.add.reduce(self.node_milli_gpus)) / MILLI_PER_GPU
+        self.memory_bytes: int = sum(self.node_memory_bytes.tolist())
+
+
 class Capacity:
     """The second argument of an allocation function: the resources that it can divide among the jobs.
 
@@ -61,6 +97,8 @@ class Capacity:
         The running pods of the jobs.
     now_ns : int
         The time.
+    previous : Capacity, optional
+        That of the previous call, whose values are reused if they still hold.
 
     Attributes
     ----------
@@ -72,42 +110,41 @@ class Capacity:
         Their memory.
     """
 
-    def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int) -> None:
+    def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int, previous: Capacity | None = None) -> None:
         model = parts.model
-        names = parts.table.resources
-        # The room of the running pods, the job of each, and the number of them in each job.
-        self._held = Room(pod_rows, *model.held(pod_rows))
-        self._holders: list[int] = parts.table.job_of[pod_rows].tolist()
-        self._sizes = Counter(self._holders)
-        free = model.without(self._held)
+        self._version: int = parts.state.version
+        self._needs: PodNeeds = model.needs
+        is_unchanged = previous is not None and previous._version == self._version and previous._needs is self._needs
+        self._holdings: Holdings = previous._holdings if previous and is_unchanged else Holdings.of(parts, pod_rows)
+        self._sizes = self._holdings.sizes
         self._parts = parts
-        self._free = free
+        self._free = model.without(self._holdings.room)
         self._state = parts.state
         self._rejected: list[ActiveJob] = []
         # The reservations that a built-in function has made for its answer.
         self._profile: Profile | None = None
         self._now_ns = now_ns
         self._next_ns = NEVER
-        self._rows = np.logical_or.reduce(model.needs.allowed).nonzero()[0]
-        amounts = np.maximum(free.resources.take(self._rows, axis=0), 0)
-        self._milli_cpu = amounts[:, names.index(CPU)]
-        self._memory = amounts[:, names.index(MEMORY)]
-        self._milli_gpus = amounts @ parts.table.milli_gpus
+        supply = None if previous is None else previous._supply
+        if supply is None or supply.free is not self._free or supply.needs is not self._needs:
+            supply = Supply(parts, self._free, self._needs)
+        self._supply: Supply = supply
         self.now_s = now_ns / SECOND_NS
-        self.cpu = int(np.add.reduce(self._milli_cpu)) / 1000
-        self.gpus = int(np.add.reduce(self._milli_gpus)) / MILLI_PER_GPU
-        self.memory_bytes = sum(self._memory.tolist())
+        self.cpu = supply.cpu
+        self.gpus = supply.gpus
+        self.memory_bytes = supply.memory_bytes
 
     @cached_property
     def nodes(self) -> list[NodeCapacity]:
         """The nodes, each with its `name`, `labels`, `cpu`, `memory_bytes` and `gpus`."""
         state: Any = self._state
-        cpu = (self._milli_cpu / 1000).tolist()
-        memory_bytes = self._memory.tolist()
-        gpus = (self._milli_gpus / MILLI_PER_GPU).tolist()
+        supply = self._supply
+        cpu = (supply.node_milli_cpu / 1000).tolist()
+        memory_bytes = supply.node_memory_bytes.tolist()
+        gpus = (supply.node_milli_gpus / MILLI_PER_GPU).tolist()
         return [
             NodeCapacity(state.node_name(row), state.node_labels(row), cpu[at], memory_bytes[at], gpus[at])
-            for at, row in enumerate(self._rows.tolist())
+            for at, row in enumerate(supply.rows.tolist())
         ]
 
     def could_run(self, job: ActiveJob, labels: Mapping[str, str] | None = None) -> bool:

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING
-
-import numpy as np
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab import kernels
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, copy_of, held_room
+from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, Staying, copy_of, held_room
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NEVER
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
     from k8slab.application.jobs.allocation_capacity import Capacity
-    from k8slab.kernels.jobs.capacity import FreeCapacity
+    from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
+
+
+class _Restriction(NamedTuple):
+    """Allowed and avoided nodes, and the needs of pods that may use only the former and none of the latter."""
+
+    allowed: Mask | None
+    avoided: Mask | None
+    needs: PodNeeds
 
 
 class Division:
@@ -25,28 +31,26 @@ class Division:
     and otherwise that of the running jobs that come last.
 
     bidders : the jobs that will ask for room, in order
-    kept    : the numbers of running jobs that keep their room in any case
+    kept    : the running jobs that keep their room in any case: until when, by their numbers
     rooms   : the room of each job that has got a grant, by its number
     """
 
-    def __init__(self, capacity: Capacity, bidders: Iterable[ActiveJob], kept: Collection[int] = ()) -> None:
+    def __init__(self, capacity: Capacity, bidders: Iterable[ActiveJob], kept: Mapping[int, int] | None = None) -> None:
         self.rooms: dict[int, Room] = {}
         self._capacity = capacity
-        self._needs = capacity._parts.model.needs
-        self._kept = kept
+        self._needs = capacity._needs
+        self._kept = kept or {}
         running = (job for job in bidders if job.number in capacity._sizes)
         self._held = {job.number: held_room(job.pod_rows, capacity) for job in running}
         self._undecided = dict(self._held)
         # The jobs whose room is not where they run.
         self._moved: set[int] = set()
         # What no job has been granted, and the part of that on which no undecided job runs.
-        self._ungranted = copy_of(capacity._free)
-        if kept:
-            is_kept = np.fromiter(map(kept.__contains__, capacity._holders), dtype=np.bool_)
-            self._add(self._ungranted, capacity._held.where(is_kept), -1)
+        self._ungranted = Staying.until(kept, capacity).free if kept else copy_of(capacity._free)
         self._idle = copy_of(self._ungranted)
         for room in self._undecided.values():
             self._add(self._idle, room, -1)
+        self._restriction = _Restriction(None, None, self._needs)
 
     def grant(
         self,
@@ -55,12 +59,14 @@ class Division:
         allowed: Mask | None = None,
         avoided: Mask | None = None,
         accepts: Callable[[Room], bool] | None = None,
+        demand: Demand | None = None,
     ) -> bool:
         """Give a job room for this many pods, in place of its earlier grant. Return False if there is none.
 
         allowed : bool[N]  the nodes that it may use
         avoided : bool[N]  nodes that it leaves or does not take if there is idle room elsewhere
         accepts : returns whether the job wants the room that was found
+        demand  : that of the job at this size, if the caller has it
         """
         number = job.number
         if number in self._undecided:
@@ -70,10 +76,11 @@ class Division:
             self._add_grant(earlier, 1)
         own = self._own_room(job, size, allowed)
         room = own
-        if avoided is not None and (own is None or avoided[own.nodes].any()):
-            others = ~avoided if allowed is None else allowed & ~avoided
-            room = self._pack(self._idle, Demand.of(job, size, self._capacity), others) or own
-        room = room or self._take_room(Demand.of(job, size, self._capacity), allowed)
+        if own is None or (avoided is not None and any(avoided[own.nodes].tolist())):
+            demand = demand or Demand.of(job, size, self._capacity)
+            if avoided is not None:
+                room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or own
+            room = room or self._take_room(demand, self._needs_within(allowed, None))
         if room is None or (accepts is not None and not accepts(room)):
             if earlier is not None:
                 self._add_grant(earlier, -1)
@@ -104,22 +111,30 @@ class Division:
         if size > job.size:
             return None
         room = self._held_room(job).first(size)
-        if allowed is not None and not allowed[room.nodes].all():
+        if allowed is not None and not all(allowed[room.nodes].tolist()):
             return None
         return room if kernels.reservations.has_room(self._ungranted, self._needs, *room) else None
 
-    def _take_room(self, demand: Demand, allowed: Mask | None) -> Room | None:
+    def _needs_within(self, allowed: Mask | None, avoided: Mask | None) -> PodNeeds:
+        """Return the needs of pods that are restricted to some nodes. Consecutive grants mostly have the same ones."""
+        if allowed is None and avoided is None:
+            return self._needs
+        if self._restriction.allowed is not allowed or self._restriction.avoided is not avoided:
+            table = self._needs.allowed if allowed is None else self._needs.allowed & allowed
+            table = table if avoided is None else table & ~avoided
+            self._restriction = _Restriction(allowed, avoided, self._needs._replace(allowed=table))
+        return self._restriction.needs
+
+    def _take_room(self, demand: Demand, needs: PodNeeds) -> Room | None:
         """Return idle room, after displacing as few of the last running jobs as it takes."""
-        if self._pack(self._ungranted, demand, allowed) is None:
-            return None
-        room = self._pack(self._idle, demand, allowed)
-        while room is None:  # Without undecided jobs, all ungranted room is idle.
+        room = self._pack(self._ungranted, demand, needs)
+        if room is None or not self._undecided:  # Without undecided jobs, all ungranted room is idle.
+            return room
+        while (room := self._pack(self._idle, demand, needs)) is None:
             self._add(self._idle, self._undecided.popitem()[1], 1)
-            room = self._pack(self._idle, demand, allowed)
         return room
 
-    def _pack(self, free: FreeCapacity, demand: Demand, allowed: Mask | None) -> Room | None:
-        needs = self._needs if allowed is None else self._needs._replace(allowed=self._needs.allowed & allowed)
+    def _pack(self, free: FreeCapacity, demand: Demand, needs: PodNeeds) -> Room | None:
         domain = kernels.capacity.first_domain(free, needs, demand.pods, len(demand.pods), demand.domains, 0)
         return demand.found_room(needs) if domain >= 0 else None
 

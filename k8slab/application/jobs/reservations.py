@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cached_property
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -30,11 +29,7 @@ class Room(NamedTuple):
 
     def first(self, count: int) -> Room:
         """Return the part of the first pods."""
-        return Room(self.pods[:count], self.nodes[:count], self.units[:count])
-
-    def where(self, mask: Mask) -> Room:
-        """Return the part of some pods, bool[n]."""
-        return Room(self.pods[mask], self.nodes[mask], self.units.compress(mask, axis=0))
+        return self if count >= len(self.pods) else Room(self.pods[:count], self.nodes[:count], self.units[:count])
 
 
 class Reservation(NamedTuple):
@@ -78,11 +73,28 @@ def copy_of(free: FreeCapacity) -> FreeCapacity:
     return kernels.capacity.FreeCapacity(free.resources.copy(), free.gpus.copy(), free.total.copy())
 
 
-class _Staying(NamedTuple):
+class Staying(NamedTuple):
     """What the jobs that stay on their nodes leave free, and the events at which they return their room."""
 
     free: FreeCapacity
     returns: Ints
+
+    @classmethod
+    def until(cls, end_ns: Mapping[int, int], capacity: Capacity) -> Staying:
+        """Return that for the running jobs that have an end, by their numbers."""
+        room, holders, holder_list, _ = capacity._holdings
+        pod_end_ns = np.fromiter(map(end_ns.get, holder_list, repeat(_PAST_NS)), np.int64, len(holders))
+        free = copy_of(capacity._free)
+        returns = np.empty((len(holders), kernels.reservations.UNITS + room.units.shape[1]), dtype=np.int64)
+        count = kernels.reservations.charge_until(free, capacity._needs, *room, holders, pod_end_ns, returns)
+        return cls(free, returns[:count])
+
+
+class _Timeline(NamedTuple):
+    """The free capacity before the first event, and the table of `kernels.jobs.reservations`."""
+
+    free: FreeCapacity
+    events: Ints
 
 
 class Profile:
@@ -100,33 +112,8 @@ class Profile:
         self._capacity = capacity
         self._running = running
         self._outdated: dict[int, None] = {}
-        self._needs = capacity._parts.model.needs
-
-    @cached_property
-    def _staying(self) -> _Staying:
-        capacity = self._capacity
-        room = capacity._held
-        end_ns = np.fromiter(map(self._running.get, capacity._holders, repeat(_PAST_NS)), dtype=np.int64)
-        if len(self._running) < len(capacity._sizes):
-            stays = end_ns != _PAST_NS
-            room = room.where(stays)
-            end_ns = end_ns[stays]
-        free = copy_of(capacity._free)
-        kernels.capacity.add_pods(free, self._needs, *room, -1)
-        return _Staying(free, _events_at(end_ns, 1, capacity._parts.table.job_of[room.pods], room))
-
-    @cached_property
-    def _events(self) -> Ints:
-        """The table of `kernels.jobs.reservations`, which begins at `_staying.free`."""
-        if not self.reserved:
-            return _in_order(self._staying.returns)
-        if len(self.reserved) == 1:
-            return _with_reservation(self._staying.returns, *next(iter(self.reserved.items())))
-        rooms = [item.room for item in self.reserved.values()]
-        spans = np.array([(job, item.start_ns, item.end_ns) for job, item in self.reserved.items()], dtype=np.int64)
-        jobs, start_ns, end_ns = spans.repeat([len(room.pods) for room in rooms], axis=0).T
-        room = Room(*map(np.concatenate, zip(*rooms, strict=True)))
-        return _with_reservation(self._staying.returns, jobs, Reservation(start_ns, end_ns, room))
+        self._needs = capacity._needs
+        self._timeline: _Timeline | None = None
 
     def reserve(self, job: int, reservation: Reservation) -> None:
         """Add a job's reservation, in place of its earlier one."""
@@ -134,29 +121,32 @@ class Profile:
         self._outdated[job] = None
         self.reserved[job] = reservation
 
-    def _current_events(self, ignored: int = -1) -> Ints:
-        """Return the table of events, in which those of one job may be out of date."""
-        if "_events" not in vars(self):
+    def _current(self, ignored: int = -1) -> _Timeline:
+        """Return the timeline, in which the events of one job may be out of date."""
+        if self._timeline is None:
+            free, returns = Staying.until(self._running, self._capacity)
+            self._timeline = _Timeline(free, self._with_reservations(returns, -1, self.reserved))
             self._outdated.clear()
-        for job in self._outdated.keys() - {ignored}:
-            others = self._events.compress(self._events[:, kernels.reservations.JOB] != job, axis=0)
-            self._events = _with_reservation(others, job, self.reserved[job])
+        for job in self._outdated.keys() - {ignored} if self._outdated else ():
+            free, events = self._timeline
+            self._timeline = _Timeline(free, self._with_reservations(events, job, {job: self.reserved[job]}))
             del self._outdated[job]
-        return self._events
+        return self._timeline
+
+    def _with_reservations(self, events: Ints, dropped_job: int, reserved: Mapping[int, Reservation]) -> Ints:
+        spans = [(job, item.start_ns, item.end_ns, len(item.room.pods)) for job, item in reserved.items()]
+        rooms = [item.room for item in reserved.values()] or [self._capacity._holdings.room.first(0)]
+        columns = map(np.concatenate, zip(*rooms, strict=True)) if len(rooms) > 1 else rooms[0]
+        return kernels.reservations.with_reservations(  # type: ignore[no-any-return]
+            events, dropped_job, np.array(spans, dtype=np.int64).reshape(-1, 4), *columns
+        )
 
     def earliest(self, job: int, demand: Demand, length_ns: int, before_ns: int = NEVER) -> Reservation | None:
         """Return the first interval that starts before `before_ns` and in which the other jobs leave room for a job."""
         capacity = self._capacity
+        free, events = self._current(job)
         start_ns = kernels.reservations.earliest_start(
-            self._staying.free,
-            self._needs,
-            self._current_events(job),
-            job,
-            demand.pods,
-            demand.domains,
-            capacity._now_ns,
-            before_ns,
-            length_ns,
+            free, self._needs, events, job, demand.pods, demand.domains, capacity._now_ns, before_ns, length_ns
         )
         if start_ns == NEVER:
             return None
@@ -181,8 +171,8 @@ class Profile:
         if any(item.room.units.shape[1] != devices for item in self.reserved.values()):
             return True
         from_ns = self._capacity._now_ns + only_later
-        events = self._current_events()
-        return bool(kernels.reservations.is_overbooked(self._staying.free, self._needs, events, from_ns))
+        free, events = self._current()
+        return bool(kernels.reservations.is_overbooked(free, self._needs, events, from_ns))
 
     def starts_now(self, job: int, size: int) -> bool:
         """Return whether a job has a reservation for this many pods that begins now."""
@@ -193,9 +183,9 @@ class Profile:
     def free_for(self, job: int) -> FreeCapacity:
         """Return what the other jobs leave free during a job's reservation."""
         reservation = self.reserved[job]
-        events = self._current_events(job)
+        free, events = self._current(job)
         return kernels.reservations.free_during(  # type: ignore[no-any-return]
-            self._staying.free, self._needs, events, job, reservation.start_ns, reservation.end_ns
+            free, self._needs, events, job, reservation.start_ns, reservation.end_ns
         )
 
 
@@ -213,30 +203,3 @@ def nodes_with_labels(state: Any, labels: Mapping[str, str]) -> Mask:
         column = state.node_label(key)
         matches &= False if column is None else column.equals(value)
     return matches
-
-
-def _events_at(time_ns: int | Ints, sign: int, jobs: int | Ints, room: Room) -> Ints:
-    """Return one event for each pod. Times and jobs are one value, or int64[n]."""
-    columns = kernels.reservations
-    events = np.empty((len(room.pods), columns.UNITS + room.units.shape[1]), dtype=np.int64)
-    events[:, columns.TIME] = time_ns
-    events[:, columns.SIGN] = sign
-    events[:, columns.JOB] = jobs
-    events[:, columns.POD] = room.pods
-    events[:, columns.NODE] = room.nodes
-    events[:, columns.UNITS :] = room.units
-    return events
-
-
-def _with_reservation(events: Ints, jobs: int | Ints, reservation: Reservation) -> Ints:
-    """Return a sorted table with the takes and the returns of a reservation too. Its times may be one for each pod."""
-    takes = _events_at(reservation.start_ns, -1, jobs, reservation.room)
-    returns = takes.copy()
-    returns[:, kernels.reservations.TIME] = reservation.end_ns
-    returns[:, kernels.reservations.SIGN] = 1
-    return _in_order(np.concatenate([events, returns, takes]))
-
-
-def _in_order(events: Ints) -> Ints:
-    columns = kernels.reservations
-    return events.take(np.lexsort((-events[:, columns.SIGN], events[:, columns.TIME])), axis=0)

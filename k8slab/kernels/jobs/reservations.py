@@ -9,12 +9,79 @@ from __future__ import annotations
 
 import numpy as np
 
-from k8slab.kernels._numba.jit import inlined_kernel, kernel
+from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
 from k8slab.kernels.jobs.capacity import NEVER, Domains, FreeCapacity, PodNeeds, add_pod, covers, first_domain, fits_any
 
 # The columns of an event. SIGN is -1 for a take and 1 for a return. The units of each GPU device start at UNITS.
 TIME, SIGN, JOB, POD, NODE, UNITS = range(6)
+
+
+@inlined_kernel
+def _write(event: Ints, time_ns: int, sign: int, job: int, pod: int, node: int, units: Ints) -> None:
+    event[TIME] = time_ns
+    event[SIGN] = sign
+    event[JOB] = job
+    event[POD] = pod
+    event[NODE] = node
+    for device in range(units.shape[0]):
+        event[UNITS + device] = units[device]
+
+
+@no_refcount_kernel
+def charge_until(
+    free: FreeCapacity, needs: PodNeeds, pods: Ints, nodes: Ints, units: Ints, jobs: Ints, end_ns: Ints, out: Ints
+) -> int:
+    """Charge the running pods whose `end_ns` is not negative, write their returns to `out`, and return their number.
+
+    pods, nodes, jobs, end_ns : int64[n]
+    units                     : int64[n, D]
+    out                       : int64[n, UNITS + D]  events, which are not sorted
+    """
+    count = 0
+    for i in range(pods.shape[0]):
+        if end_ns[i] >= 0:
+            add_pod(free, needs, pods[i], nodes[i], units[i], -1)
+            _write(out[count], end_ns[i], 1, jobs[i], pods[i], nodes[i], units[i])
+            count += 1
+    return count
+
+
+@kernel
+def with_reservations(events: Ints, dropped_job: int, spans: Ints, pods: Ints, nodes: Ints, units: Ints) -> Ints:
+    """Return a sorted table of some events, without those of one job, and with the takes and returns of reservations.
+
+    events      : int64[E, UNITS + D]  in any order in which returns precede the takes of the same time
+    spans       : int64[K, 4]          the job, the start, the end and the number of pods of each reservation
+    pods, nodes : int64[n]             the pods of one reservation after the other
+    units       : int64[n, D]
+    """
+    added = pods.shape[0]
+    # The new returns come first and the new takes last, so that a stable sort by time suffices.
+    rows = np.empty((events.shape[0] + 2 * added, events.shape[1]), dtype=np.int64)
+    count = added
+    for event in range(events.shape[0]):
+        if events[event, JOB] != dropped_job:
+            _copy_event(events[event], rows[count])
+            count += 1
+    i = 0
+    for span in range(spans.shape[0]):
+        job, start_ns, end_ns, size = spans[span]
+        for _ in range(size):
+            _write(rows[i], end_ns, 1, job, pods[i], nodes[i], units[i])
+            _write(rows[count + i], start_ns, -1, job, pods[i], nodes[i], units[i])
+            i += 1
+    order = np.argsort(rows[: count + added, TIME].copy(), kind="mergesort")
+    table = np.empty((order.shape[0], events.shape[1]), dtype=np.int64)
+    for event in range(order.shape[0]):
+        _copy_event(rows[order[event]], table[event])
+    return table
+
+
+@inlined_kernel
+def _copy_event(event: Ints, out: Ints) -> None:
+    for column in range(event.shape[0]):
+        out[column] = event[column]
 
 
 @kernel
@@ -27,7 +94,7 @@ def _apply(free: FreeCapacity, needs: PodNeeds, events: Ints, event: int) -> Non
     add_pod(free, needs, events[event, POD], events[event, NODE], events[event, UNITS:], events[event, SIGN])
 
 
-@kernel
+@no_refcount_kernel
 def _advance(free: FreeCapacity, needs: PodNeeds, events: Ints, job: int, event: int, time_ns: int) -> int:
     """Apply the events of other jobs from `event` up to and including a time. Return the first later event."""
     while event < events.shape[0] and events[event, TIME] <= time_ns:
@@ -37,20 +104,26 @@ def _advance(free: FreeCapacity, needs: PodNeeds, events: Ints, job: int, event:
     return event
 
 
-@kernel
-def _lowest(
-    free: FreeCapacity, needs: PodNeeds, events: Ints, job: int, event: int, end_ns: int, least: Ints
-) -> FreeCapacity:
-    """Return the part of `free` that the events of other jobs from `event` until before `end_ns` leave free.
+@no_refcount_kernel
+def _lower(
+    lowest: FreeCapacity,
+    needs: PodNeeds,
+    events: Ints,
+    job: int,
+    event: int,
+    end_ns: int,
+    last_take: Ints,
+    later: FreeCapacity,
+) -> None:
+    """Reduce `lowest` to the part that the events of other jobs from `event` until before `end_ns` leave free.
 
-    It stops early if the total falls below `least`, int64[R].
+    last_take : int64[N]  the result of `_last_takes`. Later events on a node only add to what it has free.
+    later     : scratch, which starts equal to `lowest`
     """
-    lowest: FreeCapacity = _copy(free)
-    later = _copy(free)
-    while event < events.shape[0] and events[event, TIME] < end_ns and covers(lowest.total, least):
-        if events[event, JOB] != job:
+    while event < events.shape[0] and events[event, TIME] < end_ns:
+        node = events[event, NODE]
+        if event <= last_take[node] and events[event, JOB] != job:
             _apply(later, needs, events, event)
-            node = events[event, NODE]
             for r in range(lowest.total.shape[0]):
                 amount = min(lowest.resources[node, r], later.resources[node, r])
                 lowest.total[r] += max(amount, 0) - max(lowest.resources[node, r], 0)
@@ -58,7 +131,16 @@ def _lowest(
             for device in range(lowest.gpus.shape[1]):
                 lowest.gpus[node, device] = min(lowest.gpus[node, device], later.gpus[node, device])
         event += 1
-    return lowest
+
+
+@kernel
+def _last_takes(events: Ints, job: int, node_count: int) -> Ints:
+    """Return int64[N]: the last event at which another job takes room on each node, or -1."""
+    last_take = np.full(node_count, -1)
+    for event in range(events.shape[0]):
+        if events[event, SIGN] < 0 and events[event, JOB] != job:
+            last_take[events[event, NODE]] = event
+    return last_take
 
 
 @kernel
@@ -66,10 +148,10 @@ def free_during(
     capacity: FreeCapacity, needs: PodNeeds, events: Ints, job: int, start_ns: int, end_ns: int
 ) -> FreeCapacity:
     """Return what the other jobs leave free on each node and device during a whole interval."""
-    free = _copy(capacity)
+    free: FreeCapacity = _copy(capacity)
     event = _advance(free, needs, events, job, 0, start_ns)
-    lowest: FreeCapacity = _lowest(free, needs, events, job, event, end_ns, np.zeros_like(capacity.total))
-    return lowest
+    _lower(free, needs, events, job, event, end_ns, _last_takes(events, job, free.resources.shape[0]), _copy(free))
+    return free
 
 
 @kernel
@@ -94,6 +176,7 @@ def earliest_start(
             least[r] += needs.request[pod, r]
     count = pods.shape[0]
     free = _copy(capacity)
+    last_take = _last_takes(events, job, free.resources.shape[0])
     event = 0
     start_ns = now_ns
     may_fit = True
@@ -109,7 +192,8 @@ def earliest_start(
             may_fit = first_domain(free, needs, pods, count, domains, 0) >= 0
             if may_fit:
                 end_ns = start_ns + min(length_ns, NEVER - start_ns)
-                lowest = _lowest(free, needs, events, job, event, end_ns, least)
+                lowest = _copy(free)
+                _lower(lowest, needs, events, job, event, end_ns, last_take, _copy(free))
                 if covers(lowest.total, least) and first_domain(lowest, needs, pods, count, domains, 0) >= 0:
                     return start_ns
         start_ns = int(events[event, TIME]) if event < events.shape[0] else NEVER

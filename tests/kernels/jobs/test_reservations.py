@@ -50,6 +50,31 @@ def test_kernels_match_the_table(seed):
     assert reservations.is_overbooked(capacity, needs, others, 0) == (free < 0).any()
 
 
+@pytest.mark.parametrize("seed", range(10))
+def test_table_of_running_pods_and_reservations_matches_a_sorted_list(seed):
+    random = np.random.default_rng(seed)
+    capacity, needs, _, _ = random_case(seed)
+    capacity = capacity._replace(gpus=np.full((NODES, 2), 9))
+    pods, nodes, units = np.arange(12), random.integers(NODES, size=12), random.integers(3, size=(12, 2))
+    jobs, end_ns = np.arange(7) % 3, random.integers(-1, 5, 7)
+    expected = capacity.resources.copy()
+    stays = np.flatnonzero(end_ns >= 0)
+    np.subtract.at(expected, nodes[stays], needs.request[stays])
+    returns = np.zeros((7, reservations.UNITS + 2), dtype=np.int64)
+    count = reservations.charge_until(capacity, needs, pods[:7], nodes[:7], units[:7], jobs, end_ns, returns)
+    assert (capacity.resources == expected).all()
+    assert capacity.gpus.sum() == 9 * NODES * 2 - units[stays].sum()
+
+    spans = np.array([(3, random.integers(3), 3, 2), (4, 3, random.integers(4, 6), 3)])
+    table = reservations.with_reservations(returns[:count], 1, spans, pods[7:], nodes[7:], units[7:])
+    events = [(end_ns[pod], 1, jobs[pod], pod) for pod in stays if jobs[pod] != 1]
+    for pod, (job, start, end, _) in enumerate(spans.repeat(spans[:, 3], axis=0), start=7):
+        events += [(start, -1, job, pod), (end, 1, job, pod)]
+    assert sorted(table.tolist()) == sorted([*event, nodes[event[3]], *units[event[3]]] for event in events)
+    order = [(time, -sign) for time, sign in table[:, :2].tolist()]
+    assert order == sorted(order)
+
+
 def test_reservation_on_a_node_that_is_not_allowed_is_overbooked_until_it_has_begun():
     capacity, needs, _, _ = random_case(0)
     needs.allowed[0, 1] = False

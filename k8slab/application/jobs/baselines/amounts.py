@@ -47,10 +47,11 @@ def by_number(jobs: list[ActiveJob]) -> dict[int, ActiveJob]:
 
 def nodes_for(job: ActiveJob, size: int, nodes: list[NodeCapacity]) -> list[str]:
     """Return a node name for up to `size` pods, filling the nodes in order, to estimate the job's speed."""
-    pod = request(job, 1)
+    pod = request(job, 1).tolist()
     names: list[str] = []
     for node in nodes:
-        names += [node.name] * int(np.min(total(node)[pod > 0] // pod[pod > 0], initial=size))
+        counts = [offer // amount for offer, amount in zip(total(node).tolist(), pod, strict=True) if amount > 0]
+        names += [node.name] * int(min([size, *counts]))
         if len(names) >= size:
             break
     return names[:size]

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from itertools import filterfalse
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 import numpy as np
@@ -53,19 +55,27 @@ class ConservativeBackfilling:
         dict
             The answer of an allocation function.
         """
+        views = by_number(jobs)
+        starting = self._revise_sizes(views, capacity)
+        granted = capacity._sizes | {job.number: size for job, size in starting.items()}
+        return {view: granted[job] for job, view in views.items() if job in granted}
+
+    def _revise_sizes(self, views: dict[int, ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
+        """Return the sizes of the jobs that start, in the queue's order. `views` has all jobs by number."""
         now_ns = capacity._now_ns
         reserved = self._reserved
-        views = by_number(jobs)
         sizes = capacity._sizes
-        ended = reserved.keys() - views.keys()
+        ended = [*filterfalse(views.__contains__, reserved)]
         for job in ended:
             del reserved[job]
         resources = total(capacity)
         may_move = bool(ended) or (resources > self._resources).any()
         self._resources[:] = resources
-        waiting = [job for job in views if job not in sizes]
+        waiting = [*filterfalse(sizes.__contains__, views)]
         earlier = {job: reserved.pop(job) for job in waiting if job in reserved}
-        running = {job: item.end_ns for job, item in reserved.items() if item.end_ns > now_ns}
+        running = dict(zip(reserved, map(attrgetter("end_ns"), reserved.values()), strict=True))
+        if min(running.values(), default=NEVER) <= now_ns:
+            running = {job: end_ns for job, end_ns in running.items() if end_ns > now_ns}
         if len(running) + len(waiting) < len(views):
             for job in views.keys() - running.keys() - set(waiting):
                 running[job] = self._extend(views[job], capacity)
@@ -82,9 +92,8 @@ class ConservativeBackfilling:
         capacity._profile = profile
         later_ns = [item.start_ns for item in profile.reserved.values() if item.start_ns > now_ns]
         capacity._call_at_ns(min(later_ns, default=NEVER))
-        starting = {job: usual_size(views[job]) for job, item in profile.reserved.items() if item.start_ns == now_ns}
-        granted = {**sizes, **starting}
-        return {view: granted[job] for job, view in views.items() if job in granted}
+        starting = {job for job, item in profile.reserved.items() if item.start_ns == now_ns}
+        return {views[job]: usual_size(views[job]) for job in waiting if job in starting}
 
     def _extend(self, job: ActiveJob, capacity: Capacity) -> int:
         """Give a running job that has exceeded its estimate a new reservation, and return its end."""

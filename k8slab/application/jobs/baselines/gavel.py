@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
-from k8slab.application.jobs.baselines.amounts import GPUS, nodes_for, request, runnable, total, usual_size
+from k8slab.application.jobs.baselines.amounts import nodes_for
+from k8slab.application.jobs.baselines.bids import Bid, current_bid
 from k8slab.application.jobs.division import Division
 from k8slab.application.jobs.reservations import nodes_with_labels
 
@@ -36,6 +38,13 @@ class _Account:
         return self.owed / self.got if self.got else np.inf, self.owed
 
 
+class _Options(NamedTuple):
+    """A job's bid, and the nodes on which its speed on each type is estimated, once they are needed."""
+
+    bid: Bid
+    samples: dict[GpuType, list[str]]
+
+
 @dataclass
 class _Rounds:
     """The jobs and nodes for which the program was solved, the accounts, and the choices of the last round."""
@@ -44,6 +53,19 @@ class _Rounds:
     type_gpus: dict[GpuType, float] = field(default_factory=dict)
     accounts: dict[tuple[ActiveJob, GpuType], _Account] = field(default_factory=dict)
     chosen: dict[ActiveJob, _Account] = field(default_factory=dict)
+
+    @cached_property
+    def options(self) -> dict[ActiveJob, _Options]:
+        """Those of the jobs of the last round."""
+        return {}
+
+    def read(self, jobs: list[ActiveJob], capacity: Capacity) -> None:
+        """Make `options` hold the current ones of these jobs."""
+        earlier, self.options = self.options, {}
+        for job in jobs:
+            last = earlier.get(job)
+            bid = current_bid(job, capacity, None if last is None else last.bid)
+            self.options[job] = last if last is not None and last.bid is bid else _Options(bid, {})
 
 
 @dataclass(frozen=True)
@@ -82,14 +104,16 @@ class GavelLas:
         for job, account in rounds.chosen.items():
             if job.size:  # a job that found no nodes has not had its round
                 account.got += 1
-        jobs = runnable(jobs, capacity)
+        rounds.read(jobs, capacity)
+        # A job that cannot run would hold back the rest for good.
+        jobs = [job for job, options in rounds.options.items() if options.bid.could_run]
+        without_gpus = [job for job in jobs if not job.gpus]
         if (jobs, capacity.nodes) != rounds.inputs:
             rounds.inputs = (jobs, capacity.nodes)
             self._divide([job for job in jobs if job.gpus], capacity)
         for account in rounds.accounts.values():
             account.owed += account.share
         accounts = sorted(rounds.accounts.items(), key=lambda item: item[1].priority(), reverse=True)
-        without_gpus = [job for job in jobs if not job.gpus]
         division = Division(capacity, dict.fromkeys([*(job for (job, _), _ in accounts), *without_gpus]))
         nodes = {kind: nodes_with_labels(capacity._state, dict(kind)) for kind in rounds.type_gpus}
         free_gpus = dict(rounds.type_gpus)
@@ -98,16 +122,15 @@ class GavelLas:
         for (job, kind), account in accounts:
             if job in answer or not free_gpus[kind]:
                 continue
-            size = usual_size(job)
-            gpus = request(job, size)[GPUS]
-            is_granted = gpus <= free_gpus[kind] and division.grant(job, size, nodes[kind])
-            if is_granted:
-                answer[job] = (size, dict(kind))
+            bid = rounds.options[job].bid
+            if bid.milli_gpus <= free_gpus[kind] and division.grant(job, bid.size, nodes[kind], demand=bid.demand):
+                answer[job] = (bid.size, dict(kind))
                 rounds.chosen[job] = account
-                free_gpus[kind] -= gpus
+                free_gpus[kind] -= bid.milli_gpus
         for job in without_gpus:
-            if division.grant(job, usual_size(job)):
-                answer[job] = usual_size(job)
+            bid = rounds.options[job].bid
+            if division.grant(job, bid.size, demand=bid.demand):
+                answer[job] = bid.size
         capacity._profile = division.profile()
         # Jobs are placed in this order. Small ones last leave fewer gaps.
         return dict(sorted(answer.items(), key=lambda item: -item[0].gpus))
@@ -119,8 +142,14 @@ class GavelLas:
         for node in capacity.nodes:
             if node.gpus:
                 nodes.setdefault(tuple(node.gpu_label.items()), []).append(node)
-        rounds.type_gpus = {kind: sum(total(node)[GPUS] for node in nodes[kind]) for kind in nodes}
-        speeds = {(job, kind): _speed(job, kind, nodes[kind], capacity) for job in jobs for kind in nodes}
+        rounds.type_gpus = {kind: float(sum(round(1000 * node.gpus) for node in nodes[kind])) for kind in nodes}
+        speeds = {}
+        for job in jobs:
+            bid, samples = rounds.options[job]
+            for kind in nodes:
+                if kind not in samples:
+                    samples[kind] = _sample(job, bid.size, kind, nodes[kind], capacity)
+                speeds[job, kind] = job.speed_on(samples[kind]) if samples[kind] else 0.0
         rounds.accounts = {pair: rounds.accounts.get(pair, _Account()) for pair, speed in speeds.items() if speed}
         if not rounds.accounts:
             return
@@ -132,10 +161,10 @@ class GavelLas:
                 rounds.accounts[pair].share = share
 
 
-def _speed(job: ActiveJob, kind: GpuType, nodes: list[NodeCapacity], capacity: Capacity) -> float:
-    size = usual_size(job)
+def _sample(job: ActiveJob, size: int, kind: GpuType, nodes: list[NodeCapacity], capacity: Capacity) -> list[str]:
+    """Return one of the nodes of a type for each pod of a job, or none if the type cannot hold the job."""
     names = nodes_for(job, size, nodes)
-    return job.speed_on(names) if len(names) == size and capacity.could_run(job, dict(kind)) else 0.0
+    return names if len(names) == size and capacity.could_run(job, dict(kind)) else []
 
 
 def time_shares(speeds: Floats, job_gpus: Floats, type_gpus: Floats) -> Floats:

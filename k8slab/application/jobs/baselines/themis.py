@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Collection
 from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import filterfalse
 from typing import TYPE_CHECKING, NamedTuple
 
-from k8slab.application.jobs.baselines.amounts import by_number, dominant_share, request, total, usual_size
+from k8slab.application.jobs.baselines.amounts import by_number, usual_size
+from k8slab.application.jobs.baselines.bids import Bid, current_bid
 from k8slab.application.jobs.division import Division
 from k8slab.application.jobs.reservations import Demand, Profile, Reservation, nodes_mask
 from k8slab.domain.columns import NEVER
@@ -15,7 +18,7 @@ from k8slab.units import duration_ns
 if TYPE_CHECKING:
     from k8slab.application.jobs.active_job import ActiveJob
     from k8slab.application.jobs.allocation_capacity import Capacity
-    from k8slab.domain.arrays import Floats, Ints, Mask
+    from k8slab.domain.arrays import Ints, Mask
 
 
 class _Next(NamedTuple):
@@ -36,15 +39,22 @@ class _History:
     lease_end_ns: dict[int, int] = field(default_factory=dict)
     next: _Next | None = None
 
-    def record(self, jobs: Set[int], now_s: float) -> None:
+    @cached_property
+    def bids(self) -> dict[int, Bid]:
+        """The last bid of each job."""
+        return {}
+
+    def record(self, jobs: Collection[int], now_s: float) -> None:
         self.job_seconds += self.job_count * (now_s - self.time_s)
         self.time_s = now_s
         self.job_count = len(jobs)
-        for job in self.at_arrival.keys() ^ jobs:
-            if job in jobs:
-                self.at_arrival[job] = self.job_seconds
-            else:
+        for job in [*filterfalse(self.at_arrival.__contains__, jobs)]:
+            self.at_arrival[job] = self.job_seconds
+        if len(self.at_arrival) > len(jobs):
+            for job in [*filterfalse(jobs.__contains__, self.at_arrival)]:
                 del self.at_arrival[job]
+                self.lease_end_ns.pop(job, None)
+                self.bids.pop(job, None)
 
 
 @dataclass(frozen=True)
@@ -90,39 +100,60 @@ class Themis:
         dict
             The answer of an allocation function.
         """
-        history = self._history
-        lease_ns = duration_ns(self.lease)
-        now_ns = capacity._now_ns
         views = by_number(jobs)
-        for job in views.keys() - capacity._sizes.keys():
-            if not capacity.could_run(views[job]):  # it would hold back the rest for good
-                del views[job]
-        history.record(views.keys(), capacity.now_s)
-        leases = {job: end_ns for job, end_ns in history.lease_end_ns.items() if end_ns > now_ns}
-        for job in (leases.keys() - views.keys()) | (leases.keys() - capacity._sizes.keys()):
-            del leases[job]
+        ends = self._history.lease_end_ns
+        sizes = capacity._sizes
+        # The jobs that keep their leases come first, in the queue's order.
+        kept = {view: sizes[job] for job, view in views.items() if job in sizes and ends.get(job, 0) > capacity._now_ns}
+        revised = self._revise_sizes(views, capacity)
+        return kept | {job: size for job, size in revised.items() if size}
+
+    @cached_property
+    def _lease_ns(self) -> int:
+        return duration_ns(self.lease)
+
+    def _revise_sizes(self, views: dict[int, ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
+        """Return the sizes of the jobs that grow, get a lease, or stop. `views` has all jobs by number."""
+        history = self._history
+        lease_ns = self._lease_ns
+        bids = history.bids
+        waiting = [*filterfalse(capacity._sizes.__contains__, views)]
+        for job in waiting:
+            bids[job] = current_bid(views[job], capacity, bids.get(job))
+        # A job that cannot run would hold back the rest for good.
+        if too_large := {job for job in waiting if not bids[job].could_run}:
+            views = {job: view for job, view in views.items() if job not in too_large}
+        history.record(views, capacity.now_s)
+        leases = history.lease_end_ns
+        for job in waiting + [job for job, end_ns in leases.items() if end_ns <= capacity._now_ns]:
+            leases.pop(job, None)
+        ranked = bidders = [views[job] for job in filterfalse(leases.__contains__, views)]
         elastic = [view for view in views.values() if view._is_elastic] if capacity._parts.table.has_elastic else []
         # An elastic job takes part in the offers during its lease too, because it may grow.
-        growing = {view.number for view in elastic if _can_grow(view, view.size)}
-        ranked = [view for job, view in views.items() if job not in leases or job in growing]
+        if growing := {view.number for view in elastic if _can_grow(view, view.size)}:
+            ranked = [view for job, view in views.items() if job not in leases or job in growing]
+        for view in ranked:
+            if view.number in capacity._sizes:
+                bids[view.number] = current_bid(view, capacity, bids.get(view.number))
         if len(ranked) > 1:
-            resources = total(capacity)
-            ranked.sort(key=lambda job: -self._unfairness(job, lease_ns / 1e9, resources))
-        offers = _Offers(capacity, [job for job in ranked if job.number not in leases], leases, lease_ns)
+            ranked = sorted(ranked, key=lambda job: -self._unfairness(job, lease_ns / 1e9, bids[job.number].share))
+        offers = _Offers(
+            capacity, {job: bids[job.number] for job in ranked if job.number not in leases}, leases, lease_ns
+        )
         offers.make(history.next if history.next is not None and history.next.job in views else None)
-        offers.grow(ranked)
+        if elastic:
+            offers.grow(ranked)
         history.lease_end_ns = offers.leases
         history.next = offers.next
         capacity._profile = offers.profile()
-        sizes = offers.sizes()
-        # The jobs that keep their leases come first, in the queue's order.
-        answer = {view: sizes[job] for job, view in views.items() if job in leases}
-        answer.update({job: sizes[job.number] for job in offers.granted})
-        if len(answer) < len(views) or any(_can_grow(job, answer[job]) for job in elastic):
+        grown = [job for job in elastic if job.number in leases and offers.size(job) != job.size]
+        revised = {job: offers.size(job) for job in grown + offers.granted}
+        refused = [job for job in bidders if job.number not in offers.leases]
+        if refused or any(_can_grow(job, offers.size(job)) for job in elastic):
             capacity._call_at_ns(min(offers.leases.values(), default=NEVER))
-        return answer
+        return revised | {job: 0 for job in refused if job.number in capacity._sizes}
 
-    def _unfairness(self, job: ActiveJob, lease_s: float, resources: Floats) -> float:
+    def _unfairness(self, job: ActiveJob, lease_s: float, share: float) -> float:
         history = self._history
         duration_s = job.duration_s
         if duration_s == float("inf"):
@@ -130,9 +161,8 @@ class Themis:
         ahead_s = lease_s + job.remaining_s
         life_s = job.wait_s + ahead_s
         mean_jobs = (history.job_seconds - history.at_arrival[job.number] + history.job_count * ahead_s) / life_s
-        size = usual_size(job)
-        least_slowdown = size / job.max_size if job._is_elastic else 1.0
-        slowdown = max(mean_jobs * dominant_share(request(job, size), resources), least_slowdown)
+        least_slowdown = usual_size(job) / job.max_size if job._is_elastic else 1.0
+        slowdown = max(mean_jobs * share, least_slowdown)
         return float(life_s / max(duration_s * slowdown, 1e-9))
 
 
@@ -143,12 +173,14 @@ def _can_grow(job: ActiveJob, size: int) -> bool:
 class _Offers:
     """The offers of one call.
 
-    bidders : the jobs without a lease, from the most unfairly treated
+    bidders : the jobs without a lease and their bids, from the most unfairly treated
     leases  : when the lease of each job ends, by its number
     granted : the bidders that have got a lease
     """
 
-    def __init__(self, capacity: Capacity, bidders: list[ActiveJob], leases: dict[int, int], lease_ns: int) -> None:
+    def __init__(
+        self, capacity: Capacity, bidders: dict[ActiveJob, Bid], leases: dict[int, int], lease_ns: int
+    ) -> None:
         self.leases = dict(leases)
         self.granted: list[ActiveJob] = []
         self.next: _Next | None = None
@@ -163,20 +195,16 @@ class _Offers:
         room = self._division.rooms.get(job.number)
         return job.size if room is None else len(room.pods)
 
-    def sizes(self) -> dict[int, int]:
-        """Return `size` by job number."""
-        return {**self._capacity._sizes, **{job: len(room.pods) for job, room in self._division.rooms.items()}}
-
     def make(self, last: _Next | None) -> None:
         """Give each bidder a lease if there is room. `last` is the reservation of the previous call."""
         if last is not None:
             self._avoided = nodes_mask(last.reservation.room.nodes, self._capacity)
-        for job in self._bidders:
+        for job, bid in self._bidders.items():
             if last is not None and job.number == last.job and self.next is None:
                 self._avoided = None
-            size = usual_size(job)
-            least = min(job.min_size, size) if job._is_elastic else size
-            if self._grant(job, size) or (least < size and self._grant(job, least)):
+            demand = bid.demand
+            least = demand if bid.least == bid.size else demand._replace(pods=demand.pods[: bid.least])
+            if self._grant(job, demand) or (least is not demand and self._grant(job, least)):
                 self.leases[job.number] = min(self._capacity._now_ns + self._lease_ns, NEVER)
                 self.granted.append(job)
                 self._shorten_lease(job.number)
@@ -201,8 +229,8 @@ class _Offers:
             profile.reserved[self.next.job] = self.next.reservation
         return profile
 
-    def _grant(self, job: ActiveJob, size: int) -> bool:
-        return self._division.grant(job, size, avoided=self._avoided)
+    def _grant(self, job: ActiveJob, demand: Demand) -> bool:
+        return self._division.grant(job, len(demand.pods), avoided=self._avoided, demand=demand)
 
     def _add_pod(self, job: ActiveJob) -> bool:
         """Give a job one more pod if there is room and that makes it faster."""
@@ -214,8 +242,7 @@ class _Offers:
     def _speed(self, job: ActiveJob, nodes: Ints) -> float:
         return job.speed_on([self._capacity._state.node_name(row) for row in nodes.tolist()])
 
-    def _reserve(self, job: ActiveJob, size: int) -> None:
-        demand = Demand.of(job, size, self._capacity)
+    def _reserve(self, job: ActiveJob, demand: Demand) -> None:
         reservation = self._division.profile(self.leases).earliest(job.number, demand, self._lease_ns)
         if reservation is not None:
             self.next = _Next(job.number, reservation)

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 import k8slab
-from k8slab.application.jobs.baselines.gavel import GavelLas, _Account, _speed, time_shares
+from k8slab.application.jobs.baselines.gavel import GavelLas, _Account, _sample, time_shares
 from tests.support.simulation.allocation_inputs import Job, Offer, node, nodes_of, pods_of, run_with, stays
 
 FAST, SLOW = node("fast", gpus=1, model="A"), node("slow", gpus=1, model="B")
@@ -83,11 +83,11 @@ def test_each_job_gets_most_of_an_equal_share_of_the_gpus_on_random_nodes(seed):
     assert (got >= np.floor(0.8 * 15 * share / gpu)).all()
 
 
-def test_speed_is_zero_on_a_type_that_cannot_hold_the_job():
+def test_type_that_cannot_hold_the_job_has_no_nodes_for_it():
     kind = tuple(FAST.labels.items())
-    assert _speed(Job("a", gpus=1), kind, [FAST], Offer([FAST])) == 1
-    assert _speed(Job("a", gpus=2, pods=2, max_size=2), kind, [FAST], Offer([FAST])) == 0
-    assert _speed(Job("a", gpus=1), kind, [FAST], Offer([SLOW])) == 0
+    assert _sample(Job("a", gpus=1), 1, kind, [FAST], Offer([FAST])) == [FAST.name]
+    assert _sample(Job("a", gpus=2, pods=2, max_size=2), 2, kind, [FAST], Offer([FAST])) == []
+    assert _sample(Job("a", gpus=1), 1, kind, [FAST], Offer([SLOW])) == []
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,6 @@ import pytest
 from k8slab.application.jobs.baselines.themis import Themis
 from tests.support.simulation.allocation_inputs import Job, nodes_of, pods_of, run_with, starts, stays
 
-RESOURCES = np.array([4000, 1000, 0])
-
 
 def run(gpus, policy="first-fit", speed=None, **jobs):
     return run_with(Themis(), nodes_of(gpus), pods_of(**jobs), policy=policy, speed=speed)
@@ -21,21 +19,21 @@ def test_unfairness_uses_the_mean_number_of_jobs_since_the_arrival():
     policy._history.record({1, job.number}, 200)
     # Its life has 100 s with 4 jobs and 600 + 300 s with 2, so 2.2 on average. Alone on 1 / 2.2 of the cluster, it
     # would take 500 s * 2.2 * 3 / 4 = 825 s.
-    assert policy._unfairness(job, 600, RESOURCES) == pytest.approx(1000 / 825)
+    assert policy._unfairness(job, 600, share=3 / 4) == pytest.approx(1000 / 825)
 
 
 @pytest.mark.parametrize(("max_size", "unfairness"), [(2, 14), (8, 28)])
 def test_elastic_job_is_compared_with_the_largest_size_that_its_share_allows(max_size, unfairness):
     policy, job = Themis(), Job("a", max_size=max_size, _is_elastic=True)
     policy._history.record({job.number}, 0)
-    assert policy._unfairness(job, 600, RESOURCES) == pytest.approx(unfairness)
+    assert policy._unfairness(job, 600, share=1 / 4) == pytest.approx(unfairness)
 
 
 @pytest.mark.parametrize(("duration_s", "unfairness"), [(float("inf"), 0), (0, 700e9), (100, 7)])
 def test_unfairness_of_a_job_alone(duration_s, unfairness):
     policy, job = Themis(), Job("a", duration_s=duration_s)
     policy._history.record({job.number}, 0)
-    assert policy._unfairness(job, 600, RESOURCES) == pytest.approx(unfairness)
+    assert policy._unfairness(job, 600, share=1 / 4) == pytest.approx(unfairness)
 
 
 def test_job_keeps_its_resources_until_its_lease_ends():
