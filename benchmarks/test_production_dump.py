@@ -108,14 +108,14 @@ def publish(title: str, seconds: float, parse_s: float, limit: float) -> None:
 def test_loading(loaded: Loaded) -> None:
     assert len(loaded.cluster.cluster.bound) > 15 * NODES
     check_answer(len(loaded.cluster.cluster.bound))
-    publish("load and settle", loaded.load_s, loaded.parse_s, limit=15)
+    publish("load and settle", loaded.load_s, loaded.parse_s, limit=8)
 
 
 def test_loading_with_quotas_and_small_pods(tmp_path: Path) -> None:
     loaded = measure_loading(tmp_path, quotas=True)
     assert len(loaded.cluster.cluster.bound) > 25 * NODES
     check_answer(len(loaded.cluster.cluster.bound))
-    publish("load and settle, with quotas, limit ranges and small pods", loaded.load_s, loaded.parse_s, limit=14)
+    publish("load and settle, with quotas, limit ranges and small pods", loaded.load_s, loaded.parse_s, limit=8)
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -61,7 +61,7 @@ def parse_quantity(quantity: Quantity, where: str = "") -> Fraction:
     value = _exact_value(quantity)
     if value is None:
         raise QuantityError(f"{where + ': ' if where else ''}{quantity!r} is not a quantity; {_QUANTITY_EXPECTED}")
-    if abs(value) >= 2**63:
+    if abs(value.numerator) >= 2**63 * value.denominator:  # faster than comparing fractions
         raise QuantityError(f"{where + ': ' if where else ''}{_shown(quantity)} is beyond int64 (2^63 - 1)")
     return value
 
@@ -95,7 +95,7 @@ def amount(resource: str, quantity: Quantity, where: str = "") -> int:
 
 def round_up(value: Fraction) -> int:
     """Round away from zero, as Kubernetes does."""
-    return math.ceil(value) if value > 0 else math.floor(value)
+    return math.ceil(value) if value.numerator > 0 else math.floor(value)
 
 
 def cores_to_milli(cores: float) -> int:

@@ -19,6 +19,8 @@ Reduce = Callable[[Any, Mapping[str, Any]], Any]
 _SPACE: Final = re.compile(r"[ \t\r\n]*+")
 # A token that is cut off at the end of the buffer, such as a number or an escape, is shorter than this.
 _MARGIN: Final = 64
+# Most elements are shorter than this. The decoder's error for one that is cut off scans the whole buffer.
+_LOOKAHEAD: Final = 2**17
 
 
 def stream_documents(
@@ -101,6 +103,8 @@ class _Buffer:
     def value(self) -> Any:
         """Consume one complete value."""
         self.peek()
+        if len(self._text) - self._position < _LOOKAHEAD < self._position:
+            self._grow()
         while True:
             try:
                 value, end = self._decode(self._text, self._position)

@@ -31,6 +31,7 @@ from k8slab.domain.resources import CPU, MEMORY
 
 _DEFAULT_PRIORITY: Final = {"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}
 _LIMITS: Final[ResultsByContent[tuple[tuple[str, int], ...]]] = ResultsByContent()
+_DEFAULTED: Final[ResultsByContent[tuple[AdmittedPod, list[str]]]] = ResultsByContent()
 
 
 class _Rejected(Exception):
@@ -46,7 +47,9 @@ class Admission:
         self._extended = ExtendedResources(dump)
         self._quota_namespaces = {quota.namespace for quota in dump.of("ResourceQuota")}
         self._limits: dict[str, list[LimitRangeItem]] = {}
+        self._written_limits: dict[str, list[Any]] = {}
         for entry in dump.of("LimitRange"):
+            self._written_limits.setdefault(entry.namespace, []).append(entry.spec.get("limits"))
             self._limits.setdefault(entry.namespace, []).extend(map(_limit_item, entry.spec.items("limits")))
 
     def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
@@ -132,34 +135,41 @@ class Admission:
         items = self._limits.get(pod.namespace)
         if not items:
             return {}
-        main, init, pod_level = (
-            pod.spec.items("containers"),
-            pod.spec.items("initContainers"),
-            pod.spec.inside("resources"),
-        )
-        written = AdmittedPod(
-            containers=tuple(map(_resources, main)),
-            init_containers=tuple(map(_resources, init)),
-            requests=pod_level.quantities("requests"),
-            limits=pod_level.quantities("limits"),
-        )
-        admitted, problems = admit_pod(written, items, "Create")
-        for entry in (*admitted.containers, *admitted.init_containers):
-            problems += [f"the {name} request exceeds its limit" for name in exceeded(entry.requests, entry.limits)]
+        inputs = self._written_limits[pod.namespace], _resource_fields(pod)
+        admitted, problems = _DEFAULTED.get(inputs, lambda: _with_limit_ranges(pod, items))
         if problems:
             raise _Rejected(f"LimitRange: {problems[0]}")
         return {
-            "containers": list(map(_with_resources, main, admitted.containers)),
-            "initContainers": list(map(_with_resources, init, admitted.init_containers)),
+            "containers": list(map(_with_resources, pod.spec.items("containers"), admitted.containers)),
+            "initContainers": list(map(_with_resources, pod.spec.items("initContainers"), admitted.init_containers)),
         }
+
+
+def _with_limit_ranges(pod: ApiObject, items: list[LimitRangeItem]) -> tuple[AdmittedPod, list[str]]:
+    """Return a pod's resources with the defaults of the LimitRanges, and the reasons to reject it."""
+    pod_level = pod.spec.inside("resources")
+    written = AdmittedPod(
+        containers=tuple(map(_resources, pod.spec.items("containers"))),
+        init_containers=tuple(map(_resources, pod.spec.items("initContainers"))),
+        requests=pod_level.quantities("requests"),
+        limits=pod_level.quantities("limits"),
+    )
+    admitted, problems = admit_pod(written, items, "Create")
+    for entry in (*admitted.containers, *admitted.init_containers):
+        problems += [f"the {name} request exceeds its limit" for name in exceeded(entry.requests, entry.limits)]
+    return admitted, problems
+
+
+def _resource_fields(pod: ApiObject) -> tuple[Any, ...]:
+    """Return the raw fields that determine a pod's requests and limits."""
+    containers = container_fields(pod, "resources", "restartPolicy")
+    return containers, pod.spec.get("resources"), pod.spec.get("overhead"), pod.has_uid
 
 
 @once_per_object
 def limits_of(pod: ApiObject) -> tuple[tuple[str, int], ...]:
     """Return the total limits of a pod as (resource, amount) pairs, which is what quotas count."""
-    containers = container_fields(pod, "resources", "restartPolicy")
-    inputs = containers, pod.spec.get("resources"), pod.spec.get("overhead"), pod.has_uid
-    return _LIMITS.get(inputs, lambda: _total_limits(pod))
+    return _LIMITS.get(_resource_fields(pod), lambda: _total_limits(pod))
 
 
 def _total_limits(pod: ApiObject) -> tuple[tuple[str, int], ...]:

@@ -189,12 +189,22 @@ def _pod_columns(pods: list[ApiObject], parsed: list[ParsedPod], schema: Resourc
     }
 
 
+def all_labels(obj: ApiObject) -> dict[str, str]:
+    """Return the labels of a pod or node, and those that stand for its other properties."""
+    extra = {**(gpu_labels(obj) if obj.kind == "Pod" else _feature_labels(obj)), **disruption_properties(obj)}
+    return {**obj.labels, **extra}
+
+
+def ordered_request(pod: ParsedPod) -> Amounts:
+    """Return the nonzero amounts that a pod requests, in the order of its columns."""
+    return {name: pod.request[name] for name in _schema([], [pod]).names if pod.request.get(name)}
+
+
 def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
     codes: dict[str, Ints] = {}
     values: dict[str, dict[str, int]] = {}
     for row, item in enumerate(objects):
-        extra = {**(gpu_labels(item) if item.kind == "Pod" else _feature_labels(item)), **disruption_properties(item)}
-        for key, value in {**item.labels, **extra}.items():
+        for key, value in all_labels(item).items():
             if key not in codes:
                 codes[key], values[key] = np.full(len(objects), -1, dtype=np.int64), {}
             codes[key][row] = values[key].setdefault(value, len(values[key]))

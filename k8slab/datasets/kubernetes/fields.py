@@ -148,7 +148,7 @@ class ApiObject:
         labels = self.metadata.get("labels")
         if labels is None:
             return {}
-        if not isinstance(labels, Mapping):
+        if not is_object(labels):
             self.metadata.fail("labels", labels, "an object")
         return {str(key): text if isinstance(text, str) else self._label(key, text) for key, text in labels.items()}
 
@@ -181,7 +181,7 @@ def once_per_object(read: Callable[[ApiObject], _T]) -> Callable[[ApiObject], _T
     return stored
 
 
-@dataclass(frozen=True, eq=False, slots=True)
+@dataclass(eq=False, slots=True)  # A frozen one would take three times as long to create, millions of times.
 class Fields:
     """A JSON object within a Kubernetes object. Its accessors raise InputError with the path of an invalid field.
 
@@ -191,6 +191,12 @@ class Fields:
     owner: ApiObject
     content: Mapping[str, Any]
     path: str
+
+    def __getstate__(self) -> list[Any]:
+        return [self.owner, self.content, self.path]
+
+    def __setstate__(self, state: list[Any]) -> None:
+        self.owner, self.content, self.path = state
 
     def where(self, key: str) -> str:
         """Return the object name and field path, for messages."""
@@ -205,7 +211,7 @@ class Fields:
         value = self.content.get(key)
         if value is None:
             return None
-        if not is_object(value):
+        if type(value) is not dict and not is_object(value):
             self.fail(key, value, "an object")
         return Fields(self.owner, value, f"{self.path}.{key}")
 
@@ -263,6 +269,8 @@ class Fields:
         value = self.content.get(key)
         if value is None and default is not None:
             return default
+        if type(value) is int and minimum <= value <= maximum:
+            return value
         return expect_integer(value, self.where(key), minimum, maximum)
 
     def flag(self, key: str) -> bool:
@@ -312,7 +320,9 @@ class Fields:
         value = self.content.get(key)
         if value is None:
             return None
-        time_ns = to_ns(value) if isinstance(value, datetime) else _parse_timestamp(value)  # YAML may parse timestamps
+        time_ns = _parse_timestamp(value) if isinstance(value, str) else None
+        if isinstance(value, datetime):  # YAML may parse timestamps.
+            time_ns = to_ns(value)
         if time_ns is None or not -_LARGEST < time_ns < _LARGEST:
             self.fail(key, value, "a time such as 2026-01-31T12:00:00Z, from 1678 to 2262")
         return time_ns
@@ -345,8 +355,9 @@ def _valid_quantity(text: str) -> Fraction | None:
     return exact if exact >= 0 else None
 
 
-def _parse_timestamp(value: object) -> int | None:
-    match = _TIMESTAMP.fullmatch(value) if isinstance(value, str) else None
+@lru_cache(maxsize=4096)
+def _parse_timestamp(value: str) -> int | None:
+    match = _TIMESTAMP.fullmatch(value)
     if match is None:
         return None
     try:

@@ -47,6 +47,8 @@ class ResultsByContent(Generic[T]):
 
 def _with_plain_mappings(value: object) -> object:
     """Replace mappings with dicts, because the repr of another mapping need not show its content."""
+    if value is None or type(value) is str:
+        return value
     if isinstance(value, Mapping):
         return {key: _with_plain_mappings(field) for key, field in value.items()}
     if isinstance(value, list):

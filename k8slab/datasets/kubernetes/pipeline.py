@@ -59,6 +59,15 @@ def gc_paused() -> Iterator[None]:
             gc.enable()
 
 
+def promote_young_objects() -> None:
+    """Move the objects of a loaded dump to the collector's oldest generation, so that young collections skip them."""
+    if gc.get_freeze_count():  # The caller's frozen objects must stay frozen.
+        gc.collect(1)
+    else:
+        gc.freeze()
+        gc.unfreeze()
+
+
 def resolve_pods(dump: Dump, nodes: NodeSource, *, simulated: bool = False) -> list[ApiObject]:
     """Return all pods after controller expansion and admission. See `expand_controllers` for `simulated`."""
     pods = list(Admission(dump).admit(expand_controllers(dump, nodes, simulated=simulated)))

@@ -86,7 +86,8 @@ def _group_name(pod: ApiObject) -> str:
     if (group := pod.spec.child("schedulingGroup")) is not None:
         return group.required_text("podGroupName")
     annotations = pod.metadata.inside("annotations")
-    return next((name for key in _GROUP_KEYS if (name := pod.labels.get(key) or annotations.text(key))), "")
+    labels = pod.labels
+    return next((name for key in _GROUP_KEYS if (name := labels.get(key) or annotations.text(key))), "")
 
 
 def _workload_labels(pod: ApiObject, reference: Fields, dump: Dump) -> dict[str, str]:

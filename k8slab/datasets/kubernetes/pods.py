@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 from k8slab.datasets.kubernetes.claims.pods import CLASS_PREFIX, EXTENDED_CLASSES, pod_claims
 from k8slab.datasets.kubernetes.devices import pod_gpus
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object, once_per_object
-from k8slab.datasets.kubernetes.fingerprints import fingerprint
+from k8slab.datasets.kubernetes.fingerprints import ResultsByContent, fingerprint
 from k8slab.datasets.kubernetes.requests import (
     Amounts,
     default_adjustments,
@@ -18,7 +18,13 @@ from k8slab.datasets.kubernetes.requests import (
     pod_request,
     resize_is_infeasible,
 )
-from k8slab.domain.api_parsing import parse_node_term, parse_node_terms, parse_selector, parse_spread_constraint
+from k8slab.domain.api_parsing import (
+    UNVALIDATED,
+    parse_node_term,
+    parse_node_terms,
+    parse_selector,
+    parse_spread_constraint,
+)
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Toleration, Tolerations
 from k8slab.domain.pod_spec import (
     HOST_NETWORK_USERS_FEATURE,
@@ -50,6 +56,8 @@ _STATUS_FIELDS: Final = ("containerStatuses", "initContainerStatuses", "resource
 _LARGEST_WEIGHT: Final = 100
 _INT32: Final = 2**31 - 1
 _NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(LEAVING))
+# A controller's next pod has the spec of its running pods, but another reader.
+_SPECS: Final[ResultsByContent[PodSpec]] = ResultsByContent()
 
 
 def node_of(pod: ApiObject) -> str:
@@ -124,9 +132,8 @@ class PodReader:
     def __init__(self, *, bound: bool = False, keep_node: bool = False) -> None:
         self._bound = bound
         self._keep_node = keep_node
-        self._requests: dict[str, tuple[Amounts, tuple[Adjustment, ...]]] = {}
-        self._specs: dict[str, PodSpec] = {}
-        self._tolerations: dict[str, Tolerations] = {}
+        self._requests: dict[bytes, tuple[Amounts, tuple[Adjustment, ...]]] = {}
+        self._tolerations: dict[bytes, Tolerations] = {}
         self._running: dict[bytes, ParsedPod] = {}
 
     def read(self, pod: ApiObject) -> ParsedPod:
@@ -141,14 +148,14 @@ class PodReader:
         request, adjustments = _cached(self._requests, _request_key(pod, *containers), lambda: self._request(pod))
         node = node_of(pod) if self._keep_node else ""
         is_new = not pod.is_live
-        key = repr((_spec_key(pod, is_new, *containers), adjustments, node))
-        spec = _cached(self._specs, key, lambda: _spec(pod, adjustments, node, is_new=is_new))
+        inputs = _spec_key(pod, is_new, *containers), list(map(vars, adjustments)), node, UNVALIDATED.get()
+        spec = _SPECS.get(inputs, lambda: _spec(pod, adjustments, node, is_new=is_new))
         if (claims := pod_claims(pod)) is not None:
             spec = replace(spec, claims=claims)
             # No node lists the resource that is named after a DeviceClass, so the claim takes its place.
             if named := [name for name in pod.spec.get(EXTENDED_CLASSES) or () if name.startswith(CLASS_PREFIX)]:
                 request = {name: value for name, value in request.items() if name not in named}
-        tolerated = repr(pod.spec.get("tolerations"))
+        tolerated = fingerprint(pod.spec.get("tolerations"))
         tolerations = _cached(self._tolerations, tolerated, lambda: tolerations_of(pod))
         gpus = pod_gpus(pod)
         return ParsedPod({**request, **gpus} if gpus else request, spec, tolerations)
@@ -189,7 +196,7 @@ def _running_pod_key(pod: ApiObject) -> bytes:
     return fingerprint((spec, metadata, status, facts))
 
 
-def _request_key(pod: ApiObject, *containers: list[Fields]) -> str:
+def _request_key(pod: ApiObject, *containers: list[Fields]) -> bytes:
     """Return a cache key of all fields that determine a pod's request. It omits per-pod fields such as volume names."""
     statuses = pod.status.items("containerStatuses"), pod.status.items("initContainerStatuses")
     parts = (
@@ -198,7 +205,7 @@ def _request_key(pod: ApiObject, *containers: list[Fields]) -> str:
         (pod.spec.get("resources"), pod.spec.get("overhead"), resize_is_infeasible(pod), pod.has_uid),
         pod.spec.get("resources") and (pod.status.get("resources"), pod.status.get("allocatedResources")),
     )
-    return repr(parts)
+    return fingerprint(parts)
 
 
 def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[Any, ...]:

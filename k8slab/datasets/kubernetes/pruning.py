@@ -26,6 +26,8 @@ _ROUTINE_CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "Conta
 # A Deployment and its current ReplicaSet have the same template.
 _SPEC_FORMS: Final[ResultsByContent[tuple[Any, str]]] = ResultsByContent()
 _MAX_SHARED_VALUES: Final = 100_000
+# Sharing the parts of a smaller value would take more time than the memory is worth.
+_SMALL_VALUE_BYTES: Final = 256
 # Counts the templates of a DaemonSet. Its pods have the number as their label pod-template-generation.
 DAEMON_GENERATION: Final = "deprecated.daemonset.template.generation"
 # The annotations that a snapshot keeps.
@@ -90,13 +92,25 @@ def _for_objects(rule: Callable[[dict[str, Any]], dict[str, Any]]) -> Rule:
 def _only(names: str = "", /, **inner: Rule) -> Rule:
     """Return a rule that keeps only the named fields, and applies further rules to those in `inner`."""
     kept = (*names.split(), *inner)
-    return _for_objects(lambda value: _apply({name: value[name] for name in kept if name in value}, inner))
+
+    def keep(value: dict[str, Any]) -> dict[str, Any]:
+        fields = {name: value[name] for name in kept if name in value}
+        return _apply(fields, inner) if inner else fields
+
+    return _for_objects(keep)
 
 
 def _without(names: str = "", /, **inner: Rule) -> Rule:
     """Return a rule that drops the named fields, and applies further rules to those in `inner`."""
     dropped = frozenset(names.split())
-    return _for_objects(lambda value: _apply({name: value[name] for name in value if name not in dropped}, inner))
+
+    def drop(value: dict[str, Any]) -> dict[str, Any]:
+        fields = value.copy()
+        for name in dropped.intersection(value):
+            del fields[name]
+        return _apply(fields, inner) if inner else fields
+
+    return _for_objects(drop)
 
 
 def _apply(fields: dict[str, Any], rules: dict[str, Rule]) -> dict[str, Any]:
@@ -199,18 +213,17 @@ def _template(template: dict[str, Any]) -> dict[str, Any]:
     return {**pruned, "metadata": {**metadata, "annotations": annotations}}
 
 
-_CONTROLLER: Final = _without(
-    metadata=_without("managedFields", annotations=_for_objects(_applied_fields)),
-    spec=_without(template=_for_objects(_template)),
-    status=_without(conditions=_CONDITION),
-)
+def _controller(spec: Rule) -> Rule:
+    metadata = _without("managedFields", annotations=_for_objects(_applied_fields))
+    return _without(metadata=metadata, spec=spec, status=_without(conditions=_CONDITION))
+
+
+_CONTROLLER_KINDS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job")
 _CLAIM_SPEC: Final = _without(devices=_without("config"))
 _RULES: Final = {
     "Pod": _without(metadata=_METADATA, spec=_SPEC_OF_POD, status=_POD_STATUS),
     "Node": _without(metadata=_METADATA, status=_without("addresses daemonEndpoints", conditions=_NODE_CONDITION)),
-    **dict.fromkeys(
-        ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job"), _CONTROLLER
-    ),
+    **dict.fromkeys(_CONTROLLER_KINDS, _controller(_without(template=_for_objects(_template)))),
     "Workload": _without(
         metadata=_METADATA,
         spec=_without(podSets=_without(template=_without(metadata=_METADATA, spec=_POD_SPEC))),
@@ -227,19 +240,22 @@ _RULES: Final = {
     "ResourceClaim": _without(metadata=_METADATA, spec=_CLAIM_SPEC, status=_without("devices", allocation=_CLAIM_SPEC)),
     "ResourceClaimTemplate": _without(metadata=_METADATA, spec=_without(spec=_CLAIM_SPEC)),
 }
+_RULES_WITH_WHOLE_TEMPLATES: Final = _RULES | dict.fromkeys(_CONTROLLER_KINDS, _controller(_without()))
 _OTHER: Final = _without(metadata=_METADATA)
 
 
-def prune(body: Body, kind: str = "") -> dict[str, Any]:
+def prune(body: Body, kind: str = "", *, whole_templates: bool = False) -> dict[str, Any]:
     """Return an object without environment, commands, mounts, messages and managed fields.
 
     `kind` applies if the object has none. The flags of cluster-autoscaler that affect decisions become an annotation.
+    `whole_templates` leaves the pod templates of controllers as they are, which saves computing their digests.
 
     >>> prune({"kind": "Pod", "spec": {"containers": [{"name": "web", "env": [{"name": "KEY", "value": "1"}]}]}})
     {'kind': 'Pod', 'spec': {'containers': [{'name': 'web'}]}}
     """
     kind = str(body.get("kind") or kind)
-    pruned: dict[str, Any] = _RULES.get(kind, _OTHER)(body)
+    rules = _RULES_WITH_WHOLE_TEMPLATES if whole_templates else _RULES
+    pruned: dict[str, Any] = rules.get(kind, _OTHER)(body)
     flags = autoscaler_flags(body) if kind in COMPONENT_KINDS else None
     return pruned if flags is None else _annotated(pruned, FLAGS_ANNOTATION, json.dumps(flags.essential()))
 
@@ -278,9 +294,11 @@ class ObjectShrinker:
     """Prunes the objects of a large input, and lets equal parts of them share memory.
 
     The pods of a controller differ in little more than name, node and timestamps. The results must not be modified.
+    See `prune` for `whole_templates`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, whole_templates: bool = False) -> None:
+        self._whole_templates = whole_templates
         self._shared: dict[bytes, Any] = {}
         self._texts: dict[str, str] = {}  # Interned strings are never freed in Python 3.12.
 
@@ -291,14 +309,20 @@ class ObjectShrinker:
         for table in (self._shared, self._texts):
             if len(table) > _MAX_SHARED_VALUES:
                 table.clear()
-        pruned = prune(item, str((document or {}).get("kind", "")).removesuffix("List"))
+        kind = str((document or {}).get("kind", "")).removesuffix("List")
+        pruned = prune(item, kind, whole_templates=self._whole_templates)
         # Metadata, spec and status as a whole are rarely equal, so sharing starts one level below.
         return {
             sys.intern(name): self._share_fields(part) if type(part) is dict else part for name, part in pruned.items()
         }
 
     def _share_fields(self, fields: dict[str, Any]) -> dict[str, Any]:
-        return {sys.intern(name): self._share(value) for name, value in fields.items()}
+        shared = {}
+        for name, value in fields.items():
+            # Most fields are strings, which are not worth a call.
+            is_text = type(value) is str
+            shared[sys.intern(name)] = self._texts.setdefault(value, value) if is_text else self._share(value)
+        return shared
 
     def _share(self, value: Any) -> Any:
         if type(value) is str:
@@ -307,7 +331,9 @@ class ObjectShrinker:
             return value
         key = marshal.dumps(value, 2)  # Later formats depend on reference counts.
         shared = self._shared.get(key)
-        if shared is None:
-            shared = self._share_fields(value) if type(value) is dict else [self._share(item) for item in value]
-            self._shared[key] = shared
-        return shared
+        if shared is not None:
+            return shared
+        if len(key) > _SMALL_VALUE_BYTES:
+            value = self._share_fields(value) if type(value) is dict else list(map(self._share, value))
+        self._shared[key] = value
+        return value

@@ -282,7 +282,8 @@ def _parse(file: _File) -> list[Any]:
 def _parse_chunks(chunks: Iterator[bytes], origin: str, file_name: str) -> list[Any]:
     start, chunks = peek(chunks, STREAM_BYTES)
     if is_large_json(start):
-        return stream_documents(decode_chunks(chunks, origin), origin, ObjectShrinker(), (_LOG_START, _LOG_END))
+        shrink = ObjectShrinker(whole_templates=True)
+        return stream_documents(decode_chunks(chunks, origin), origin, shrink, (_LOG_START, _LOG_END))
     text = _without_logs(decode(join(chunks), file_name))
     reject_kubectl_text(text, origin)
     try:

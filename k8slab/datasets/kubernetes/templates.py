@@ -100,7 +100,7 @@ def target_node(pod: ApiObject) -> str:
 
 def same_template(new: ApiObject, old: ApiObject) -> bool:
     """Return whether two template pods have equal templates, so that the change from one to the other is no rollout."""
-    return _identity(new) == _identity(old)
+    return _as_written(new) == _as_written(old) or _identity(new) == _identity(old)
 
 
 def same_pruned_annotations(new: ApiObject, old: ApiObject) -> bool:
@@ -110,11 +110,21 @@ def same_pruned_annotations(new: ApiObject, old: ApiObject) -> bool:
     return new_digests.partition("-")[2] == old_digests.partition("-")[2]
 
 
+def _as_written(pod: ApiObject) -> tuple[Any, ...]:
+    """Return the inputs of `_identity`. Those of a Deployment and its current ReplicaSet are equal."""
+    assert pod.controller is not None
+    template = pod.controller.spec.inside("template")
+    return _template_labels(pod), template.inside("metadata").get("annotations"), template.get("spec")
+
+
 @once_per_object
 def _identity(pod: ApiObject) -> tuple[Any, ...]:
     assert pod.controller is not None
-    labels = {key: value for key, value in pod.labels.items() if key != TEMPLATE_HASH}
-    return labels, *template_identity(pod.controller.spec.inside("template").content)
+    return _template_labels(pod), *template_identity(pod.controller.spec.inside("template").content)
+
+
+def _template_labels(pod: ApiObject) -> dict[str, str]:
+    return {key: value for key, value in pod.labels.items() if key != TEMPLATE_HASH}
 
 
 def matches_template(pod: ApiObject, template: ApiObject) -> bool:

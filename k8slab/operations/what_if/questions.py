@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -10,7 +9,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.pipeline import gc_paused
+from k8slab.datasets.kubernetes.pipeline import gc_paused, promote_young_objects
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import emit_warnings
@@ -101,7 +100,7 @@ class ClusterWhatIf(PlanQuestions):
             self._adoption = adopt_without_autoscalers(
                 adopted, progress=lambda share: bar.set_completed(10 + int(90 * share))
             )
-            gc.collect(1)  # One pass over the new objects, instead of one for each young generation.
+            promote_young_objects()
         self._report = adopted.report
         self.cluster = self._adoption.cluster
         emit_warnings(self.cluster.notices)

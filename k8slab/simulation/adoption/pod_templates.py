@@ -9,13 +9,10 @@ from typing import Any, Final, NamedTuple
 from k8slab.application.workloads.imported import POD_INDEX_LABEL, POD_NAME_LABEL
 from k8slab.application.workloads.rollouts import HASH_LABELS
 from k8slab.datasets.kubernetes import templates
-from k8slab.datasets.kubernetes.admission import Admission, limits_of
-from k8slab.datasets.kubernetes.columns import pod_columns
+from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
-from k8slab.datasets.kubernetes.pods import PodReader, node_of
+from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.requests import pod_total
-from k8slab.datasets.workload import Workload
-from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, with_recommendation, with_running_requests
 from k8slab.simulation.adoption.server_admission import admission_of
 
@@ -184,16 +181,6 @@ def _with_defaults(container: Fields, model: ApiObject, earlier: ApiObject) -> d
 
 def _named_resources(container: Fields) -> list[str]:
     return [name for kind in ("requests", "limits") for name in container.inside("resources", kind).content]
-
-
-def as_workload(pod: ApiObject, reader: PodReader) -> Workload:
-    """Return the columns of one pod."""
-    return Workload.of(**pod_columns([pod], reader, ""))
-
-
-def constraints_of(pod: ApiObject, columns: Workload) -> PodSpec:
-    """Return the spec of a pod, with the limits that quotas count."""
-    return replace(columns.specs[0] or PLAIN, limits=limits_of(pod))
 
 
 def copy_of(pod: ApiObject, template: ApiObject) -> ApiObject:

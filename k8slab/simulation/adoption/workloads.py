@@ -8,12 +8,13 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.workloads.rollouts import Rollout
-from k8slab.datasets.kubernetes.admission import Admission, capped_resources
+from k8slab.datasets.kubernetes.admission import Admission, capped_resources, limits_of
+from k8slab.datasets.kubernetes.columns import all_labels, ordered_request
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS, REVISION_HASH, TEMPLATE_HASH, pods_by_controller
-from k8slab.datasets.kubernetes.pods import PodReader, is_finished
+from k8slab.datasets.kubernetes.pods import PodReader, is_finished, priority
 from k8slab.datasets.kubernetes.replicas import (
     REPLICA_FAILURE,
     desired_job_pods,
@@ -36,7 +37,7 @@ from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text
 from k8slab.simulation.adoption.jobs import job_fields
 from k8slab.simulation.adoption.mutations import only_recommends
-from k8slab.simulation.adoption.pod_templates import NextPod, as_workload, constraints_of, copy_of, newest, next_pod
+from k8slab.simulation.adoption.pod_templates import NextPod, copy_of, newest, next_pod
 from k8slab.simulation.adoption.revisions import ROLLING_KINDS, Revision, RevisionFinder, read_strategy
 from k8slab.simulation.adoption.timers import own_grace_label, probed_startup_ns
 from k8slab.simulation.distributions import Distribution, Duration
@@ -279,19 +280,19 @@ def _rollout(controller: ApiObject, old: list[Revision], current: Revision, numb
 
 
 def _template_fields(next_one: NextPod, reader: PodReader) -> dict[str, Any]:
-    pod = as_workload(next_one.pod, reader)
-    amounts = dict(zip(pod.schema.names, pod.requests[0].tolist(), strict=True))
+    pod = next_one.pod
+    parsed = reader.read(pod)
     return {
         "requests": {
             resource: f"{value}m" if unit_of(resource) == "milli" else value
-            for resource, value in amounts.items()
-            if value and resource != PODS
+            for resource, value in ordered_request(parsed).items()
+            if resource != PODS
         },
-        "namespace": pod.namespaces[0],
-        "labels": {key: column[0] for key, column in pod.labels.items()},
-        "tolerations": tuple(map(toleration_text, pod.tolerations[0] or ())),
-        "priority": int(pod.priority[0]),
-        "constraints": constraints_of(next_one.pod, pod),
-        "capped": capped_resources(next_one.pod),
+        "namespace": pod.namespace,
+        "labels": dict(sorted(all_labels(pod).items())),
+        "tolerations": tuple(map(toleration_text, parsed.tolerations)),
+        "priority": priority(pod),
+        "constraints": replace(parsed.spec, limits=limits_of(pod)),
+        "capped": capped_resources(pod),
         "rejection": next_one.rejection,
     }

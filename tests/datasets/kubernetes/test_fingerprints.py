@@ -2,8 +2,14 @@
 
 import random
 
-from k8slab.datasets.kubernetes.admission import _total_limits, limits_of
+import pytest
+
+from k8slab.datasets.kubernetes.admission import Admission, _total_limits, _with_limit_ranges, limits_of
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.pods import PodReader
+from k8slab.domain.api_parsing import UNVALIDATED
+from k8slab.errors import InputError
 
 CHOICES = {
     "main": ["100m", "1", 1, "0.0004", "2"],
@@ -36,3 +42,27 @@ def test_kept_limits_equal_computed_ones_for_pods_that_differ_in_one_field():
         assert limits_of(pod) == _total_limits(pod), fields
         results.add(limits_of(pod))
     assert len(results) > 10
+
+
+def test_kept_rejections_equal_computed_ones_under_other_limit_ranges():
+    rng = random.Random(7)
+    results = set()
+    for _ in range(200):
+        limit = {"type": rng.choice(["Container", "Pod"]), "max": {"cpu": rng.choice(["500m", "2", "9"])}}
+        admission = Admission(Dump.read({"kind": "LimitRange", "metadata": {"name": "a"}, "spec": {"limits": [limit]}}))
+        pod = pod_of({name: rng.choice(options[:2]) for name, options in CHOICES.items()})
+        _, problems = _with_limit_ranges(pod, admission.limit_ranges("default"))
+        assert admission.rejection(pod) == (f"LimitRange: {problems[0]}" if problems else "")
+        results.add(admission.rejection(pod))
+    assert len(results) > 4
+
+
+def test_a_spec_that_was_read_without_validation_is_still_rejected_with_it():
+    pod = ApiObject("Pod", {"metadata": {"name": "web"}, "spec": {"preemptionPolicy": "Sometimes"}})
+    token = UNVALIDATED.set(True)
+    try:
+        assert PodReader().read(pod).spec.may_preempt
+    finally:
+        UNVALIDATED.reset(token)
+    with pytest.raises(InputError, match="preemptionPolicy"):
+        PodReader().read(pod)

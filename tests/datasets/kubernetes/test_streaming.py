@@ -1,5 +1,7 @@
 """Large JSON is streamed and pruned, with the same results and errors as small JSON."""
 
+import copy
+import gc
 import gzip
 import io
 import json
@@ -10,8 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import k8slab
+from benchmarks.production_dump import production_dump
 from k8slab.datasets import inputs
 from k8slab.datasets.kubernetes import sources
+from k8slab.datasets.kubernetes.pipeline import promote_young_objects
 from k8slab.datasets.kubernetes.pruning import ObjectShrinker
 from k8slab.errors import InputError
 from k8slab.files import text
@@ -102,3 +106,26 @@ def test_replicas_share_memory_but_values_of_different_types_do_not():
     first, second = (shrink(pod_manifest(name, overhead={"cpu": cpu}), {}) for name, cpu in (("a", 1), ("b", True)))
     assert first["spec"]["containers"] is second["spec"]["containers"]
     assert second["spec"]["overhead"]["cpu"] is True
+
+
+@pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+def test_a_streamed_dump_tells_templates_apart_by_their_environment(monkeypatch):
+    items = [item for item in production_dump(3) if item["kind"] != "HorizontalPodAutoscaler"]
+    live = next(item for item in items if item["kind"] == "Deployment")
+    metadata = {key: live["metadata"][key] for key in ("name", "namespace")}
+    same = {"kind": "Deployment", "metadata": metadata, "spec": live["spec"]}
+    edited = copy.deepcopy(same)
+    edited["spec"]["template"]["spec"]["containers"][0]["env"][0]["value"] = "another"
+    monkeypatch.setattr(sources, "STREAM_BYTES", 100)
+    cluster = k8slab.ClusterWhatIf(io.BytesIO(json.dumps(items).encode()), progress=False)
+    assert cluster.apply(same).pods.empty
+    assert (cluster.apply(edited).pods["to_node"].fillna("") != "").sum() == live["spec"]["replicas"]
+
+
+def test_promoting_young_objects_leaves_the_frozen_ones_frozen():
+    gc.freeze()
+    try:
+        promote_young_objects()
+        assert gc.get_freeze_count() > 0
+    finally:
+        gc.unfreeze()
