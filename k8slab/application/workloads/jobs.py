@@ -62,6 +62,10 @@ class Jobs(Reconciler):
             return progress.failure
         return f"the Job fails: it does not retry {counted(progress.failed_indexes, 'pod')} (backoffLimitPerIndex)"
 
+    def failing(self) -> list[int]:
+        """Return the Jobs that have a `failure`."""
+        return [owner for owner in self._progress if self.failure(owner)]
+
     def tolerated_evictions(self, owner: int) -> float:
         """Return how many of its running pods can be evicted once each before a Job is bound to fail."""
         spec = self._workloads.spec(owner)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -90,6 +90,10 @@ class WorkloadPods:
         """Return the index of a workload, or None if it does not exist."""
         return self._numbers.get(name)
 
+    def find_all(self, names: Iterable[str]) -> list[int]:
+        """Return the indices of those of the workloads that exist."""
+        return [self._numbers[name] for name in names if name in self._numbers]
+
     def spec(self, owner: int) -> WorkloadSpec:
         """Return the spec of a workload."""
         return self._specs[owner]
@@ -141,6 +145,10 @@ class WorkloadPods:
     def rollout(self, owner: int) -> Rollout | None:
         """Return the latest rollout of a workload, or None if its template has never changed."""
         return self._rollouts.get(owner)
+
+    def with_rollouts(self) -> list[int]:
+        """Return the workloads that have a `rollout`, in ascending order."""
+        return sorted(self._rollouts)
 
     def unfinished_rollout(self, owner: int) -> Rollout | None:
         """Return the latest rollout of a workload if it has not finished."""

@@ -19,6 +19,7 @@ from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.findings.table import Finding
 from k8slab.operations.what_if.outcomes import FAILURES, PENDING, Comparison, Outcome
 from k8slab.operations.what_if.reasons import Cause
+from k8slab.operations.what_if.replacements import LONG_SERIES, prepare_for_replacements
 from k8slab.operations.what_if.steady_state import SteadyState, run_until_drained, settle_again
 from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods, pods_of_kind
 
@@ -86,6 +87,8 @@ class SimulatedCluster:
         """Close nodes to new pods."""
         for node in nodes:
             self._evictor.cordon(self._state.node_row(node), self._now(), owner=_OWNER)
+        if len(nodes) >= LONG_SERIES:
+            prepare_for_replacements(self._world)
 
     def drain(self, node: str) -> None:
         """Evict the pods of a node, and wait until they are gone."""

@@ -79,12 +79,12 @@ def pods_of(steady: SteadyState, rows: Ints | None = None) -> dict[str, Pod]:
     statuses = _statuses(steady, rows, node_bound)
     nodes = state.pod_node[rows].tolist()
     owners = state.pod_owner[rows].tolist()
-    node_names = state.node_names
-    workload_names = workloads.names
+    node_names = list(state.node_names)
     pods = {}
+    codes = specs.codes.tolist()
     for index, row in enumerate(rows.tolist()):
         name = state.pod_name(row)
-        spec = specs[index]
+        spec = specs.values[codes[index]] if codes[index] >= 0 else None
         owner = owners[index]
         is_stateful = spec is not None and spec.owner is not None and spec.owner.kind == "StatefulSet"
         is_awaited = is_stateful or (owner >= 0 and workloads.spec(owner).job_rules.waits_for_failure)
@@ -93,7 +93,7 @@ def pods_of(steady: SteadyState, rows: Ints | None = None) -> dict[str, Pod]:
         pods[name] = Pod(
             row=row,
             name=name,
-            workload=workload_names[owner] if owner >= 0 else _controller_name(name, spec),
+            workload=workloads.spec(owner).name if owner >= 0 else _controller_name(name, spec),
             node=node_names[nodes[index]] if nodes[index] >= 0 else "",
             status=statuses[index],
             is_stateful=is_stateful,
@@ -129,7 +129,7 @@ def given_up_pods(steady: SteadyState) -> list[Outcome]:
 
 def outcome_table(outcomes: list[Outcome]) -> pd.DataFrame:
     """Return outcomes as a frame, with the text of each reason."""
-    rows = [{**item._asdict(), "reason": item.reason.text} for item in outcomes]
+    rows = [(*cells, reason.text) for *cells, reason in outcomes]
     return pd.DataFrame(rows, columns=Outcome._fields, dtype=object)
 
 
@@ -193,8 +193,7 @@ class Comparison:
     def untouched_pods(self, workloads: Iterable[str]) -> list[Pod]:
         """Return the pods of some workloads that are in neither `pods_before` nor `pods_after`. All of them run."""
         world = self._after.world
-        names = set(workloads)
-        owners = [owner for owner, name in enumerate(world.workloads.names) if name in names]
+        owners = world.workloads.find_all(workloads)
         rows = self._untouched[np.isin(world.state.pod_owner[self._untouched], owners)]
         return list(pods_of(self._after, rows).values())
 
@@ -393,14 +392,21 @@ def _missing_replicas(steady: SteadyState, pods: dict[str, Pod], untouched: Ints
     workloads = steady.world.workloads
     existing = Counter(pod.workload for pod in pods.values())
     owners = steady.world.state.pod_owner[untouched]
-    untouched_counts = np.bincount(owners[owners >= 0], minlength=len(workloads.names)).tolist()
+    replicas = workloads.all_replicas()
+    other_replicas = replicas - np.bincount(owners[owners >= 0], minlength=len(replicas))
+    candidates = {
+        *np.flatnonzero(other_replicas > 0).tolist(),
+        *workloads.daemon_sets.owners,
+        *workloads.jobs.failing(),
+    }
     missing: Counter[str] = Counter()
-    for owner, name in enumerate(workloads.names):
+    for owner in sorted(candidates):
+        name = workloads.spec(owner).name
         kind = workloads.spec(owner).kind
         if kind == "DaemonSet":
             count = 1 if workloads.rejection(owner) else 0
         else:
-            count = workloads.replicas(owner) - untouched_counts[owner] - existing.get(name, 0)
+            count = other_replicas.item(owner) - existing.get(name, 0)
         # A Job that has lost an index goes on with the next one, but it cannot succeed any more.
         if kind == "Job" and workloads.jobs.failure(owner):
             count = max(count, 1)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import numpy as np
 
 from k8slab.datasets import Workload
@@ -12,6 +14,9 @@ from k8slab.policies.incremental.scan_cache import SHORT_RUN
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.runtime.world import World
+
+# From this many drains on, it pays to prepare for the pods of all workloads at once.
+LONG_SERIES: Final = 10
 
 
 def prepare_for_replacements(world: World) -> None:

@@ -116,9 +116,8 @@ def _endings(steady: SteadyState) -> dict[str, _Ending]:
     """Return the ending of each workload that has a rollout."""
     workloads = steady.world.workloads
     endings = {}
-    for owner, name in enumerate(workloads.names):
-        if workloads.rollout(owner) is None:
-            continue
+    for owner in workloads.with_rollouts():
+        name = workloads.spec(owner).name
         status = workloads.status(owner, steady.world.clock.now())
         if not status.old:  # New pods that stay Pending have their own rows in the answer.
             endings[name] = _Ending(COMPLETE, status.revision)

@@ -27,7 +27,7 @@ from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.operations.what_if.attachments import Attachments
 from k8slab.operations.what_if.reasons import Cause, Reason
-from k8slab.operations.what_if.replacements import prepare_for_replacements
+from k8slab.operations.what_if.replacements import LONG_SERIES, prepare_for_replacements
 from k8slab.policies import Policy
 from k8slab.policies.results import Evaluation
 from k8slab.policies.snapshot import SchedulingSnapshot
@@ -51,8 +51,6 @@ _END_NS: Final = 29 * _MAX_WAIT_NS
 _POLL_NS: Final = 5 * SECOND_NS
 # Longer than the usual delays of a scale-down and of consolidation, and than the longest backoff of a node group.
 _AUTOSCALER_QUIET_NS: Final = 3600 * SECOND_NS
-# From this many drains on, it pays to prepare for the pods of all workloads at once.
-_LONG_SERIES: Final = 10
 
 
 class Blocker(NamedTuple):
@@ -100,7 +98,7 @@ class SteadyState:
     def settled_s(self) -> float:
         """An upper bound on the time from the start of the drains and outages to the last binding."""
         state = self.world.state
-        journal = state.journal.columns()
+        journal = state.journal.columns(copy=False)
         last_ns = int(journal["time_ns"][journal["verb"] == EVENT_TYPES.index("BOUND")].max(initial=0))
         if last_ns <= self.start_ns:
             return 0.0
@@ -289,7 +287,7 @@ def run_to_steady_state(
     bar.advance()
     if drains and not (lost or start.has_node_autoscaler):
         _run_until_quiet(world, bar, start.quiet_ns)
-    if len(drains) >= _LONG_SERIES:
+    if len(drains) >= LONG_SERIES:
         prepare_for_replacements(world)
     start_ns = world.clock.now()
     series = _drain_in_turn(world, evictor, drains, bar, uncordon=uncordon, skip_blocked=skip_blocked)

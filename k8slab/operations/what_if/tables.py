@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pandas as pd
 
 from k8slab.application.workloads.rollouts import COMPLETE
+from k8slab.domain.columns import Codes
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
@@ -17,6 +18,8 @@ from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Compa
 from k8slab.operations.what_if.rollouts import RolloutRow
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.state.columns import READY
+
+_STATUSES: Final = np.array([state.value.replace("_", " ") for state in NODE_STATES], dtype=object)
 
 
 class WorkloadRow(NamedTuple):
@@ -89,18 +92,21 @@ def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
     old = before.world.state
     new = after.world.state
     names = list(new.node_names)
-    old_rows = np.array([old.node_row(name) for name in names], dtype=np.int64)
-    status = np.array([NODE_STATES[code].value.replace("_", " ") for code in new.node_state.tolist()], dtype=object)
+    if names == list(old.node_names) and old.node_alive.all():
+        old_rows = np.arange(len(names))
+    else:
+        old_rows = np.array([old.node_row(name) for name in names], dtype=np.int64)
+    status = _STATUSES[new.node_state]
     drained = after.drained[status[after.drained] != "ready"]  # Others have been uncordoned.
     status[old_rows < 0] = "added"
     status[drained] = "drained"
     status[after.lost] = "lost"
     status[~new.node_alive & (status != "lost")] = "removed"
     status[~new.node_alive & (old_rows < 0)] = "launched and removed"
-    zones = new.node_label(ZONE)
+    zones = new.node_label(ZONE) or Codes.none(len(names))
     columns: dict[str, Any] = {
         "node": np.array(names, dtype=object),
-        "zone": np.array([(zones and zones[row]) or "" for row in range(len(names))], dtype=object),
+        "zone": np.array([*zones.values, ""], dtype=object)[zones.codes],
         "status": status,
     }
     for resource, column in ((CPU, "cpu_milli"), (MEMORY, "memory_bytes")):

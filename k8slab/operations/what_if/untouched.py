@@ -43,7 +43,7 @@ def _pod_identities(cluster: Cluster) -> list[list[str | None]]:
 def _is_untouched(steady: SteadyState, rows: Ints) -> Mask:
     world = steady.world
     state = world.state
-    journal = state.journal.columns()
+    journal = state.journal.columns(copy=False)
     bindings = np.bincount(journal["pod_row"][journal["verb"] == EVENT_TYPES.index("BOUND")], minlength=len(rows))
     nodes = state.pod_node[rows]
     has_stayed = (bindings[rows] == 1) & (nodes == world.cluster.bound_node) & state.pod_alive[rows]

@@ -74,14 +74,12 @@ class PodGroups:
     """The known selector classes, and the groups that they belong to.
 
     classes : the classes, by number
-    labels  : the labels of each class
     ports   : the host ports of all classes
     carried : the number of distinct terms and host ports
     """
 
     def __init__(self) -> None:
         self.classes: list[SelectorClass] = []
-        self.labels: list[dict[str, str]] = []
         self.ports: list[HostPort] = []
         self._by_label: defaultdict[_Label, list[int]] = defaultdict(list)
         self._terms: _SelectorIndex[ListedTerm] = _SelectorIndex()
@@ -93,12 +91,15 @@ class PodGroups:
     def carried(self) -> int:
         return len(self._carriers)
 
+    def labels(self, number: int) -> dict[str, str]:
+        """Return the labels of a class."""
+        return dict(self.classes[number].labels)
+
     def add_class(self, added: SelectorClass) -> dict[PodGroup, int]:
         """Add a class. Return what one of its pods adds to the size of each group that `members` has listed."""
         number = len(self.classes)
         labels = dict(added.labels)
         self.classes.append(added)
-        self.labels.append(labels)
         for label in added.labels:
             self._by_label[label].append(number)
         gains: dict[PodGroup, int] = {}
@@ -120,7 +121,7 @@ class PodGroups:
 
     def terms_selecting(self, number: int) -> list[ListedTerm]:
         """Return the terms of all classes whose selector matches a class, whatever their namespaces are."""
-        return self._terms.matching(self.labels[number])
+        return self._terms.matching(self.labels(number))
 
     def members(self, group: PodGroup) -> Mapping[int, int]:
         """Return the classes of a group, with what one pod of each adds to its size."""
@@ -141,4 +142,4 @@ class PodGroups:
             candidates = [number for label in labels for number in self._by_label.get(label, ())]
         if not group.with_terminating:
             candidates = [number for number in candidates if not self.classes[number].is_terminating]
-        return [number for number in candidates if selects(group.selector, self.labels[number])]
+        return [number for number in candidates if selects(group.selector, self.labels(number))]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 import numpy as np
@@ -64,6 +65,11 @@ class Adoption:
     namespaces: tuple[Namespace, ...]
     priority_classes: Mapping[str, int]
     workloads: tuple[AdoptedWorkload, ...] = ()
+
+    @cached_property
+    def workloads_by_name(self) -> Mapping[str, AdoptedWorkload]:
+        """The `workloads`, by the names of their parts."""
+        return {item.part.name: item for item in self.workloads}
 
     def merged_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         """Add the dump's autoscalers, namespaces and priority classes to arguments of `Simulation`, which prevail."""

@@ -55,7 +55,9 @@ def platforms_of(nodes: Cluster | NodeColumns) -> list[Platform]:
         found = nodes.labels[key].to_array().tolist() if key in nodes.labels else [None] * len(nodes)
         return [value or PLATFORM_LABELS[key] for value in found]
 
-    return list(map(Platform, values(OS), values(ARCH), virtual_nodes(nodes).tolist()))
+    fields = list(zip(values(OS), values(ARCH), virtual_nodes(nodes).tolist(), strict=True))
+    distinct = {item: Platform(*item) for item in set(fields)}
+    return [distinct[item] for item in fields]
 
 
 def with_platform(nodes: Cluster | NodeColumns, key: str, value: str) -> Mask:

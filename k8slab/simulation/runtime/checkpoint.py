@@ -17,8 +17,8 @@ from datetime import datetime, timedelta
 from enum import Enum
 from fractions import Fraction
 from functools import cache, partial
-from itertools import chain
-from operator import is_
+from itertools import chain, compress
+from operator import is_, ne
 from re import Pattern
 from types import BuiltinMethodType, CellType, FunctionType, MappingProxyType, MethodType, ModuleType, NoneType
 from typing import Any, Final
@@ -32,7 +32,7 @@ _STATELESS: Final = (type, Enum, Fraction, datetime, timedelta, Pattern, ModuleT
 _CACHED_FUNCTION: Final = type(cache(id))
 _MAPPINGS: Final = (dict, defaultdict, Counter)
 _COLLECTIONS: Final = (list, array, deque, set, OrderedDict)
-_GROUP_SIZE: Final = 32
+_GROUP_SIZE: Final = 16
 
 
 class UnsupportedObject(Exception):
@@ -56,6 +56,7 @@ class Checkpoint:
         self._skipped = (*_STATELESS, *shared)
         self._dicts: list[dict[Any, Any]] = []
         self._lists: list[list[Any]] = []
+        self._value_lists: list[list[Any]] = []
         # Each entry has an object and a copy of its contents.
         self._arrays: list[tuple[np.ndarray, np.ndarray]] = []
         self._attributes: list[tuple[object, str, object]] = []
@@ -69,14 +70,14 @@ class Checkpoint:
             if id(item) not in visited:
                 visited[id(item)] = item
                 waiting += [part for part in self._record(item) if type(part) not in _SCALARS]
-        self._groups = [
-            _Group(containers[start : start + _GROUP_SIZE])
-            for containers in (self._dicts, self._lists)
-            for start in range(0, len(containers), _GROUP_SIZE)
-        ]
+        self._value_copies = [list(item) for item in self._value_lists]
+        self._groups = [*_grouped(self._dicts), *_grouped(self._lists)]
 
     def restore(self) -> None:
         """Give all objects their recorded state. This may be repeated."""
+        has_changed = map(ne, self._value_lists, self._value_copies)
+        for listed, contents in compress(zip(self._value_lists, self._value_copies, strict=True), has_changed):
+            listed[:] = contents
         for group in self._groups:
             group.restore()
         for values, recorded in self._arrays:
@@ -113,7 +114,7 @@ class Checkpoint:
 
     def _record_collection(self, item: Any) -> list[Any]:
         if isinstance(item, list):
-            self._lists.append(item)
+            (self._value_lists if _holds_values(item) else self._lists).append(item)
         else:
             self._others.append((item, copy(item)))
         return [*item, *item.values()] if isinstance(item, OrderedDict) else [*item]
@@ -171,6 +172,27 @@ class _Group:
     def _current_contents(self) -> Iterator[object]:
         values = map(dict.values, self._containers) if self._has_dicts else ()
         return chain(*self._containers, *values)
+
+
+def _grouped(containers: Sequence[Any]) -> Iterator[_Group]:
+    """Yield groups of the small containers, and one for each large container, which is slow to refill."""
+    small = [item for item in containers if len(item) <= _GROUP_SIZE]
+    for start in range(0, len(small), _GROUP_SIZE):
+        yield _Group(small[start : start + _GROUP_SIZE])
+    for item in containers:
+        if len(item) > _GROUP_SIZE:
+            yield _Group([item])
+
+
+def _holds_values(items: list[Any]) -> bool:
+    """Return whether any equal list can stand for this one. Testing for equality is faster than for identity."""
+    if not all(isinstance(item, int | str | tuple) for item in items):
+        return False
+    try:
+        hash(tuple(items))
+    except TypeError:  # A tuple holds a mutable object.
+        return False
+    return True
 
 
 def _refill(container: Any, contents: Any) -> None:

@@ -97,7 +97,7 @@ class AffectedPodChecks:
 
     def __init__(self, dump: Dump, adoption: Adoption, schedulers: Collection[str]) -> None:
         self._dump = dump
-        self._workloads = {item.part.name: item for item in adoption.workloads}
+        self._workloads = adoption.workloads_by_name
         self._schedulers = schedulers
         self._critical_pods = CriticalPods(dump)
         self._checked: set[str] = set()

@@ -16,6 +16,8 @@ from k8slab.operations.what_if.steady_state import SteadyState
 
 _STARTS: Final = ("BOUND", "READY", "RESTARTED")
 _ENDS: Final = ("LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED")
+_BOUND: Final = EVENT_TYPES.index("BOUND")
+_CHANGES_READINESS: Final = np.array([event in (*_STARTS, *_ENDS) for event in EVENT_TYPES])
 
 
 class Readiness:
@@ -40,10 +42,19 @@ class Readiness:
     def _replay(self, steady: SteadyState) -> None:
         """Apply the events in their order, which also tells evictions from bindings within one time step."""
         state = steady.world.state
-        journal = state.journal.columns()
-        codes = [EVENT_TYPES.index(event) for event in (*_STARTS, *_ENDS)]
-        selected = np.isin(journal["verb"], codes) & np.isin(journal["pod_row"], list(self._workload_of))
-        columns = (journal[name][selected].tolist() for name in ("time_ns", "verb", "pod_row", "value"))
+        journal = state.journal.columns(copy=False)
+        is_followed = np.zeros(state.pod_count + 1, dtype=np.bool_)  # The last entry is for events without a pod.
+        is_followed[list(self._workload_of)] = True
+        selected = np.flatnonzero(is_followed[journal["pod_row"]])
+        selected = selected[_CHANGES_READINESS[journal["verb"][selected]]]
+        # Most entries are the bindings of the dump's pods, which come first.
+        rows = journal["pod_row"][selected]
+        is_ready_at_start = (journal["verb"][selected] == _BOUND) & (journal["time_ns"][selected] == 0)
+        is_ready_at_start &= state.pod_startup_ns[rows] == 0
+        first_other = int(np.logical_and.accumulate(is_ready_at_start).sum())
+        self._ready.update(rows[:first_other].tolist())
+        self.final.update(map(self._workload_of.__getitem__, self._ready))
+        columns = (journal[name][selected[first_other:]].tolist() for name in ("time_ns", "verb", "pod_row", "value"))
         leaving: set[int] = set()
         for now_ns, code, row, value in zip(*columns, strict=True):
             self._advance(now_ns)
@@ -83,8 +94,9 @@ class Readiness:
 
 def _workloads_by_row(steady: SteadyState, pods: Iterable[Pod], workloads: Collection[str]) -> dict[int, str]:
     """Return the workload of each pod, also of those that are gone, if it is one of `workloads`."""
-    names = steady.world.workloads.names
+    controller = steady.world.workloads
+    names = {owner: controller.spec(owner).name for owner in controller.find_all(workloads)}
     owners = steady.world.state.pod_owner
-    rows = np.flatnonzero(np.isin(owners, [owner for owner, name in enumerate(names) if name in workloads]))
+    rows = np.flatnonzero(np.isin(owners, list(names)))
     by_row = {row: names[owner] for row, owner in zip(rows.tolist(), owners[rows].tolist(), strict=True)}
     return by_row | {pod.row: pod.workload for pod in pods if pod.workload in workloads}
