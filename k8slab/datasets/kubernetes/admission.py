@@ -15,7 +15,7 @@ from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
-from k8slab.datasets.kubernetes.pod_groups import with_gang_labels
+from k8slab.datasets.kubernetes.pod_groups import names_gang_settings, with_gang_labels
 from k8slab.datasets.kubernetes.requests import (
     as_stored,
     container_fields,
@@ -38,6 +38,16 @@ class _Rejected(Exception):
     """The API server would not create the pod. The message is the reason."""
 
 
+def _complete_pods(pods: list[ApiObject]) -> set[ApiObject]:
+    """Return the stored pods for which only a default PriorityClass or a DeviceClass could add anything."""
+    stored = [pod for pod in pods if pod.has_uid and not names_gang_settings(pod)]
+    return {pod for pod in stored if pod.spec.get("priority") is not None or not pod.spec.text("priorityClassName")}
+
+
+def _with_priority(pods: list[ApiObject]) -> set[ApiObject]:
+    return {pod for pod in pods if pod.spec.get("priority") is not None}
+
+
 class Admission:
     """The admission rules that a set of objects defines."""
 
@@ -54,7 +64,14 @@ class Admission:
 
     def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
         """Yield the pods with their defaults and gang labels. Rejected pods are reported and left out."""
-        for pod in (with_gang_labels(pod, self._dump) for pod in pods):
+        complete = set() if self._extended.has_classes else self._dump.summary("Pod", _complete_pods)
+        if self._priorities.get(""):
+            complete = complete & self._dump.summary("Pod", _with_priority)
+        for given in pods:
+            if given in complete:
+                yield given
+                continue
+            pod = with_gang_labels(given, self._dump)
             changes = self._priority(pod) | self._extended.spec_changes(pod)
             try:
                 if not pod.has_uid:

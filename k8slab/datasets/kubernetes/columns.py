@@ -24,7 +24,7 @@ from k8slab.datasets.kubernetes.pods import (
 from k8slab.datasets.kubernetes.requests import Amounts, integer_amount, is_tracked_resource
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, Names, Taint, Taints
-from k8slab.domain.devices import device_capacity
+from k8slab.domain.devices import INDEX_LABEL, device_capacity
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.pod_spec import (
     FEATURE_LABEL_PREFIX,
@@ -95,28 +95,39 @@ def node_table(nodes: list[ApiObject]) -> NodeTable:
     )
 
 
-def assigned_pod_columns(nodes: NodeSource, bound: list[ApiObject], nominated: list[ApiObject]) -> Columns:
-    """Return the columns of bound and nominated pods, with a schema that covers nodes and pods, and no source."""
-    reader = PodReader(bound=True)
+class AssignedPods:
+    """The bound and the nominated pods, apart from the rows of their nodes. `schema` is that of the nodes."""
 
-    @once_per_object
-    def read_bound(pod: ApiObject) -> ParsedPod:
-        return reader.read(pod)
+    def __init__(self, schema: ResourceSchema, bound: list[ApiObject], nominated: list[ApiObject]) -> None:
+        reader = PodReader(bound=True)
 
-    bound_parsed = list(map(read_bound, bound))
-    nominated_parsed = list(map(PodReader().read, nominated))
-    schema = _schema([dict.fromkeys(nodes.schema.names, 1)], [*bound_parsed, *nominated_parsed])
-    bound_rows = [nodes.names.row(node_of(pod)) for pod in bound]
-    devices = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
-    for pod, row in zip(bound, bound_rows, strict=True):
-        check_gpu_index(pod, nodes.names[row], devices[row])
-    return {
-        "schema": schema,
-        "bound": _pod_columns(bound, bound_parsed, schema, "") if bound else None,
-        "bound_node": np.array(bound_rows, dtype=np.int64)[_replica_rows(bound)],
-        "nominated": _pod_columns(nominated, nominated_parsed, schema, "") if nominated else None,
-        "nominated_node": np.array([nodes.names.row(nominated_node(pod)) for pod in nominated], dtype=np.int64),
-    }
+        @once_per_object
+        def read_bound(pod: ApiObject) -> ParsedPod:
+            return reader.read(pod)
+
+        bound_parsed = list(map(read_bound, bound))
+        nominated_parsed = list(map(PodReader().read, nominated))
+        self._schema = _schema([dict.fromkeys(schema.names, 1)], [*bound_parsed, *nominated_parsed])
+        self._bound = _pod_columns(bound, bound_parsed, self._schema, "") if bound else None
+        self._nominated = _pod_columns(nominated, nominated_parsed, self._schema, "") if nominated else None
+        self._bound_nodes = Codes.of(map(node_of, bound)).take(_replica_rows(bound))
+        self._nominated_nodes = list(map(nominated_node, nominated))
+        has_indices = self._bound is not None and INDEX_LABEL in self._bound["labels"]
+        self._with_gpu_index = [pod for pod in bound if INDEX_LABEL in gpu_labels(pod)] if has_indices else []
+
+    def columns_on(self, nodes: NodeSource) -> Columns:
+        """Return the columns of the pods and their nodes, with a schema that covers nodes and pods, and no source."""
+        devices = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
+        for pod in self._with_gpu_index:
+            check_gpu_index(pod, node_of(pod), devices[nodes.names.row(node_of(pod))])
+        rows = np.array(list(map(nodes.names.row, self._bound_nodes.values)), dtype=np.int64)
+        return {
+            "schema": self._schema,
+            "bound": self._bound,
+            "bound_node": rows[self._bound_nodes.codes],
+            "nominated": self._nominated,
+            "nominated_node": np.array(list(map(nodes.names.row, self._nominated_nodes)), dtype=np.int64),
+        }
 
 
 def pod_columns(pods: list[ApiObject], reader: PodReader, source: str) -> Columns:
@@ -125,6 +136,7 @@ def pod_columns(pods: list[ApiObject], reader: PodReader, source: str) -> Column
     return _pod_columns(pods, parsed, _schema([], parsed), source)
 
 
+@once_per_object
 def _allocatable(node: ApiObject) -> Amounts:
     # The API server defaults allocatable to capacity.
     exact = node.status.quantities("capacity" if node.status.get("allocatable") is None else "allocatable")
@@ -155,16 +167,18 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
 def _images(nodes: list[ApiObject]) -> Codes[Images]:
     # Nodes list the same images in different orders, so parse each image once.
     known: dict[bytes, Image] = {}
-    listed: list[Images | None] = []
-    for node in nodes:
+
+    @once_per_object
+    def listed_images(node: ApiObject) -> Images | None:
         images = []
         for fields in node.status.items("images"):
             cache_key = fingerprint(fields.content)
             if cache_key not in known:
                 known[cache_key] = Image(fields.texts("names"), fields.integer("sizeBytes", 0, _LARGEST, 0))
             images.append(known[cache_key])
-        listed.append(tuple(images) or None)
-    return Codes.of(listed)
+        return tuple(images) or None
+
+    return Codes.of(map(listed_images, nodes))
 
 
 def _replica_rows(pods: list[ApiObject]) -> Ints:

@@ -6,7 +6,7 @@ manifest, never of a live controller, so a dump taken during a rollout is read a
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -19,6 +19,7 @@ from k8slab.datasets.kubernetes.columns import NodeSource
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, is_applied, pods_by_controller
+from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
 from k8slab.datasets.kubernetes.replicas import (
     REPLICA_FAILURE,
@@ -59,7 +60,9 @@ class _Expansion:
     def __init__(self, dump: Dump, nodes: NodeSource, simulated: bool) -> None:
         self._dump, self._nodes, self._report, self._simulated = dump, nodes, dump.report, simulated
         self._deleted: set[ApiObject] = set()
-        self._used_names: defaultdict[str, set[str]] = defaultdict(set)
+        self._used_names: dict[str, set[str]] = {}
+        self._pods = [self._applied_pod(pod) for pod in dump.of("Pod")]
+        self._index = dump.reused(PodIndex, self._pods)
         self._autoscalers = {}
         for item in dump.of("HorizontalPodAutoscaler"):
             target = item.spec.inside("scaleTargetRef")
@@ -70,26 +73,32 @@ class _Expansion:
         return self._dump.taken_ns
 
     def run(self) -> list[ApiObject]:
-        pods = [self._applied_pod(pod) for pod in self._dump.of("Pod")]
-        owned = pods_by_controller(self._dump, pods)
+        owned = pods_by_controller(self._dump, self._pods)
         plans = [plan for controller in owned if (plan := self._plan(controller, owned[controller]))]
-        pods = [pod for pod in pods if pod not in self._deleted] if self._deleted else pods
+        pods = [pod for pod in self._pods if pod not in self._deleted]
         if not plans:
             return pods
         limits.PODS.check(sum(plan.replicas for plan in plans), f"{self._dump.origin}, all controllers")
         distinct = sum(plan.replicas for plan in plans if _has_distinct_pods(plan.controller))
         limits.DISTINCT_PODS.check(distinct, self._dump.origin)
-        for pod in pods:
-            self._used_names[pod.namespace].add(pod.name)
+        for pod in self._deleted:
+            self._names_in(pod.namespace).discard(pod.name)
         for plan in plans:
             created = list(self._create(plan))
-            if plan.controller.is_live and not plan.controller.previous:
+            if created and plan.controller.is_live and not plan.controller.previous:
                 self._report.add("missing-replicas", plan.controller.title, sum(pod.count for pod in created))
             pods += created
         # The pending pods of a controller in the workload belong to the workload, whichever input lists them.
-        claimed = {pod for plan in plans if plan.controller.in_workload for pod in plan.kept if not node_of(pod)}
+        nodes = self._index.node
+        claimed = {pod for plan in plans if plan.controller.in_workload for pod in plan.kept if not nodes[pod]}
         pods = [replace(pod, in_workload=True) if pod in claimed else pod for pod in pods]
         return sorted(pods, key=lambda pod: pod.number)
+
+    def _names_in(self, namespace: str) -> set[str]:
+        """Return the names of the pods in a namespace, to which the caller adds those of new pods."""
+        if namespace not in self._used_names:
+            self._used_names[namespace] = set(self._index.names.get(namespace, ()))
+        return self._used_names[namespace]
 
     def _applied_pod(self, pod: ApiObject) -> ApiObject:
         """Return the live pod if a Pod manifest of the same name does not change it."""
@@ -110,7 +119,7 @@ class _Expansion:
             return None
         template = templates.template_pod(controller)
         applied = is_applied(controller, pods)
-        kept = [pod for pod in pods if not is_finished(pod) and not pod.metadata.get("deletionTimestamp")]
+        kept = [pod for pod in pods if pod not in self._index.ended]
         if controller.kind == "DaemonSet":
             replicas = len(templates.daemon_nodes(template, self._nodes))
             kept = [pod for pod in pods if not is_finished(pod)]  # A replacement waits until the old pod is gone.
@@ -188,7 +197,7 @@ class _Expansion:
             yield with_metadata(templates.pin_to_node(plan.template, node), {}, name=name)
 
     def _stateful_pods(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
-        used, revision = self._used_names[plan.controller.namespace], _revision(plan, REVISION_HASH)
+        used, revision = self._names_in(plan.controller.namespace), _revision(plan, REVISION_HASH)
         for ordinal in _ordinals(plan.controller, plan.replicas):
             name = f"{plan.controller.name}-{ordinal}"
             existing = self._dump.get("Pod", f"{plan.controller.namespace}/{name}")
@@ -226,7 +235,7 @@ class _Expansion:
         return with_metadata(plan.template, {TEMPLATE_HASH: revision}, ownerReferences=references)
 
     def _new_names(self, template: ApiObject, number: int) -> tuple[str, ...]:
-        used, prefix = self._used_names[template.namespace], template.name
+        used, prefix = self._names_in(template.namespace), template.name
         names = tuple(islice((name for index in count() if (name := f"{prefix}-{index}") not in used), number))
         used.update(names)
         return names

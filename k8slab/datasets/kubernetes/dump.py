@@ -170,7 +170,7 @@ class Dump:
         # By kind, the results of `summary`. Copies share the inner dicts until they change an object of that kind.
         self._summaries: dict[str, dict[str, Any]] = {kind: {} for kind in API_VERSIONS}
         # By function, the first result of `reused`. All copies share this dict.
-        self._reusable: dict[str, _Result] = {}
+        self._reusable: dict[str, list[_Result]] = {}
         self._kueue: dict[tuple[str, str], ApiObject] = {}
         self._config_maps: dict[str, ApiObject] = {}
         self._names: list[str] = []
@@ -306,14 +306,15 @@ class Dump:
     def reused(self, convert: Callable[..., T], *inputs: object) -> T:
         """Return the result of a module's function, which must read only its inputs. It must not be modified.
 
-        A dump and its copies keep the first result, which serves each edit that leaves the inputs equal. Objects are
-        compared by identity.
+        A dump and its copies keep the first result, which serves each edit that leaves the inputs equal, and the
+        latest. Objects are compared by identity.
         """
         key = f"{convert.__module__}.{convert.__qualname__}"
-        known = self._reusable.get(key)
-        if known is None or known.inputs != inputs:
+        kept = self._reusable.get(key, [])
+        known = next((item for item in kept if item.inputs == inputs), None)
+        if known is None:
             known = _Result(inputs, convert(*inputs))
-            self._reusable.setdefault(key, known)
+            self._reusable[key] = [*kept[:1], known]
         result: T = known.value
         return result
 

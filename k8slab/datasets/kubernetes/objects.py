@@ -76,14 +76,18 @@ def _pods_without_scale(dump: Dump, namespaces: set[str]) -> defaultdict[str, li
     found: defaultdict[str, list[_OwnedPod]] = defaultdict(list)
     if not namespaces:
         return found
-    for pod in dump.of("Pod"):
-        if pod.namespace in namespaces and (owner := owner_of(pod)) and owner.kind not in _WITH_SCALE:
+    for pod, owner in dump.summary("Pod", _with_other_owners):
+        if pod.namespace in namespaces:
             found[pod.namespace].append((owner.kind, owner.name, pod.labels))
     for obj in (*dump.of("Job"), *dump.of("DaemonSet")):
         if obj.namespace in namespaces and not obj.is_live and not obj.spec.flag("suspend"):
             labels = ApiObject("Pod", obj.spec.inside("template").content, controller=obj).labels
             found[obj.namespace].append((obj.kind, obj.name, labels))
     return found
+
+
+def _with_other_owners(pods: list[ApiObject]) -> list[tuple[ApiObject, Owner]]:
+    return [(pod, owner) for pod in pods if (owner := owner_of(pod)) and owner.kind not in _WITH_SCALE]
 
 
 def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:

@@ -7,6 +7,7 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
+from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.domain.api_parsing import parse_match_labels, parse_selector
 from k8slab.domain.pod_spec import Selector
@@ -27,20 +28,25 @@ def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, lis
         return owned
     adopters: defaultdict[str, list[tuple[ApiObject, Selector]]] = defaultdict(list)
     for obj in owned:
-        if obj.spec.get("template") and (selector := _selector(obj)):
+        if selector := _adoption_selector(obj):
             adopters[obj.namespace].append((obj, selector))
-    by_owner: dict[tuple[str, str, str], ApiObject | None] = {}
-    for pod in pods:
-        if owner := owner_of(pod):
-            key = (pod.namespace, owner.kind, owner.name)
-            if key not in by_owner:
-                by_owner[key] = _controller_of(dump, pod, owner.kind, owner.name)
-            controller = by_owner[key]
-        else:
-            controller = _adopter(pod, adopters[pod.namespace])
+    index = dump.reused(PodIndex, pods)
+    groups = [(_controller_of(dump, group[0], key.kind, key.name), group) for key, group in index.by_owner.items()]
+    groups += [(_adopter(pod, adopters[pod.namespace]), [pod]) for pod in index.ownerless]
+    merged = set()
+    for controller, group in groups:
         if controller is not None and controller in owned:
-            owned[controller].append(pod)
+            if owned[controller]:
+                merged.add(controller)
+            owned[controller] += group
+    for controller in merged:
+        owned[controller].sort(key=index.position.__getitem__)
     return owned
+
+
+@once_per_object
+def _adoption_selector(controller: ApiObject) -> Selector | None:
+    return _selector(controller) if controller.spec.get("template") else None
 
 
 @once_per_object

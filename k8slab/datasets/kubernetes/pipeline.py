@@ -14,10 +14,10 @@ from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
 from k8slab.datasets.kubernetes.claims.pods import pod_claims
 from k8slab.datasets.kubernetes.columns import (
+    AssignedPods,
     Columns,
     NodeSource,
     NodeTable,
-    assigned_pod_columns,
     node_table,
     pod_columns,
 )
@@ -25,6 +25,7 @@ from k8slab.datasets.kubernetes.controllers import expand_controllers
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.objects import api_objects
+from k8slab.datasets.kubernetes.pod_index import PodIndex
 from k8slab.datasets.kubernetes.pods import (
     DEFAULT_SCHEDULER,
     PodReader,
@@ -71,17 +72,23 @@ def promote_young_objects() -> None:
 def resolve_pods(dump: Dump, nodes: NodeSource, *, simulated: bool = False) -> list[ApiObject]:
     """Return all pods after controller expansion and admission. See `expand_controllers` for `simulated`."""
     pods = list(Admission(dump).admit(expand_controllers(dump, nodes, simulated=simulated)))
-    dump.report.add("finished", count=sum(map(is_finished, pods)))
+    dump.report.add("finished", count=len(existing_pod_index(dump, pods).finished))
     return pods
+
+
+def existing_pod_index(dump: Dump, pods: list[ApiObject]) -> PodIndex:
+    """Return the index of those pods that no controller has just created."""
+    return dump.reused(PodIndex, [pod for pod in pods if pod.controller is None])
 
 
 def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns:
     """Return the cluster columns that depend on the pods and on other objects than nodes."""
     names = set(nodes.names)
-    unfinished = [pod for pod in pods if not is_finished(pod)]
+    index = existing_pod_index(dump, pods)
+    unfinished = [pod for pod in pods if pod not in index.finished]
     bound, unbound, orphaned = [], [], []
     for pod in unfinished:
-        if (node := node_of(pod)) in names:
+        if (node := index.node.get(pod) or node_of(pod)) in names:
             bound.append(pod)
         elif node:
             orphaned.append(pod)
@@ -97,7 +104,8 @@ def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns
     )
     found = f"{counted(len(names), 'node')}, {counted(count_pods(bound), 'bound pod')}"
     found += f", {counted(len(nominated), 'nominated pod')}" if nominated else ""
-    columns = dict(dump.reused(assigned_pod_columns, nodes, bound, nominated))
+    assigned = dump.reused(AssignedPods, nodes.schema, bound, nominated)
+    columns = assigned.columns_on(nodes)
     for key in ("bound", "nominated"):
         columns[key] = columns[key] and {**columns[key], "source": dump.origin}
     objects = api_objects(dump)

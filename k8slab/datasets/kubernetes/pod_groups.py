@@ -33,6 +33,11 @@ def with_gang_labels(pod: ApiObject, dump: Dump) -> ApiObject:
     return replace(pod, content={**pod.content, "metadata": metadata})
 
 
+def names_gang_settings(pod: ApiObject) -> bool:
+    """Return whether `with_gang_labels` has anything to look up or to add for a pod."""
+    return pod.spec.get("workloadRef") is not None or bool(_group_name(pod) or _annotated_topology_key(pod))
+
+
 @once_per_object
 def _annotated_topology_key(pod: ApiObject) -> str:
     return pod.metadata.inside("annotations").text(TOPOLOGY_KEY) if pod.metadata.get("annotations") else ""

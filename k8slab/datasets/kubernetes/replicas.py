@@ -12,6 +12,7 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
 
 REPLICA_FAILURE, SUSPENDED = "its status reports ReplicaFailure", "suspended"
+_PAUSED: Final = "paused"
 _JOB_ENDED: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
 _INT32: Final = 2**31 - 1
 # The assumed time from a dump to the change that is made to it.
@@ -20,18 +21,28 @@ _DELAY_NS: Final = 5 * SECOND_NS
 
 def inactive_reason(controller: ApiObject, pods: list[ApiObject]) -> str:
     """Return why a controller with these existing pods creates no more; "" if it may."""
+    reason = _reason_without_pods(controller)
+    return _refusal_or_end(controller) if pods and reason == _PAUSED else reason
+
+
+@once_per_object
+def _reason_without_pods(controller: ApiObject) -> str:
     if controller.metadata.get("deletionTimestamp"):
         return "being deleted"
     if not controller.spec.inside("template", "spec").content:
         return "no pod template"
     live = controller.previous or controller
-    if controller.kind == "Deployment" and controller.spec.flag("paused") and not (pods or live.status.get("replicas")):
-        return "paused"
+    if controller.kind == "Deployment" and controller.spec.flag("paused") and not live.status.get("replicas"):
+        return _PAUSED
+    return _refusal_or_end(controller)
+
+
+def _refusal_or_end(controller: ApiObject) -> str:
     if controller.previous is None and reports_replica_failure(controller):
         return REPLICA_FAILURE
     if controller.kind != "Job":
         return ""
-    if _has_condition(live, *_JOB_ENDED):
+    if _has_condition(controller.previous or controller, *_JOB_ENDED):
         return "finished"
     return SUSPENDED if controller.spec.flag("suspend") else ""
 

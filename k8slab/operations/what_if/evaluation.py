@@ -545,7 +545,7 @@ class Evaluation:
         admission = Admission(self._dump)
         rejected = []
         for pod in self._dump.of("Pod"):
-            is_new = not pod.is_live and not self._baseline.dump.get("Pod", pod.full_name)
+            is_new = not self._baseline.dump.get("Pod", pod.full_name) and not pod.is_live
             if is_new and (text := admission.rejection(pod)):
                 reason = Reason(text, (Cause.ADMISSION_REFUSED,))
                 rejected.append(Outcome(pod.full_name, "", NOT_CREATED, reason=reason))

@@ -9,7 +9,8 @@ from typing import Any
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.pods import is_finished, node_of, owner_of
+from k8slab.datasets.kubernetes.pod_index import PodIndex
+from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.errors import InputError, UnknownName
@@ -109,8 +110,8 @@ def attached_objects(dump: Dump, node: str) -> list[ApiObject]:
 
 def _node_bound_pods(dump: Dump, node: str) -> Iterator[ApiObject]:
     """Yield a node's static pods, and its pods of DaemonSets that are not in the dump."""
-    for pod in dump.of("Pod"):
-        owner = owner_of(pod) if node_of(pod) == node and not is_finished(pod) else None
+    for pod, its_node in dump.reused(PodIndex, dump.of("Pod")).node.items():
+        owner = owner_of(pod) if its_node == node else None
         if owner is None or pod.metadata.get("deletionTimestamp"):
             continue
         is_unknown_daemon = owner.kind == "DaemonSet" and not dump.get("DaemonSet", f"{pod.namespace}/{owner.name}")

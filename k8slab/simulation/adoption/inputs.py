@@ -20,11 +20,12 @@ from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.columns import node_table, pod_columns
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.pods import PodReader, is_finished, node_of, nominated_node, owner_of
+from k8slab.datasets.kubernetes.pod_index import PodIndex
+from k8slab.datasets.kubernetes.pods import PodReader, nominated_node, owner_of
 from k8slab.datasets.kubernetes.replicas import is_not_ready
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.columns import Codes
+from k8slab.domain.columns import Codes, Names
 from k8slab.domain.health.node_lifecycle import node_taints
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN, PodSpec
@@ -135,7 +136,8 @@ def adopt(
     pods = [pod for pod in resolved if pod.controller is None]
     namespaces = adopt_quotas(dump)
     marker = _PodMarker(pods, workloads, namespaces)
-    unfinished = [pod for pod in pods if not is_finished(pod)]
+    nodes_of_pods = dump.reused(PodIndex, pods).node
+    unfinished = list(nodes_of_pods)
     if delays:
         marker.now_ns = dump.taken_ns
         timers = timer_labels(dump, unfinished)
@@ -143,10 +145,11 @@ def adopt(
     if descheduler:
         for name, labels in history_labels(dump, unfinished).items():
             marker.delays[name] = marker.delays.get(name, {}) | labels
-    cluster = _cluster(pipeline.cluster_columns_of(dump, nodes, pods), marker)
-    waiting = [pod for pod in unfinished if not node_of(pod) and cluster.names.row(nominated_node(pod)) < 0]
+    cluster = _cluster(dump, pipeline.cluster_columns_of(dump, nodes, pods), marker)
+    unbound = [pod for pod, node in nodes_of_pods.items() if not node]
+    waiting = [pod for pod in unbound if cluster.names.row(nominated_node(pod)) < 0]
     _report_untainted_nodes(dump)
-    _report_pods(unfinished, marker, dump.report)
+    _report_pods(dump.reused(_unusual_pods, unfinished, marker), marker, dump.report)
     selection.report_unmodeled(waiting, nodes, dump.report)
     autoscalers: list[Any] = []
     if pod_autoscalers:
@@ -255,10 +258,8 @@ class _PodMarker:
     """Adds to pod columns what only a simulation needs: the owning workload, readiness, and the limits."""
 
     def __init__(self, pods: list[ApiObject], workloads: list[AdoptedWorkload], namespaces: list[Namespace]) -> None:
-        self._pods = {pod.full_name: pod for pod in pods}
-        self.workload_of = {
-            pod.full_name: item.part.name for item in workloads for pod in item.pods if _may_own(item.controller, pod)
-        }
+        self._pods = pods
+        self._workloads = [item for item in workloads if item.pods]
         # By pod name, the labels with its grace period, its timers and its history.
         self.delays: dict[str, dict[str, str]] = {}
         # The time at which the ages of the pods are taken, or None for no ages.
@@ -270,9 +271,28 @@ class _PodMarker:
             if any(name.startswith("limits.") for quota in namespace.quotas for name in quota.hard)
         }
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _PodMarker) and self._inputs == other._inputs
+
+    @property
+    def _inputs(self) -> tuple[object, ...]:
+        owned = [(item.part.name, item.controller.kind, item.pods) for item in self._workloads]
+        return self._pods, owned, self.delays, self.now_ns, self._revision_of, self._with_limits
+
+    @cached_property
+    def workload_of(self) -> dict[str, str]:
+        """The workload of each pod that has one, by the pod's name."""
+        return {
+            pod.full_name: item.part.name
+            for item in self._workloads
+            for pod in item.pods
+            if _may_own(item.controller, pod)
+        }
+
     def mark(self, columns: Pods) -> Pods:
         """Return the pods with the WORKLOAD, REVISION and NOT_READY labels, and with limits in their specs."""
-        pods = [self._pods[name] for name in columns.names]
+        by_name = {pod.full_name: pod for pod in self._pods}
+        pods = [by_name[name] for name in columns.names]
         added = {
             WORKLOAD: Codes.of(self.workload_of.get(pod.full_name) for pod in pods),
             REVISION: Codes.of(self._revision_of.get(pod.full_name) or None for pod in pods),
@@ -303,10 +323,18 @@ def _may_own(controller: ApiObject, pod: ApiObject) -> bool:
     return controller.kind != "StatefulSet" or (prefix == controller.name and ordinal.isdecimal())
 
 
-def _cluster(columns: dict[str, Any], marker: _PodMarker) -> Cluster:
-    for key in ("bound", "nominated"):
-        columns[key] = columns[key] and marker.mark(Workload.of(**columns[key]))
+def _cluster(dump: Dump, columns: dict[str, Any], marker: _PodMarker) -> Cluster:
+    if bound := columns["bound"]:
+        # The names are compared by identity, so they stand for all columns of one conversion.
+        marked = dump.reused(_marked_pods, bound["names"], {**bound, "source": ""}, marker)
+        columns["bound"] = replace(marked, source=bound["source"])
+    if nominated := columns["nominated"]:
+        columns["nominated"] = marker.mark(Workload.of(**nominated))
     return Cluster.of(**columns)
+
+
+def _marked_pods(names: Names, columns: dict[str, Any], marker: _PodMarker) -> Workload:
+    return marker.mark(Workload.of(**{**columns, "names": names}))
 
 
 def _waiting_parts(pods: list[ApiObject], marker: _PodMarker, source: str) -> list[Workload]:
@@ -327,6 +355,11 @@ def _report_untainted_nodes(dump: Dump) -> None:
         is_tainted = node_taints.NOT_READY in keys or node_taints.UNREACHABLE in keys
         if not (is_tainted or node.spec.flag("unschedulable")):
             dump.report.add("untainted-node", node.name)
+
+
+def _unusual_pods(pods: list[ApiObject], marker: _PodMarker) -> list[ApiObject]:
+    """Return the pods that have no workload or are not ready."""
+    return [pod for pod in pods if pod.full_name not in marker.workload_of or is_not_ready(pod)]
 
 
 def _report_pods(pods: list[ApiObject], marker: _PodMarker, report: Report) -> None:

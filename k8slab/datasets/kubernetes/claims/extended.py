@@ -39,6 +39,11 @@ class ExtendedResources:
         self._classes = {CLASS_PREFIX + item.name: item.name for item in classes}
         self._classes |= {resource: named[resource].name for resource in self.amounts}
 
+    @property
+    def has_classes(self) -> bool:
+        """Whether the dump has a DeviceClass, without which no pod changes."""
+        return bool(self._classes)
+
     def nodes(self) -> list[ApiObject]:
         """Return the nodes of the dump, with these resources among their allocatable ones."""
         return list(map(self._with_amounts, self._dump.of("Node"))) if self.amounts else self._dump.of("Node")

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from k8slab.datasets.kubernetes.claims.devices import allocation, device_slice, taint_rule
@@ -54,10 +55,10 @@ def claim_objects(dump: Dump) -> ClaimObjects:
     # The newest default class wins, and the ledger takes the last.
     classes = sorted(dump.of("StorageClass"), key=lambda obj: str(obj.metadata.get("creationTimestamp") or "~"))
     device_claims = {obj.full_name: _device_claim(_current(obj), dump) for obj in dump.of("ResourceClaim")}
-    volume_claims = {obj.full_name: _volume_claim(_current(obj), dump) for obj in dump.of("PersistentVolumeClaim")}
-    bound = {claim.volume for claim in volume_claims.values() if claim.bound}
+    claims = dump.of("PersistentVolumeClaim")
+    volume_claims = dump.reused(_volume_claims, claims, dump.of("Pod") if claims else [])
     objects = ClaimObjects(
-        volumes={obj.name: _volume(_current(obj), dump, obj.name in bound) for obj in dump.of("PersistentVolume")},
+        volumes=dump.reused(_volumes, dump.of("PersistentVolume"), claims, volume_claims),
         volume_claims=volume_claims,
         storage_classes={obj.name: _storage_class(obj) for obj in classes},
         capacity_drivers={obj.name: obj.spec.flag("storageCapacity") for obj in dump.of("CSIDriver")},
@@ -123,10 +124,10 @@ def _is_stale(reference: Fields, target: ApiObject | None) -> bool:
     return bool(reference.get("uid") != _current(target).metadata.get("uid"))
 
 
-def _owning_pod(obj: ApiObject, dump: Dump) -> str:
+def _owning_pod(obj: ApiObject, find_pod: Callable[[str], ApiObject | None]) -> str:
     for owner in obj.metadata.items("ownerReferences"):
         name = owner.text("name")
-        if owner.get("kind") == "Pod" and not _is_stale(owner, dump.get("Pod", f"{obj.namespace}/{name}")):
+        if owner.get("kind") == "Pod" and not _is_stale(owner, find_pod(f"{obj.namespace}/{name}")):
             return name
     return ""
 
@@ -134,13 +135,21 @@ def _owning_pod(obj: ApiObject, dump: Dump) -> str:
 # -- volumes -------------------------------------------------------------------
 
 
-def _volume(obj: ApiObject, dump: Dump, is_bound: bool) -> Volume:
+def _volumes(
+    volumes: list[ApiObject], claims: list[ApiObject], converted_claims: dict[str, VolumeClaim]
+) -> dict[str, Volume]:
+    bound = {claim.volume for claim in converted_claims.values() if claim.bound}
+    by_name = {obj.full_name: obj for obj in claims}
+    return {obj.name: _volume(_current(obj), by_name, obj.name in bound) for obj in volumes}
+
+
+def _volume(obj: ApiObject, claims: dict[str, ApiObject], is_bound: bool) -> Volume:
     spec, reference = obj.spec, obj.spec.inside("claimRef")
     reserved_for = f"{reference.text('namespace') or 'default'}/{reference.text('name')}" if reference.content else ""
     if is_bound or obj.status.get("phase") == "Released" or obj.metadata.get("deletionTimestamp"):
         available = False
     elif reserved_for:
-        available = not _is_stale(reference, dump.get("PersistentVolumeClaim", reserved_for))
+        available = not _is_stale(reference, claims.get(reserved_for))
     else:
         available = obj.status.text("phase") in ("Available", "")
     driver, handle = _csi_identity(spec)
@@ -176,7 +185,12 @@ def _volume_affinity(affinity: Fields) -> NodeTerms | None:
     return tuple(NodeTerm(term.expressions) for term in terms)
 
 
-def _volume_claim(obj: ApiObject, dump: Dump) -> VolumeClaim:
+def _volume_claims(claims: list[ApiObject], pods: list[ApiObject]) -> dict[str, VolumeClaim]:
+    by_name = {pod.full_name: pod for pod in pods}
+    return {obj.full_name: _volume_claim(_current(obj), by_name) for obj in claims}
+
+
+def _volume_claim(obj: ApiObject, pods: dict[str, ApiObject]) -> VolumeClaim:
     annotations, phase = obj.metadata.inside("annotations"), obj.status.text("phase")
     volume = obj.spec.text("volumeName")
     # The controller completes the binding of a manifest that names its volume.
@@ -188,7 +202,7 @@ def _volume_claim(obj: ApiObject, dump: Dump) -> VolumeClaim:
         lost=phase == "Lost",
         terminating=bool(obj.metadata.get("deletionTimestamp")),
         selected_node=annotations.text("volume.kubernetes.io/selected-node"),
-        owner=_owning_pod(obj, dump),
+        owner=_owning_pod(obj, pods.get),
         is_new=not obj.is_live,
     )
 
@@ -238,7 +252,7 @@ def _device_claim(obj: ApiObject, dump: Dump) -> DeviceClaim:
         device_claim_spec(obj.spec),
         allocation=None if allocated is None else allocation(allocated),
         consumers=tuple(item.text("name") for item in obj.status.items("reservedFor")),
-        owner=_owning_pod(obj, dump),
+        owner=_owning_pod(obj, partial(dump.get, "Pod")),
         terminating=bool(obj.metadata.get("deletionTimestamp")),
     )
 

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS
 from k8slab.datasets.kubernetes.kinds.field_checks import unknown_pod_fields
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
@@ -92,6 +92,11 @@ def queue_keys(content: Any) -> list[str]:
     return sorted({key for key in metadata_keys(content) if is_queue_name(key)})
 
 
+@once_per_object
+def _own_queue_keys(obj: ApiObject) -> list[str]:
+    return queue_keys(obj.metadata.content)
+
+
 class AffectedPodChecks:
     """Checks the sources of new pods in a changed dump. `schedulers` are the names that the policy serves."""
 
@@ -166,7 +171,7 @@ class AffectedPodChecks:
         pods = [source.template]
         if source.running is not None and self._shows_admission(source, "schedulerName"):
             pods.append(source.running)
-        keys = queue_keys([obj.metadata.content for obj in (source.owner, *pods)])
+        keys = sorted({key for obj in (source.owner, *pods) for key in _own_queue_keys(obj)})
         others = [scheduler_of(pod) for pod in pods if not is_scheduled_by(pod, self._schedulers, Report())]
         if source.running is not None:  # Something has removed the gates of that pod, and may not do so again.
             gates = [gate.text("name") for gate in source.template.spec.items("schedulingGates")]
