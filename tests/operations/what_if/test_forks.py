@@ -11,6 +11,8 @@ import pytest
 
 import k8slab
 from benchmarks import generated
+from k8slab.datasets.kubernetes import admission
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.operations.what_if import evaluation, outcomes, steady_state
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.forks import Forks
@@ -221,3 +223,41 @@ def test_workloads_are_stored_without_their_conversions():
     assert part.conversions.specs
     assert "conversions" not in vars(pickle.loads(pickle.dumps(part)))
     assert pickle.loads(before) == part
+
+
+def random_object_edit(rng):
+    name = f"app{rng.randrange(5)}"
+    claim = bound_claim(rng.choice(["data", "other"]))
+    scaled = manifest("Deployment", "db", pod_spec("100m"), replicas=rng.randrange(4))
+    adopter = manifest("ReplicaSet", "bare", pod_spec("0"), replicas=2)
+    suspended = manifest("Job", "batch", pod_spec("250m", restartPolicy="Never"), suspend=True)
+    default_class = {"kind": "PriorityClass", "metadata": {"name": "usual"}, "value": 5, "globalDefault": True}
+    applied = [claim, [scaled], [adopter], [suspended], [default_class], [live_pod("added", NODES[0], pod_spec("0"))]]
+    return rng.choice(
+        [random_edit(rng), {"restart": name}, {"cordon": NODES[0]}, *({"apply": item} for item in applied)]
+    )
+
+
+def comparable(workload):
+    """Rollouts compare by identity, and pods that admission has changed are new objects."""
+    pods = [pod.content for pod in workload.pods]
+    return replace(workload.part, rollout=None), repr(workload.part.rollout), pods, workload.revisions
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_adoption_of_an_edit_equals_that_of_a_new_dump(seed, monkeypatch):
+    rng = random.Random(seed)
+    baseline = k8slab.ClusterWhatIf(random_dump(rng))._baseline()
+    changes = [Change(**random_object_edit(rng)) for _ in range(10)]
+    reusing = [
+        evaluation.adopt_without_autoscalers(item.edited(baseline.dump, ()), baseline.adoption) for item in changes
+    ]
+    monkeypatch.setattr(Dump, "reused", lambda self, convert, *inputs: convert(*inputs))
+    monkeypatch.setattr(admission, "_complete_pods", lambda pods: set())
+    for change, adoption in zip(changes, reusing, strict=True):
+        expected = evaluation.adopt_without_autoscalers(change.edited(baseline.dump, ()))
+        assert adoption.cluster.content_hash() == expected.cluster.content_hash()
+        assert adoption.cluster.objects == expected.cluster.objects
+        assert adoption.cluster.notices == expected.cluster.notices
+        assert adoption.cluster.bound.source == expected.cluster.bound.source
+        assert list(map(comparable, adoption.workloads)) == list(map(comparable, expected.workloads))

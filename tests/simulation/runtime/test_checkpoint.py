@@ -57,3 +57,17 @@ def test_object_with_unknown_state_is_refused_unless_it_is_shared(item):
     with pytest.raises(UnsupportedObject):
         Checkpoint({"nested": [item]})
     Checkpoint({"nested": [item]}, shared=(type(item),))
+
+
+def test_equal_containers_are_not_taken_for_the_recorded_ones():
+    inner = [1]
+    run = [[(0, 1)], [inner], [(inner,)], [None], dict.fromkeys(range(40), inner)]
+    checkpoint = Checkpoint(run)
+    run[0][0] = (0, 2)
+    run[1][0] = [1]
+    run[2][0] = ([1],)
+    run[3][0] = np.zeros(2)
+    run[4][7] = [1]
+    checkpoint.restore()
+    assert (run[0], run[3]) == ([(0, 1)], [None])
+    assert run[1][0] is run[2][0][0] is run[4][7] is inner
