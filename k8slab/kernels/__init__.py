@@ -22,13 +22,14 @@ if TYPE_CHECKING:
     from k8slab.kernels.runtime import pod_events as pod_events
     from k8slab.kernels.runtime import preemptors as preemptors
     from k8slab.kernels.runtime import timers as timers
+    from k8slab.kernels.scheduling import preemption as preemption
     from k8slab.kernels.scheduling import score_index as score_index
 
 _EXPORTS = {
     "k8slab.kernels.jobs": ["capacity", "reservations", "victims"],
     "k8slab.kernels.node_autoscaling": ["cluster_snapshot", "node_claims", "repacking", "scale_down"],
     "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "preemptors", "timers"],
-    "k8slab.kernels.scheduling": ["score_index"],
+    "k8slab.kernels.scheduling": ["preemption", "score_index"],
 }
 
 __all__ = exported_names(_EXPORTS)

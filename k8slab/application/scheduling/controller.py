@@ -240,7 +240,8 @@ class SchedulingController:
             return
         self._preempted = False
         new_rows = self._newly_pending(changes)
-        self._prune_queue()
+        if len(self._unschedulable) and any(map(_may_end_a_wait, changes)):
+            self._prune_queue()
         retried, eligible = self._take_retries(changes, now_ns) if len(self._unschedulable) else (None, None)
         self._sequence += len(new_rows)
         if retried is not None:
@@ -285,10 +286,9 @@ class SchedulingController:
         return np.asarray(pending & ~is_terminating(state, rows))
 
     def _prune_queue(self) -> None:
-        if len(self._unschedulable):
-            needs = self._needs_node(self._unschedulable.rows)
-            if np.count_nonzero(needs) < len(needs):
-                self._unschedulable.keep(needs)
+        needs = self._needs_node(self._unschedulable.rows)
+        if np.count_nonzero(needs) < len(needs):
+            self._unschedulable.keep(needs)
 
     def _order_new(self, new_rows: Ints) -> Ints:
         """Order new pods by descending priority, then by arrival."""
@@ -341,13 +341,15 @@ class SchedulingController:
 
     def _anti_affinity_left(self, changes: Iterable[Change]) -> bool:
         """Return whether a pod with anti-affinity has left, which can open nodes other than its own."""
-        departed = np.concatenate(
-            [_NO_ROWS, *(change.pod_rows for change in changes if change.event_type in _RELEASE_EVENTS)]
-        )
-        # Most pods have no inter-pod constraints, and this check is cheap.
-        departed = departed[~self._state.plain(departed)]
-        if not len(departed):
+        batches = [change.pod_rows for change in changes if change.event_type in _RELEASE_EVENTS]
+        if not batches:
             return False
+        departed = np.concatenate(batches) if len(batches) > 1 else batches[0]
+        # Most pods have no inter-pod constraints, and this check is cheap.
+        is_plain = self._state.plain(departed)
+        if np.count_nonzero(is_plain) == len(departed):
+            return False
+        departed = departed[~is_plain]
         specs = self._state.pod_columns(departed).specs
         return any(specs.values[code].anti_affinity for code in np.unique(specs.codes).tolist())
 
@@ -414,7 +416,7 @@ class SchedulingController:
     def _split_points(self, rows: Ints, placed: Mask) -> list[int]:
         """Return the batch's split points: before the first placed pod after each possible preemptor, and the end."""
         indices = [] if self.preempt is None else placed.nonzero()[0].tolist()
-        if not indices:
+        if not indices or indices[-1] < len(indices):  # no placed pod follows a failed one
             return [len(rows)]
         preemptors = [0, *(self.may_preempt(rows) & ~placed).cumsum()[indices].tolist()]
         return [*(index for k, index in enumerate(indices) if preemptors[k + 1] > preemptors[k]), len(rows)]
@@ -465,6 +467,13 @@ def is_waiting(state: ClusterStatePort, pod: int) -> bool:
     """Return whether one pod is pending, and neither bound nor terminating."""
     is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
     return bool(is_pending and state.pod_alive.item(pod) and not state.pod_leaving.item(pod))
+
+
+def _may_end_a_wait(change: Change) -> bool:
+    """Return whether an entry can concern a pod that was waiting for a node, so that it no longer does."""
+    if change.event_type in _RELEASE_EVENTS:
+        return -1 in change.node_rows.tolist()
+    return change.event_type not in ("POD_ADDED", "NOMINATED")
 
 
 def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:

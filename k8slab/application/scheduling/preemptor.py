@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import takewhile
 from typing import NamedTuple
 
 import numpy as np
@@ -101,6 +102,8 @@ class Preemptor:
         # This check avoids a scan of the bound pods for the pods that have the lowest priority of all.
         has_lower = state.pod_priority[pod_rows] > state.lowest_priority
         pod_rows = pod_rows[has_lower | (state.pod_nominated[pod_rows] >= 0)]
+        # A pod that waits for its victims has nothing to try, unless an earlier one clears its nomination.
+        pod_rows = pod_rows[sum(1 for _ in takewhile(self._waits_for_victims, pod_rows.tolist())) :]
         if not len(pod_rows):
             return
         chances = self._chances(pod_rows)
@@ -268,14 +271,14 @@ class Preemptor:
     def _waits_for_victims(self, pod: int) -> bool:
         """Return whether a pod's victims are still on its node, whose state and taints are unchanged."""
         state, nomination = self._state, self._nominations.get(pod)
-        node = int(state.pod_nominated[pod])
-        if nomination is None or node < 0:
+        if nomination is None or (node := state.pod_nominated.item(pod)) < 0:
             return False
-        present = any(state.pod_node[row] == node and state.pod_alive[row] for row in nomination.victims.tolist())
-        return present and nomination.node_status == self._node_status(node)
+        # A removed pod has no node.
+        is_present = node in state.pod_node[nomination.victims].tolist()
+        return is_present and nomination.node_status == self._node_status(node)
 
     def _node_status(self, node: int) -> tuple[int, Taints]:
-        return int(self._state.node_state[node]), self._state.node_taints(node)
+        return self._state.node_state.item(node), self._state.node_taints(node)
 
     def _search(self, pod: PodColumns, now_ns: int, nominated: int) -> VictimSet | None:
         """Select victims. Return None if the pod may not preempt, is waiting for victims, or already fits.

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
+from k8slab import kernels
 from k8slab.domain.api_objects import DisruptionBudget
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, Codes32, NodeColumns, PodColumns, to_read
@@ -92,6 +93,7 @@ class VictimFinder:
         self._ignores_requests = any(
             item.ignored or item.ignored_groups for item in policy.filters if isinstance(item, NodeResourcesFit)
         )
+        self._tracks_devices = tracks_devices(policy)
         self._spec_count = 0
         # The state's version and number of pods when the specs were last checked.
         self._specs_seen = state.version, -1
@@ -165,7 +167,7 @@ class VictimFinder:
         (nominees,) = (state.pod_nominated >= 0).nonzero()
         nominees = nominees[(state.pod_priority[nominees] >= priority) & (nominees != state.pod_row(pod.names[0]))]
         self._charge(nominees, 1)
-        if tracks_devices(self._policy):
+        if self._tracks_devices:
             gpus = self._device_search(pod, state.pod_nominated[nominees], state.pod_request[nominees])
             self._scratch = self._scratch._replace(gpus=gpus)
         found = self._search(pod, priority, nominated_row, filtered)
@@ -185,8 +187,7 @@ class VictimFinder:
     def _search(
         self, pod: PodColumns, priority: int, nominated_row: int, filtered: FilteredPod | None
     ) -> VictimSet | None:
-        from k8slab.kernels.scheduling import preemption
-
+        preemption = kernels.preemption
         state, searches, nodes, scratch = self._state, self._searches, self._nodes, self._scratch
         request = to_read(pod.requests[0])
         if filtered is None:
@@ -226,10 +227,10 @@ class VictimFinder:
         )
 
     def _charge(self, pods: Ints, sign: int) -> None:
-        from k8slab.kernels.scheduling.preemption import charge_nominated
-
         state, nodes = self._state, self._nodes
-        charge_nominated(pods, state.pod_nominated, state.pod_request, sign, nodes.requested, nodes.version)
+        kernels.preemption.charge_nominated(
+            pods, state.pod_nominated, state.pod_request, sign, nodes.requested, nodes.version
+        )
 
     # -- Synchronization with the state --------------------------------------------------
 
@@ -248,13 +249,11 @@ class VictimFinder:
             self._supported &= not any(item.held for item in spec.adjustments)
         self._supported &= not PLACEMENT.unsupported(specs[self._spec_count :])
         self._spec_count = len(specs)
-        if tracks_devices(self._policy) and self._state.node_label(SLICING_LABEL) is not None:
+        if self._tracks_devices and self._state.node_label(SLICING_LABEL) is not None:
             self._supported = False  # the kernel does not model MIG slices
 
     def _catch_up(self) -> None:
         """Apply the changes to the state since the last call."""
-        from k8slab.kernels.scheduling.preemption import follow_state
-
         state = self._state
         if self._synced_version == state.version:
             return
@@ -276,7 +275,7 @@ class VictimFinder:
         self._synced_version = state.version
         pods = state.pod_node, state.pod_priority, state.pod_started, state.pod_request
         amounts = np.ascontiguousarray(state.allocatable), np.ascontiguousarray(state.requested)
-        follow_state(moved, pods, *amounts, self._linked_to, self._nodes, self._records.rows)
+        kernels.preemption.follow_state(moved, pods, *amounts, self._linked_to, self._nodes, self._records.rows)
 
     def _reset(self) -> None:
         """Allocate empty arrays with spare capacity."""
@@ -294,6 +293,8 @@ class VictimFinder:
 
     def _sync_budgets(self, budgets: Sequence[DisruptionBudget]) -> None:
         """Update the pods that each budget covers, and its allowed disruptions."""
+        if not budgets and self._budget_selectors == []:
+            return
         state, selectors = self._state, [(budget.namespace, budget.selector) for budget in budgets]
         allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)
         if selectors != self._budget_selectors:
