@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import astuple, dataclass, field
+from dataclasses import astuple, dataclass, field, replace
 from functools import cached_property
 from typing import Any, Final
 
@@ -12,8 +12,10 @@ import pandas as pd
 
 from k8slab.analysis.runtime.metric_text import possible_range
 from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
+from k8slab.units import counted
 
 _SUMMARY_COLUMNS: Final = ("metric", "mean", "low", "high", "seeds")
 _DIFFERENCE_COLUMNS: Final = (
@@ -60,9 +62,14 @@ class Trials:
         return names
 
     def values(self, metric: str) -> Floats:
-        """Return float64[variants, seeds], with NaN where there is no value."""
-        values = np.full((len(self.keys), len(self.seeds)), np.nan)
-        values[self._cells] = self.runs[self.select(metric)[0]].to_numpy(np.float64)
+        """Return float64[variants, seeds], with NaN where there is no finite value. Warns of infinite values."""
+        values = self._raw_values(metric)
+        if infinite := int(np.isinf(values).sum()):
+            message = (
+                f"{metric} is infinite in {counted(infinite, 'run')}. Its statistics treat those runs as missing, "
+                "and their differences are not distinguishable. Give the metric an upper bound."
+            )
+            emit_warnings([Notice("infinite-metric", message, infinite)])
         return np.where(np.isfinite(values), values, np.nan)
 
     @cached_property
@@ -117,6 +124,10 @@ class Trials:
             gaps = statistics.paired_differences(
                 values[others], values[baselines[others]], exact=exact, blocks=self.blocks
             )
+            # The remaining seeds cannot decide, because one infinite value would outweigh them all.
+            infinite = np.isinf(self._raw_values(name)[:, seeds]).any(axis=1)
+            for position in np.flatnonzero(infinite[others] | infinite[baselines[others]]):
+                gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
             numbers += others.tolist()
             rows += [
                 (
@@ -139,6 +150,11 @@ class Trials:
             raise UnknownName(str(self.keys.columns[0]), baseline, names)
         baselines = np.full(len(names), 0 if baseline is None else names.index(baseline))
         return self.differences(baselines, names.__getitem__, metric).drop(columns="pairs")
+
+    def _raw_values(self, metric: str) -> Floats:
+        values = np.full((len(self.keys), len(self.seeds)), np.nan)
+        values[self._cells] = self.runs[self.select(metric)[0]].to_numpy(np.float64)
+        return values
 
     @cached_property
     def _cells(self) -> tuple[Ints, Ints]:

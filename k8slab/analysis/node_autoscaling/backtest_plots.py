@@ -90,7 +90,7 @@ def pareto(result: Backtest, x: str = "pending_p95", y: str = "cost", ax: Axes |
         best[x], best[y], color=style.theme().faint, linewidth=1.0, linestyle=(0, (3, 2)), zorder=1, label=front_label
     )
     style.legend(ax)
-    right = float(np.nanmax(result.frame[x].to_numpy(), initial=0.0)) * 1.06 or 1.0
+    right = float(np.nanmax(result.trials.values(x), initial=0.0)) * 1.06 or 1.0
     # The left margin keeps points at zero from being clipped by the axis.
     ax.set_xlim(-0.02 * right, right)
     ax.margins(y=0.12)

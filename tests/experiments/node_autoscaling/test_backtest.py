@@ -93,6 +93,22 @@ def test_answer_handles_ties_and_missing_pending_times(costs, waits, told):
     found.plot.pareto()
 
 
+def test_an_infinite_metric_gives_a_warning_and_no_verdict():
+    waits = {"a": [20.0] * 10, "b": [np.inf, *range(9)], "c": [*range(10)]}
+    rows = [
+        {"autoscaler": name, "seed": seed, **dict.fromkeys(METRICS, 0.0), "pending_p95": values[seed]}
+        for seed in range(10)
+        for name, values in waits.items()
+    ]
+    found = Backtest.of(rows, tuple(waits), 60 * S, 3600 * S)
+    with pytest.warns(InputWarning, match="pending_p95 is infinite in 1 run"):
+        differences = found.differences(metric="pending_p95")
+    assert differences["verdict"].tolist() == ["not distinguishable", "lower"]
+    with pytest.warns(InputWarning, match="pending_p95 is infinite in 1 run"):
+        ax = found.plot.pareto()
+    assert ax.get_xlim()[1] == pytest.approx(20 * 1.06)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
 def test_backtest_pairs_seeds_and_finds_the_pareto_front(workers):
