@@ -44,9 +44,13 @@ DAILY_LOAD_UNTIL = sized("6h", "1h")
 
 @cache
 def what_if(nodes):
-    """Return a loaded dump that has answered one question, so that its baseline is known."""
+    """Return a loaded dump that has answered two questions, so that its baseline is known and its start is recorded.
+
+    Otherwise only the large case, which is timed once, would include the recording.
+    """
     cluster = k8slab.ClusterWhatIf(dump(nodes))
-    assert cluster.drain("node-0").ok
+    for _ in range(2):
+        assert cluster.drain("node-0").ok
     return cluster
 
 

@@ -35,7 +35,7 @@ class _Claims(NamedTuple):
 def check_object_quotas(before: Dump, after: Dump) -> None:
     """Report each quota and LimitRange that the objects and claims which a change adds would exceed."""
     for quota in after.of("ResourceQuota"):
-        if counts_objects(quota):
+        if counts_objects(quota) and _has_changed(quota.namespace, before, after):
             for resource in _exceeded_resources(quota, before, after):
                 after.report.add("refused-manifest", f"objects beyond {resource} of {quota.title}")
     for limit_range in after.of("LimitRange"):
@@ -48,6 +48,12 @@ def device_quotas(dump: Dump, namespace: str) -> list[str]:
     """Return the quota resources of a namespace that limit resource claims or their devices. None is enforced."""
     quotas = [quota for quota in dump.of("ResourceQuota") if quota.namespace == namespace]
     return [resource for quota in quotas for resource in quota.spec.quantities("hard") if "resource.k8s.io" in resource]
+
+
+def _has_changed(namespace: str, before: Dump, after: Dump) -> bool:
+    """Return whether an object that a quota counts is new or edited."""
+    kinds = (*_COUNTED_KINDS, "PersistentVolumeClaim")
+    return any(_in_namespace(before, kind, namespace) != _in_namespace(after, kind, namespace) for kind in kinds)
 
 
 def _exceeded_resources(quota: ApiObject, before: Dump, after: Dump) -> Iterator[str]:
@@ -133,4 +139,11 @@ def _claims(dump: Dump, namespace: str) -> list[_Claims]:
 
 
 def _in_namespace(dump: Dump, kind: str, namespace: str) -> list[ApiObject]:
-    return [obj for obj in dump.of(kind) if obj.namespace == namespace]
+    return dump.summary(kind, _by_namespace).get(namespace, [])
+
+
+def _by_namespace(objects: list[ApiObject]) -> dict[str, list[ApiObject]]:
+    groups: defaultdict[str, list[ApiObject]] = defaultdict(list)
+    for obj in objects:
+        groups[obj.namespace].append(obj)
+    return dict(groups)
