@@ -69,8 +69,12 @@ class Division:
         demand  : that of the job at this size, if the caller has it
         """
         number = job.number
-        if number in self._undecided:
-            self._add(self._idle, self._undecided.pop(number), 1)
+        if (held := self._undecided.pop(number, None)) is not None:
+            if accepts is None and self._may_stay(held, size, allowed, avoided):  # as most jobs do
+                self._add(self._ungranted, held, -1)
+                self.rooms[number] = held
+                return True
+            self._add(self._idle, held, 1)
         earlier = self.rooms.get(number) or (self._held_room(job) if number in self._kept else None)
         if earlier is not None:
             self._add_grant(earlier, 1)
@@ -105,6 +109,13 @@ class Division:
 
     def _held_room(self, job: ActiveJob) -> Room:
         return self._held.get(job.number) or held_room(job.pod_rows, self._capacity)
+
+    def _may_stay(self, held: Room, size: int, allowed: Mask | None, avoided: Mask | None) -> bool:
+        """Return whether an undecided job asks for all the room that it holds, and may keep it."""
+        if size != len(held.pods) or (avoided is not None and any(avoided[held.nodes].tolist())):
+            return False
+        is_allowed = allowed is None or all(allowed[held.nodes].tolist())
+        return is_allowed and bool(kernels.reservations.has_room(self._ungranted, self._needs, *held))
 
     def _own_room(self, job: ActiveJob, size: int, allowed: Mask | None) -> Room | None:
         """Return the room of a running job's first pods, if it has that many and no other job has been granted it."""

@@ -56,32 +56,40 @@ def with_reservations(events: Ints, dropped_job: int, spans: Ints, pods: Ints, n
     pods, nodes : int64[n]             the pods of one reservation after the other
     units       : int64[n, D]
     """
-    added = pods.shape[0]
-    # The new returns come first and the new takes last, so that a stable sort by time suffices.
-    rows = np.empty((events.shape[0] + 2 * added, events.shape[1]), dtype=np.int64)
-    count = added
-    for event in range(events.shape[0]):
-        if events[event, JOB] != dropped_job:
-            _copy_event(events[event], rows[count])
-            count += 1
-    i = 0
-    for span in range(spans.shape[0]):
-        job, start_ns, end_ns, size = spans[span]
-        for _ in range(size):
-            _write(rows[i], end_ns, 1, job, pods[i], nodes[i], units[i])
-            _write(rows[count + i], start_ns, -1, job, pods[i], nodes[i], units[i])
-            i += 1
-    order = np.argsort(rows[: count + added, TIME].copy(), kind="mergesort")
-    table = np.empty((order.shape[0], events.shape[1]), dtype=np.int64)
-    for event in range(order.shape[0]):
-        _copy_event(rows[order[event]], table[event])
+    rows = np.empty((events.shape[0] + 2 * pods.shape[0], events.shape[1]), dtype=np.int64)
+    count = _gather(events, dropped_job, spans, pods, nodes, units, rows)
+    order = np.argsort(rows[:count, TIME].copy(), kind="mergesort")
+    table = np.empty((count, events.shape[1]), dtype=np.int64)
+    for event in range(count):
+        _copy_event(rows, order[event], table, event)
     return table
 
 
+@no_refcount_kernel
+def _gather(events: Ints, dropped_job: int, spans: Ints, pods: Ints, nodes: Ints, units: Ints, out: Ints) -> int:
+    """Write the events of `with_reservations` to `out`, and return their number.
+
+    The new returns come first and the new takes last, so that a stable sort by time suffices.
+    """
+    count = pods.shape[0]
+    for event in range(events.shape[0]):
+        if events[event, JOB] != dropped_job:
+            _copy_event(events, event, out, count)
+            count += 1
+    i = 0
+    for span in range(spans.shape[0]):
+        job, start_ns, end_ns = spans[span, 0], spans[span, 1], spans[span, 2]
+        for _ in range(spans[span, 3]):
+            _write(out[i], end_ns, 1, job, pods[i], nodes[i], units[i])
+            _write(out[count + i], start_ns, -1, job, pods[i], nodes[i], units[i])
+            i += 1
+    return int(count + i)
+
+
 @inlined_kernel
-def _copy_event(event: Ints, out: Ints) -> None:
-    for column in range(event.shape[0]):
-        out[column] = event[column]
+def _copy_event(events: Ints, event: int, out: Ints, row: int) -> None:
+    for column in range(events.shape[1]):
+        out[row, column] = events[event, column]
 
 
 @kernel
