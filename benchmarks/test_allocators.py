@@ -11,7 +11,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices ab
 NODES = sized(125, 8)
 JOBS = sized(5_000, 60)
 # The limit on each queue's time as a multiple of that of `easy`, which is about twice the usual ratio.
-LIMITS = {"conservative": 400, "themis": 750, "optimus": 120, "gavel-las": 350}
+LIMITS = {"conservative": 300, "themis": 450, "optimus": 120, "gavel-las": 260}
 # Twice the jobs may take this many times as long. The cluster starts empty, so the first jobs are the cheapest.
 GROWTH_LIMIT = 3
 
