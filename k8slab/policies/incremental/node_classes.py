@@ -63,14 +63,19 @@ def node_key(nodes: NodeColumns, row: int, ignore_labels: bool, ignore_hostname:
     if ignore_labels:
         return attributes
     ignored = HOSTNAME if ignore_hostname else None
-    labels = tuple(column.codes.item(row) for key, column in nodes.labels.items() if key != ignored)
-    arrays = tuple(array[row].tobytes() for array in nodes.arrays.values())
+    labels = tuple([nodes.labels[key].codes.item(row) for key in nodes.labels if key != ignored])
+    arrays = tuple([array[row].tobytes() for array in nodes.arrays.values()])
     return attributes, labels, nodes.allocatable[:, row].tobytes(), arrays
 
 
 def attributes_except_taints(nodes: NodeColumns) -> list[object]:
     """Return a copy of the static attributes, to tell whether an update has changed only the nodes' taints."""
-    arrays = [nodes.alive, nodes.state, nodes.allocatable, nodes.images.codes, *nodes.arrays.values()]
+    return [nodes.alive.tobytes(), nodes.state.tobytes(), *lasting_attributes(nodes)]
+
+
+def lasting_attributes(nodes: NodeColumns) -> list[object]:
+    """Return a copy of the static attributes that stay the same when nodes are tainted, cordoned or removed."""
+    arrays = [nodes.allocatable, nodes.images.codes, *nodes.arrays.values()]
     labels = [(key, column.codes.tobytes()) for key, column in nodes.labels.items()]
     return [*(array.tobytes() for array in arrays), *nodes.arrays, *labels]
 

@@ -4,7 +4,8 @@ Invariant. The journal, the state's columns and the events equal those of a step
 
 An interval ends when another controller is due, or before a time step that the compiled loop leaves to Python: one with
 a preemption, a watched node, a container fault or a job that it does not handle. The loop keeps its queue and timers
-between intervals, and reads them anew from the scheduler only if something else has changed the state.
+between intervals, and reads them anew from the scheduler only if something else has changed the state. Taints that keep
+no job off a node do not count, because they change only the score index.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from k8slab.errors import PluginError
 from k8slab.kernels.jobs import loop_state, queue_loop
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ScanSchedule
 from k8slab.kernels.scheduling.score_index import rescore
+from k8slab.policies.incremental.node_classes import attributes_except_taints
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, MODES, NO_CHOOSER, LoopInputs, sort_jobs
 from k8slab.simulation.jobs.node_chooser import node_chooser
@@ -66,6 +68,10 @@ class QueueFastForwarder:
         self._loaded: Loaded | None = None
         # The conditions under which `_loaded` is current. If it is None, Python must make the next change.
         self._conditions: tuple[int, ...] = ()
+        self._version = -1
+        # The score index and the `_node_inputs` that `_loaded` was built from.
+        self._index: object = None
+        self._nodes: list[object] = []
         self._events = _LEAST_EVENTS
         self._failures = self._skips = 0
         self.covers: tuple[ControllerPort, ...] = (world.arrivals, world.kubelets, world.workloads, scheduler)
@@ -97,17 +103,39 @@ class QueueFastForwarder:
         if not allow_pending and self._scheduler.waiting:
             return False
         conditions = self._current_conditions(watched_nodes)
-        if conditions != self._conditions:
-            self._conditions = conditions
+        if conditions != self._conditions or (self._version != world.state.version and not self._follow_taints()):
             self._loaded = self._load(watched_nodes) if self._is_worth_loading() else None
+        self._conditions = conditions
+        self._version = world.state.version
         if self._loaded is None:
             return False
         advanced = self._advance(self._loaded, before_ns, allow_pending)
         self._conditions = self._current_conditions(watched_nodes)
+        self._version = world.state.version
         return advanced
 
     def _current_conditions(self, watched_nodes: Collection[int]) -> tuple[int, ...]:
-        return self._world.state.version, self._world.kubelets.outage_transitions, *watched_nodes
+        return self._world.kubelets.outage_transitions, *watched_nodes
+
+    def _follow_taints(self) -> bool:
+        """Update the loaded loop after changes of the state. Return False unless these only affect the score index."""
+        changes = self._world.state.changes(self._version) if self._loaded is not None else []
+        if self._loaded is None or any(change.event_type != "NODE_UPDATED" for change in changes):
+            return False
+        if not self._scheduler.can_fast_forward() or self._node_inputs() != self._nodes:
+            return False
+        view = self._index_owner.index_for(self._inputs.rows)
+        if view is None or view.scores is not self._index or (self._chooser is not None and self._chooser.reads_taints):
+            return False
+        # The pass that followed the changes can have begun or ended a wait for nodes.
+        self._loaded.loop.conditions.may_grow[:] = self._scheduler.may_wait_for_nodes()
+        return True
+
+    def _node_inputs(self) -> list[object]:
+        """Return a copy of what the loop has read of the nodes, apart from the score index and the pods on them."""
+        state = self._world.state
+        allowed = self._scheduler.parts.model.needs.allowed
+        return [*attributes_except_taints(state.node_columns()), state.foreign.tobytes(), allowed.tobytes()]
 
     @cached_property
     def _inputs(self) -> LoopInputs:
@@ -145,6 +173,8 @@ class QueueFastForwarder:
         chooser = NO_CHOOSER if self._chooser is None else self._chooser.load(loop, self._inputs.rows, view)
         if chooser is None:
             return None
+        self._index = view.scores
+        self._nodes = self._node_inputs()
         sort = CFUNCTYPE(None)(partial(_sort_queue, self._scheduler, loop))
         placing = self._inputs.new_placing(view, loop.running, chooser)
         return Loaded(loop=loop, placing=placing, sort=sort, gate=_NO_GATE, waiting=waiting)

@@ -98,6 +98,7 @@ class NodeChooser:
 
     service : the owner of the score index for the rest of the policy
     error   : an exception from the last call, which ctypes would only print
+    reads_taints : whether the scores that it computes can depend on taints
     """
 
     def __init__(self, world: World, indexed: Policy) -> None:
@@ -105,6 +106,8 @@ class NodeChooser:
         self._indexed = indexed
         self.service = PlacementService(indexed, world.state, seed=world.streams.seed)
         self.error: BaseException | None = None
+        # A declared input can read any attribute.
+        self.reads_taints = any(item.source.declared for item in node_plugins_of(world.policy))
         self._scores: _Scores | None = None
         self._follows_estimate = False
         # The loop has only its address, so this reference keeps it alive.
@@ -122,7 +125,7 @@ class NodeChooser:
         # The loop's free capacity follows the requests, but the scores read what the pods are charged.
         if estimate is None or any(spec.adjustments for spec in nodes.bound_specs):
             return None
-        scored_nodes = _scored_attributes(self._world.policy, nodes, loop)
+        scored_nodes = _scored_attributes(nodes, loop, with_taints=self.reads_taints)
         if scored_nodes != self._nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
             self._scores = self._new_scores(replace(nodes, bound=None), rows, view, loop)
         self._estimate = estimate
@@ -196,13 +199,13 @@ class NodeChooser:
             loop.state.counts[STOPPED] = True
 
 
-def _scored_attributes(policy: Policy, nodes: NodeColumns, loop: Loop) -> list[object]:
+def _scored_attributes(nodes: NodeColumns, loop: Loop, *, with_taints: bool) -> list[object]:
     """Return a copy of what `_Scores` can read of the nodes.
 
     cluster-autoscaler changes soft taints at most scans, and those matter only to the index.
     """
     attributes = [*attributes_except_taints(nodes), loop.needs.allowed.tobytes()]
-    if any(item.source.declared for item in node_plugins_of(policy)):  # a declared input can read any attribute
+    if with_taints:
         attributes.append(nodes.taints.codes.tobytes())
     return attributes
 

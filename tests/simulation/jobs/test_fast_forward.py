@@ -11,6 +11,9 @@ import pytest
 from k8slab import Checkpoints, QueuePolicy
 from k8slab import simulation as sim
 from k8slab.application.jobs.queue_policy import QUEUES
+from k8slab.application.jobs.scheduler import JobScheduler
+from k8slab.application.runtime.calendar import Calendar, Rank
+from k8slab.domain.columns import Taint
 from k8slab.errors import PluginError
 from k8slab.policies import node_score, policy
 from k8slab.policies.node_plugins.shipped import tetris
@@ -110,7 +113,7 @@ def scenario(features, seed):
         strategy = {"backoffBaseSeconds": random.choice([0, 20]), "backoffLimitCount": random.choice([None, 2])}
         waiting = {"timeout": random.choice(["20s", "2m"]), "requeuingStrategy": strategy}
         settings["kueue"] = random_kueue(random, ["t0", "t1", "t2"], flavors, waitForPodsReady=waiting)
-    if settings["faults"] or "autoscalers" in settings or "controllers" in settings:
+    if settings["faults"] or "autoscalers" in settings or "controllers" in settings or "fixed end" in features:
         settings["until"] = "40m"
     return settings
 
@@ -217,3 +220,53 @@ def test_interrupt_in_kueue_is_raised_from_the_loop():
         pytest.raises(KeyboardInterrupt),
     ):
         run(**scenario(("kueue",), 0))
+
+
+class NodeUpdater:
+    """Updates a random node every 25 s. Most updates only set or remove a soft taint."""
+
+    name = "node-updater"
+    rank = Rank.AUTOSCALING
+    watches_pods = False
+
+    def __init__(self, state, seed):
+        self._state = state
+        self._random = Random(seed)
+        self._next_ns = 25 * 10**9
+
+    def next_ns(self, now_ns):
+        return self._next_ns
+
+    def run_once(self, now_ns):
+        self._next_ns += 25 * 10**9
+        node = self._random.randrange(self._state.node_count)
+        draw = self._random.random()
+        if draw < 0.1:
+            self._state.set_foreign(node, self._state.allocatable[:, node] // 2 * self._random.randrange(2))
+        elif draw < 0.2:
+            self._state.update_node(node, labels={**self._state.node_labels(node), ZONE: self._random.choice("ab")})
+        else:
+            effect = "NoSchedule" if draw < 0.3 else "PreferNoSchedule"
+            self._state.update_node(node, taints=(Taint("busy", effect=effect),) * self._random.randrange(2))
+
+
+@pytest.mark.parametrize("features", [("topology",), ("least-stranded",), ("kueue",)])
+def test_loop_outlasts_only_node_updates_that_it_can_follow(features, monkeypatch):
+    run_until = Calendar.run_until
+    follow = fast_forward.QueueFastForwarder._follow_taints
+    followed = []
+
+    def run_with_updater(calendar, *arguments):
+        scheduler = next(each for each in calendar.controllers if isinstance(each, JobScheduler))
+        if NodeUpdater.name not in [each.name for each in calendar.controllers]:
+            calendar.add(NodeUpdater(scheduler.parts.state, seed=1))
+        run_until(calendar, *arguments)
+
+    def record_following(forwarder):
+        followed.append(follow(forwarder))
+        return followed[-1]
+
+    monkeypatch.setattr(Calendar, "run_until", run_with_updater)
+    monkeypatch.setattr(fast_forward.QueueFastForwarder, "_follow_taints", record_following)
+    assert compiled_attempts((*features, "fixed end"), seed=1)
+    assert set(followed) == {False, True}
