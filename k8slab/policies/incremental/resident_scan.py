@@ -4,7 +4,7 @@ The tables are built from a snapshot whose pods to schedule are one sample of ea
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
 or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it,
-and so do new taints, which node autoscalers set at most of their scans.
+and so does a node that is tainted, cordoned or removed, which node autoscalers do at most of their scans.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices,
 from k8slab.policies.engine.dispatch import _cannot_scan
 from k8slab.policies.engine.node_plugins import PluginEncoder, node_plugins_of, prepares, without_node_plugins
 from k8slab.policies.engine.stepwise import PlacementRun
-from k8slab.policies.incremental.node_classes import attributes_except_taints
+from k8slab.policies.incremental.node_classes import lasting_attributes
 from k8slab.policies.incremental.pod_classes import PodClassTable
 from k8slab.policies.node_plugins.inputs import reads_other_pods, reads_usage
 from k8slab.policies.policy import Policy
@@ -39,7 +39,8 @@ if TYPE_CHECKING:
     from k8slab.policies.engine.device_scores import ScoredDevices
 
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
-_NODE_UPDATED: Final = EVENT_TYPES.index("NODE_UPDATED")
+_NODE_ADDED: Final = EVENT_TYPES.index("NODE_ADDED")
+_NODE_REMOVED: Final = EVENT_TYPES.index("NODE_REMOVED")
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
 # Copying this many topology counts takes as long as undoing the placement of one pod.
 _COPIED_PER_POD: Final = 32_768
@@ -70,13 +71,13 @@ class ResidentScan(DeviceScan):
         self._table = PodClassTable(snapshot.pods, label_keys)
         self._class_of_sample = problem.pod_class
         self._objects = state.objects
-        # None if more than the static tables can depend on taints.
+        # None if more than the static tables can depend on the taints and states of nodes.
         self._node_attributes: list[object] | None = None
         has_user_inputs = any(item.source.declared for item in node_plugins) or any(
             isinstance(score, UserScore) for score, _ in run.policy.scores
         )
         if not (has_user_inputs or snapshot.counters or run.policy.sampling):
-            self._node_attributes = attributes_except_taints(snapshot.nodes)
+            self._node_attributes = lasting_attributes(snapshot.nodes)
         self._active_scores = active_scores(run.policy, snapshot)
         self.version = state.version
         # The amounts, int64[2, R, N], by which Requested and NonZeroRequested exceed the sum of the pods' requests.
@@ -122,7 +123,7 @@ class ResidentScan(DeviceScan):
             return self._sync_estimate(nodes)
         record = state.record(self.version)
         node_events = record.event_type[_IS_NODE_EVENT[record.event_type]]
-        if len(node_events) and not self._sync_taints(nodes, node_events):
+        if len(node_events) and not self._sync_nodes(nodes, node_events.tolist()):
             return False
         touched = self._recount(
             record.pod[record.pod >= 0], set(record.pod[_CHANGES_CLASS[record.event_type]].tolist())
@@ -137,9 +138,9 @@ class ResidentScan(DeviceScan):
         self.version = state.version
         return self._sync_estimate(nodes)
 
-    def _sync_taints(self, nodes: NodeColumns, event_types: Ints) -> bool:
+    def _sync_nodes(self, nodes: NodeColumns, event_types: list[int]) -> bool:
         """Follow events of nodes. Return False if they have changed more than the static tables can express."""
-        if (event_types != _NODE_UPDATED).any() or self._node_attributes != attributes_except_taints(nodes):
+        if _NODE_ADDED in event_types or self._node_attributes != lasting_attributes(nodes):
             return False
         snapshot = SchedulingSnapshot(nodes, self._snapshot.pods)
         # The first soft taint gives weight to a score that the tables lack, and the last one takes it away.
@@ -147,6 +148,8 @@ class ResidentScan(DeviceScan):
             return False
         self._problem = replace(self._problem, pod_class=self._class_of_sample)
         self._load_static(snapshot, 0, len(snapshot.pods))
+        if _NODE_REMOVED in event_types and prepares(self._run.policy):
+            self._encode_plugins()  # `prepare` can read the capacity of the cluster.
         return True
 
     def _sync_estimate(self, nodes: NodeColumns) -> bool:
@@ -158,10 +161,13 @@ class ResidentScan(DeviceScan):
         if self._devices is not None:
             self._devices.renew_target()
         if self._plugin_encoder is not None:
-            self._plugin_encoder = PluginEncoder(self._run.policy, self._snapshot)
-            self._node_plugins = self._plugin_encoder.encode(self._problem)
+            self._encode_plugins()
         self._estimate = estimate
         return True
+
+    def _encode_plugins(self) -> None:
+        self._plugin_encoder = PluginEncoder(self._run.policy, self._snapshot)
+        self._node_plugins = self._plugin_encoder.encode(self._problem)
 
     def _recount(self, pod_rows: Ints, changed: set[int]) -> set[int] | None:
         """Count these pods on their current nodes. Return the affected nodes, or None if a class is unknown."""

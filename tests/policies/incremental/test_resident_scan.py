@@ -1,17 +1,18 @@
-"""The scan for GPU scores follows the taints of nodes without a rebuild."""
+"""The scan for GPU scores follows the taints, states and removals of nodes without a rebuild."""
 
 import numpy as np
 import pytest
 
 import k8slab
 from k8slab.domain.columns import Taint
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import ResourceSchema
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.incremental.scan_cache import SHORT_RUN
 from k8slab.state import ClusterState
 
 TAINTS = [(), (), (Taint("soft", "", "PreferNoSchedule"),), (Taint("hard"),)]
-NODES = 6
+NODES = 8
 
 
 @pytest.mark.parametrize("name", ["fgd", "least-stranded"])
@@ -27,9 +28,15 @@ def test_scan_matches_a_fresh_snapshot_while_nodes_are_updated(name):
     placer = Placer(policy, state)
     scans = []
     for step, pod in enumerate(pods[::-1][:60].tolist()):
-        node = int(random.integers(NODES))
+        node = int(random.choice(np.flatnonzero(state.node_alive)))
         if step % 20 == 19:
             state.update_node(node, allocatable=size // [2, 1, 1, 2])
+        elif step % 20 == 12:
+            state.unbind(state.pods_on(node))
+            state.remove_node(node)
+        elif step % 5 == 1:
+            node_state = NodeState.CORDONED if step % 10 == 1 else NodeState.READY
+            state.set_node_state(node, NODE_STATES.index(node_state))
         elif step % 5 == 4:
             state.set_foreign(node, [4000 * random.integers(12), 0, 0, 0])
         else:
