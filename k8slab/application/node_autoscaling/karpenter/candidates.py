@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
@@ -87,11 +88,15 @@ class CandidateFinder:
         self._pool: Ints = np.zeros(0, dtype=np.int64)
         self._activity: dict[NodeBudget, tuple[bool, int]] = {}
         self._consolidate_after_ns = np.array([pool.consolidate_after_ns for pool in pools], dtype=np.int64)
+        self._has_delays = bool(self._consolidate_after_ns.any())
+        self._consolidates = np.array([pool.consolidation != WHEN_EMPTY for pool in pools], dtype=np.bool_)
         # The blocked nodes of the last `find`, by row, with the reason.
         self.blocked: dict[int, str] = {}
         self.next_change_ns = NEVER
         # By pool: the node count, and the count of disrupted or unready nodes. Cached until the next `find`.
         self._cached_counts: tuple[list[int], list[int]] | None = None
+        # The result of `allowed` for each reason, also until the next `find`.
+        self._allowed: dict[str, dict[int, int]] = {}
 
     def set_history(self, ages_ns: Mapping[str, int], pod_event_ages_ns: Mapping[str, int]) -> None:
         """Record how long before time 0 initial nodes joined and had their last pod event, both by name."""
@@ -139,6 +144,7 @@ class CandidateFinder:
         can change without any event.
         """
         self._cached_counts, self.blocked = None, {}
+        self._allowed.clear()
         # As upstream, cordoned and unready nodes can be candidates.
         eligible = self._managed() & ~self._marked()
         self._block_by_label(eligible)
@@ -168,6 +174,8 @@ class CandidateFinder:
 
     def settling(self, now_ns: int) -> Ints:
         """Return the nodes whose last pod event is less than their pool's finite `consolidate_after` ago."""
+        if not self._has_delays:
+            return self._pool[:0]
         (nodes,) = self._managed().nonzero()
         settled_ns = self._settled_ns(nodes)
         self._expect_change(settled_ns, now_ns)
@@ -178,6 +186,8 @@ class CandidateFinder:
 
     def _settled_ns(self, nodes: Ints) -> Ints:
         last_event_ns = self._last_event_ns[nodes]
+        if not self._has_delays:
+            return last_event_ns
         delay_ns = self._consolidate_after_ns[self._pool[nodes]]
         return np.where(delay_ns < NEVER - np.maximum(last_event_ns, 0), last_event_ns + delay_ns, NEVER)
 
@@ -257,8 +267,7 @@ class CandidateFinder:
 
     def consolidatable(self, candidates: Candidates) -> Ints:
         """Return the indices of non-empty candidates whose pool allows consolidating them."""
-        allowed = np.array([pool.consolidation != WHEN_EMPTY for pool in self._pools], dtype=np.bool_)
-        return np.flatnonzero(~candidates.empty & allowed[candidates.pool])
+        return np.logical_and(candidates.pod_counts, self._consolidates[candidates.pool]).nonzero()[0]
 
     def pool_totals(self, number: int) -> tuple[float, float]:
         """Return the total hourly price and the total disruption cost of a pool's nodes."""
@@ -272,19 +281,21 @@ class CandidateFinder:
 
         Lowers `next_change_ns` to the next change in a budget's schedule.
         """
-        nodes, disrupted = self._cached_counts = self._cached_counts or self._count()
-        return {
-            number: max(0, allowed_disruptions(reason, self._active(pool, now_ns), nodes[number]) - disrupted[number])
-            for number, pool in enumerate(self._pools)
-        }
+        if reason not in self._allowed:
+            nodes, disrupted = self._cached_counts = self._cached_counts or self._count()
+            limits = [
+                allowed_disruptions(reason, self._active(pool, now_ns), count)
+                for pool, count in zip(self._pools, nodes, strict=True)
+            ]
+            self._allowed[reason] = {number: max(0, limit - disrupted[number]) for number, limit in enumerate(limits)}
+        return self._allowed[reason]
 
     def _count(self) -> tuple[list[int], list[int]]:
         managed, state = self._managed(), self._state.node_state
         # A cordoned node is neither being disrupted nor NotReady, so it does not use the budget.
         disrupted = managed & (self._marked() | (state == _NOT_READY) | (state == _UNKNOWN))
-        pools = [self._pool == number for number in range(len(self._pools))]
-        counts = ([int(np.count_nonzero(nodes & in_pool)) for in_pool in pools] for nodes in (managed, disrupted))
-        return next(counts), next(counts)
+        by_pool = partial(np.bincount, minlength=len(self._pools))
+        return by_pool(self._pool[managed]).tolist(), by_pool(self._pool[disrupted]).tolist()
 
     def _active(self, pool: PoolConfig, now_ns: int) -> list[ActiveBudget]:
         budgets = []

@@ -212,8 +212,8 @@ class Karpenter:
 
     def next_ns(self, now_ns: int) -> int | None:
         self._check_pending()
-        is_settled = any(replacement.is_settled for replacement in self._loop.replacing)
-        if self._has_new_pods or self._interrupted or is_settled:
+        replacing = self._loop.replacing
+        if self._has_new_pods or self._interrupted or (replacing and any(each.is_settled for each in replacing)):
             return now_ns
         closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns(now_ns)
         return min(
@@ -328,11 +328,10 @@ class Karpenter:
     # -- node replacement and termination ------------------------------------------------------
 
     def _proceed(self, now_ns: int) -> None:
-        for group in self._launcher.abandon_timed_out(now_ns).tolist():
+        for group in self._launcher.abandon_timed_out(now_ns):
             self._recorder.timed_out(group, now_ns)
-        settled = [replacement for replacement in self._loop.replacing if replacement.is_settled]
-        self._loop.replacing = [replacement for replacement in self._loop.replacing if not replacement.is_settled]
-        for replacement in settled:
+        for replacement in [replacement for replacement in self._loop.replacing if replacement.is_settled]:
+            self._loop.replacing.remove(replacement)
             if replacement.has_joined:
                 self._start_draining(replacement.command, now_ns)
             else:
@@ -379,7 +378,7 @@ class Karpenter:
     def _next_command(self, now_ns: int) -> DisruptionCommand | None:
         """Return the first command that a disruption method proposes, starting at the current method."""
         loop = self._loop
-        key = (self._state.version, int(self._provider.upcoming().sum()))
+        key = (self._state.version, sum(self._provider.upcoming().tolist()))
         if key == loop.no_op_key and now_ns < loop.until_ns:
             return None
         fruitless = self._disruption.fruitless

@@ -72,6 +72,7 @@ _KEEP_REASONS: Final = {
 }
 # With more candidates, building an input for all of them costs more than the multi-node search saves by sharing it.
 _MAX_SHARED_CANDIDATES: Final = 300
+_ROLES: Final = np.array([PENDING, DRAINING, MOVING], dtype=np.int8)
 _BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 _NEEDS_SETTLING: Final = "its pods would need a node whose consolidateAfter has not passed"
 _NO_REPLACEMENT: Final = "it has drifted, but a pod would find no node or would need one that is still booting"
@@ -281,7 +282,7 @@ class DisruptionPlanner:
         pending, draining = self._cached_unplaced = self._cached_unplaced or self._unplaced(self._scan_ns)
         moving, node_index = self._pods.reschedulable_pods(candidates.rows)
         counts = (len(pending), len(draining), len(moving))
-        role = np.repeat(np.array([PENDING, DRAINING, MOVING], dtype=np.int8), counts)
+        role = _ROLES.repeat(counts)
         inputs = self._simulator.build_input(np.concatenate([pending, draining, moving]), role, usable)
         return inputs, np.concatenate([np.full(counts[0] + counts[1], -1), node_index])
 

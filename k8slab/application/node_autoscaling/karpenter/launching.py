@@ -91,11 +91,7 @@ class Launcher:
         for option in options:
             self._unavailable_until_ns[option] = max(self._unavailable_until_ns[option], now_ns + UNAVAILABLE_NS)
 
-    def abandon_timed_out(self, now_ns: int) -> Ints:
+    def abandon_timed_out(self, now_ns: int) -> list[int]:
         """Abandon the nodes that did not join in time, and return the option of each."""
-        timed_out = [
-            failure
-            for failure in self._provider.take_failures(now_ns - self._registration_ns, now_ns)
-            if failure.timed_out
-        ]
-        return np.array([failure.group for failure in timed_out for _ in range(failure.count)], dtype=np.int64)
+        failures = self._provider.take_failures(now_ns - self._registration_ns, now_ns)
+        return [failure.group for failure in failures if failure.timed_out for _ in range(failure.count)]

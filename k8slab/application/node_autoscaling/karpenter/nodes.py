@@ -53,7 +53,7 @@ class SortedNodeIndex:
 
     def max_group_size(self) -> int:
         """Return an upper bound on the size of any group, including upcoming nodes."""
-        return self._state.node_count + int(self._provider.upcoming().sum())
+        return self._state.node_count + sum(self._provider.upcoming().tolist())
 
     def sizes(self) -> Ints:
         """Return the size of each of the provider's groups, int64[G], including upcoming nodes."""
@@ -89,7 +89,7 @@ class SortedNodeIndex:
         kernels.node_claims.lower_starts(nodes[state.node_alive[nodes]], self.position, request, self.free, self.start)
 
     def _read_free(self, nodes: Ints) -> None:
-        self.free[nodes] = (self._state.allocatable[:, nodes] - self._state.requested[:, nodes]).T
+        self.free[nodes] = (self._state.allocatable.take(nodes, axis=1) - self._state.requested.take(nodes, axis=1)).T
 
     def _sort_all(self, live: Ints) -> None:
         names = [self._state.node_name(row) for row in live.tolist()]

@@ -82,7 +82,7 @@ class Provisioner:
             self._recorder.launched(option, 0, "the pool has fewer nodes than its replicas", now_ns)
 
     def _plan(self, pending: Ints, draining: Ints, usable: Mask, now_ns: int) -> None:
-        role = np.repeat(np.array([PENDING, DRAINING], dtype=np.int8), (len(pending), len(draining)))
+        role = np.array([PENDING, DRAINING], dtype=np.int8).repeat((len(pending), len(draining)))
         inputs = self._simulator.build_input(np.concatenate([pending, draining]), role, usable)
         result = self._simulator.place(inputs)
         self._nominated_nodes = result.destinations

@@ -29,7 +29,9 @@ class KeepReasons:
 
     def record(self, rows: Ints, reason: str | Ints) -> None:
         """Record why these nodes are kept. `reason` is one text for all of them, or their IDs, int64[n]."""
-        self._recorded.append((rows, np.full(len(rows), self.intern(reason)) if isinstance(reason, str) else reason))
+        if len(rows):
+            ids = np.full(len(rows), self.intern(reason)) if isinstance(reason, str) else reason
+            self._recorded.append((rows, ids))
 
     def take_changed(self) -> tuple[Ints, list[str]]:
         """Return the nodes whose reason changed, in recording order, with the reasons. Mark them as reported."""
@@ -40,8 +42,7 @@ class KeepReasons:
         last = np.zeros(len(self._reported), dtype=np.int64)
         last[rows] = ids
         changed = rows[last[rows] != self._reported[rows]]
-        _, first = np.unique(changed, return_index=True)
-        changed = changed[np.sort(first)]
+        changed = np.array([*dict.fromkeys(changed.tolist())], dtype=np.int64)
         self._reported[changed] = last[changed]
         return changed, [self._texts[reason_id] for reason_id in last[changed].tolist()]
 

@@ -32,6 +32,7 @@ from k8slab.policies.policy import Policy
 Roles = npt.NDArray[np.int8]
 # Targets of a pod that is not placed on an existing node.
 UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
+_NO_NODES: Ints = np.zeros(0, dtype=np.int64)
 
 
 @dataclass(frozen=True, eq=False)
@@ -135,6 +136,10 @@ class SchedulingSimulator:
         self._last_run: tuple[ClaimPods, object, tuple[int, Ints, Mask]] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
+        # int64[G + 1, K * R]: what a node of each option takes of each finite limit. The last row is for other nodes.
+        taken = np.zeros((len(offerings.pool) + 1, *self._limits.shape), dtype=np.int64)
+        taken[np.arange(len(offerings.pool)), offerings.pool] = offerings.capacity
+        self._taken = (taken * (self._limits < UNLIMITED)).reshape(len(taken), -1)
         self._sort_resources = [state.schema.index(name) for name in (CPU, MEMORY)]
         # The scheduling rank of each class: by CPU, then by memory, largest first.
         self._class_rank: Ints = np.zeros(0, dtype=np.int64)
@@ -182,15 +187,17 @@ class SchedulingSimulator:
         if self._groups is not self._provider.groups:  # A DaemonSet has changed.
             self._groups = self._provider.groups
             self._offerings.available[:] = [group.template.available for group in self._groups]
-        upcoming = np.repeat(np.arange(len(self._provider.groups)), self._provider.upcoming())
+        upcoming = np.arange(len(self._groups)).repeat(self._provider.upcoming())
         node_index.sync(len(upcoming))
         existing, last = node_index.by_name, state.node_count
-        node_index.free[last : last + len(upcoming)] = self._offerings.available[upcoming]
-        is_open = np.concatenate(
-            [(feasibility.is_open() & ~self._marked())[existing], np.ones(len(upcoming), dtype=np.bool_)]
-        )
+        rows = existing
+        is_open = (feasibility.is_open() & ~self._marked())[existing]
+        if len(upcoming):
+            node_index.free[last : last + len(upcoming)] = self._offerings.available.take(upcoming, axis=0)
+            rows = np.concatenate([existing, np.arange(last, last + len(upcoming))])
+            is_open = np.concatenate([is_open, [True] * len(upcoming)])
         nodes = ClaimNodes(
-            np.concatenate([existing, np.arange(last, last + len(upcoming))]),
+            rows,
             len(existing),
             upcoming,
             is_open,
@@ -213,12 +220,9 @@ class SchedulingSimulator:
         """Return the unused limits of each pool, int64[K, R]. Upcoming nodes count, and marked nodes do not."""
         if not self._is_limited:
             return self._limits
-        offerings, sizes = self._offerings, self._node_index.sizes()
-        deleting = self._provider.group_of()[self._marked() & self._state.node_alive]
-        sizes = sizes - np.bincount(deleting[deleting >= 0], minlength=len(sizes))
-        used = np.zeros_like(self._limits)
-        np.add.at(used, offerings.pool, sizes[:, None] * offerings.capacity)
-        return np.where(self._limits < UNLIMITED, self._limits - used, UNLIMITED)
+        groups = self._provider.group_of()[self._state.node_alive & ~self._marked()]
+        sizes = np.bincount(groups + 1, minlength=len(self._taken))[1:] + self._provider.upcoming()
+        return np.asarray(self._limits - sizes.dot(self._taken[:-1]).reshape(self._limits.shape))
 
     def blocked_by_topology(self, pod_class: int) -> Mask:
         """Return the options, bool[G], from which only the inter-pod rules of an unplaced pod can have kept it."""
@@ -236,21 +240,20 @@ class SchedulingSimulator:
         nodes = int(self._node_index.sizes()[self._offerings.pool == pool].sum())
         return bool(nodes < self._limits[pool, self._state.schema.index(PODS)])
 
-    def _release_limits(self, inputs: SimulationInput, closed: Sequence[int]) -> SimulationInput:
-        """Return a copy of the input in which these nodes do not count against their pools' limits."""
+    def _options_without(self, inputs: SimulationInput, closed: Ints) -> LaunchOptions:
+        """Return the launch options if the nodes at these positions do not count against their pools' limits."""
+        options = inputs.options
         if not self._is_limited or not len(closed):
-            return inputs
-        offerings, remaining = self._offerings, inputs.options.remaining.copy()
-        option = self._provider.group_of()[inputs.nodes.row[list(closed)]]
-        option = option[option >= 0]
-        np.add.at(remaining, offerings.pool[option], offerings.capacity[option])
-        return replace(inputs, options=inputs.options._replace(remaining=remaining))
+            return options
+        groups = self._provider.group_of().take(inputs.nodes.row.take(closed))
+        released = np.add.reduce(self._taken.take(groups, axis=0))
+        return options._replace(remaining=options.remaining + released.reshape(self._limits.shape))
 
     # -- simulations ---------------------------------------------------------------------------
 
     def place(self, inputs: SimulationInput) -> SimulationResult:
         """Simulate provisioning for all pods. Pods that do not fit stay unplaced."""
-        result = self._run(inputs, np.arange(len(inputs.rows)), (), strict=False, max_claims=len(inputs.rows))
+        result = self._run(inputs, np.arange(len(inputs.rows)), _NO_NODES, strict=False, max_claims=len(inputs.rows))
         assert result is not None
         return result
 
@@ -261,7 +264,7 @@ class SchedulingSimulator:
 
         pods : int64[n]  indices into the input's pods: the pods of `nodes`, and those that every simulation includes
         """
-        return self._run(inputs, pods, inputs.position[nodes].tolist(), strict=True, max_claims=max_claims)
+        return self._run(inputs, pods, inputs.position[nodes], strict=True, max_claims=max_claims)
 
     def without_destinations(self, inputs: SimulationInput, nodes: Ints) -> SimulationInput:
         """Return a copy of the input in which these nodes are closed, except those that unplaced pods need."""
@@ -273,16 +276,16 @@ class SchedulingSimulator:
         return replace(inputs, nodes=inputs.nodes._replace(is_open=is_open))
 
     def _run(
-        self, inputs: SimulationInput, pods: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
+        self, inputs: SimulationInput, pods: Ints, closed: Ints, *, strict: bool, max_claims: int
     ) -> SimulationResult | None:
-        queue, inputs = pods[inputs.pods.sort_key[pods].argsort()], self._release_limits(inputs, closed)
+        queue = pods[inputs.pods.sort_key[pods].argsort()]
         if inputs.relational and self._feasibility.any_relational(inputs.pods.pod_class[queue]):
             claims, target, claim_options = self._run_relational(
                 inputs, queue, closed, strict=strict, max_claims=max_claims
             )
             return None if claims < 0 else self._build_result(inputs, queue, target, claim_options)
         is_open = inputs.nodes.is_open.copy()
-        is_open[list(closed)] = False
+        is_open[closed] = False
         target = np.full(len(inputs.rows), -1, dtype=np.int64)
         claim_options = np.zeros((max_claims + 1, len(inputs.options.pool)), dtype=np.bool_)
         used = np.zeros((max_claims + 1, self.request.shape[1]), dtype=np.int64)
@@ -291,7 +294,7 @@ class SchedulingSimulator:
             strict,
             inputs.pods,
             inputs.nodes._replace(is_open=is_open),
-            inputs.options,
+            self._options_without(inputs, closed),
             max_claims,
             target,
             claim_options,
@@ -301,12 +304,15 @@ class SchedulingSimulator:
         return None if claims < 0 else self._build_result(inputs, queue, target, claim_options[:claims])
 
     def _run_relational(
-        self, inputs: SimulationInput, queue: Ints, closed: Sequence[int], *, strict: bool, max_claims: int
+        self, inputs: SimulationInput, queue: Ints, closed: Ints, *, strict: bool, max_claims: int
     ) -> tuple[int, Ints, Mask]:
         # The candidate that a single-node search finds is simulated again for its command.
-        key = (queue.tobytes(), tuple(closed), strict, max_claims, inputs.nodes.is_open.tobytes())
+        key = (queue.tobytes(), closed.tobytes(), strict, max_claims, inputs.nodes.is_open.tobytes())
         if self._last_run is None or self._last_run[0] is not inputs.pods or self._last_run[1] != key:
-            result = self._relational.run(inputs, queue, self._marked(), closed, strict=strict, max_claims=max_claims)
+            released = replace(inputs, options=self._options_without(inputs, closed))
+            result = self._relational.run(
+                released, queue, self._marked(), closed.tolist(), strict=strict, max_claims=max_claims
+            )
             self._last_run = inputs.pods, key, result
         return self._last_run[2]
 
@@ -314,10 +320,9 @@ class SchedulingSimulator:
         self, inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask
     ) -> SimulationResult:
         targets, count = target[queue], len(inputs.nodes.row)
-        node = np.full(len(queue), UNPLACED, dtype=np.int64)
-        on_node = (targets >= 0) & (targets < count)
-        node[on_node] = np.where(targets[on_node] < inputs.nodes.ready, inputs.nodes.row[targets[on_node]], ON_UPCOMING)
-        node[targets >= count] = ON_CLAIM
+        # Targets number the existing nodes, the upcoming ones and the claims. That of an unplaced pod is -1.
+        others = [ON_UPCOMING] * (count - inputs.nodes.ready) + [ON_CLAIM] * len(claim_options) + [UNPLACED]
+        node = np.concatenate([inputs.nodes.row[: inputs.nodes.ready], others])[targets]
         pods = inputs.rows[queue]
         claims = [NodeClaim(claim_options[k].copy(), pods[targets == count + k]) for k in range(len(claim_options))]
         return SimulationResult(pods, inputs.pods.role[queue], node, tuple(claims))
@@ -363,10 +368,7 @@ class SchedulingSimulator:
         """Simulate the removal of one candidate."""
         pods = np.concatenate([search.base, search.pods[search.head[n] : search.head[n + 1]]])
         queue = pods[inputs.pods.sort_key[pods].argsort()]
-        closed = [int(search.nodes[n])]
-        claims, _, options = self._run_relational(
-            self._release_limits(inputs, closed), queue, closed, strict=True, max_claims=1
-        )
+        claims, _, options = self._run_relational(inputs, queue, search.nodes[n : n + 1], strict=True, max_claims=1)
         return int(kernels.node_claims.candidate_outcome(claims, options, inputs.options.price, search.price[n]))
 
 

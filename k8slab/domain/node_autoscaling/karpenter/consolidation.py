@@ -27,7 +27,7 @@ def candidate_order(price: Floats, cost: Floats) -> Ints:
     >>> candidate_order(np.array([1.0, 3.0, 2.0]), np.array([1.0, 6.0, 1.0])).tolist()
     [2, 0, 1]
     """
-    return np.argsort(-(price / cost), kind="stable")
+    return (-(price / cost)).argsort(kind="stable")
 
 
 def interleave_pools(pool: Ints) -> Ints:
@@ -36,7 +36,7 @@ def interleave_pools(pool: Ints) -> Ints:
     >>> interleave_pools(np.array([4, 4, 7, 4, 7])).tolist()
     [0, 2, 1, 4, 3]
     """
-    return np.argsort(_rank_in_pool(pool), kind="stable")
+    return _rank_in_pool(pool).argsort(kind="stable")
 
 
 def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
@@ -45,15 +45,16 @@ def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
     >>> within_budgets(np.array([0, 0, 1, 0]), {0: 2, 1: 0}).tolist()
     [True, True, False, False]
     """
-    limits = np.zeros(max(allowed, default=-1) + 1, dtype=np.int64)
-    limits[list(allowed)] = list(allowed.values())
+    limits = np.array([allowed.get(number, 0) for number in range(max(allowed, default=-1) + 1)], dtype=np.int64)
     return np.asarray(_rank_in_pool(pool) < limits[pool])
 
 
 def _rank_in_pool(pool: Ints) -> Ints:
     """Return each candidate's position within its pool, int64[N]."""
-    rank = np.empty(len(pool), dtype=np.int64)
-    for number in range(pool.max(initial=-1) + 1):
+    rank = np.arange(len(pool))
+    if not np.count_nonzero(pool):  # most clusters have one pool
+        return rank
+    for number in range(pool.max() + 1):
         (members,) = (pool == number).nonzero()
         rank[members] = np.arange(len(members))
     return rank
