@@ -289,7 +289,7 @@ class StateQueries(StateColumns):
 
     def _has_nominations(self) -> bool:
         # Called for every node view. The flag avoids scanning all pods if none has ever been nominated.
-        return self._was_nominated and bool((self.pod_nominated >= 0).any())
+        return self._was_nominated and bool(np.count_nonzero(self.pod_nominated >= 0))
 
     def _placed_pods(self, node_rows: npt.NDArray[np.int32]) -> PlacedPods:
         with self.lock:

@@ -281,7 +281,7 @@ class _Labels(Mapping[str, Codes[str]]):
 
     def __getitem__(self, key: str) -> Codes[str]:
         column = self._columns[key].get()
-        return Codes(column.codes[: self._length], column.values)
+        return column if len(column.codes) == self._length else Codes(column.codes[: self._length], column.values)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._columns)

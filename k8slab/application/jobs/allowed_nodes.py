@@ -34,8 +34,8 @@ class AllowedNodes:
         """Record that nodes were added, updated or removed."""
         self._changed_nodes.update(rows.tolist())
 
-    def pods_changed(self) -> None:
-        """Record that the classes or their samples may have changed."""
+    def classes_added(self) -> None:
+        """Record that there are new classes."""
         self._by_key.clear()
 
     def table(self, nodes: NodeColumns, samples: Sequence[int]) -> Mask:
@@ -52,7 +52,11 @@ class AllowedNodes:
         rows = self._changed_nodes.union(range(known, len(nodes)))
         if len(rows) > _MAX_KEYS:
             return self._evaluate(nodes, samples)
-        keys = {row: node_key(nodes, row, ignore_labels=False, ignore_hostname=True) for row in rows}
+        # No class may use a removed node, so all of these share one key.
+        keys = {
+            row: node_key(nodes, row, ignore_labels=False, ignore_hostname=True) if nodes.alive[row] else None
+            for row in rows
+        }
         if not all(key in self._by_key for key in keys.values()):
             table = self._evaluate(nodes, samples)
             specs = self._state.pod_columns(np.array(samples, dtype=np.int64)).specs

@@ -41,6 +41,14 @@ class _Shape(NamedTuple):
     topology: int
 
 
+class _NodeDevices(NamedTuple):
+    """The units of each tracked GPU, int64[N, D], and `PodNeeds.gpu_size`, given these allocatable amounts."""
+
+    capacity: Ints
+    size: Ints
+    allocatable: bytes
+
+
 class CapacityModel:
     """Prepares the inputs of `kernels.jobs.capacity` from the state.
 
@@ -72,7 +80,7 @@ class CapacityModel:
         self._largest_job = 1
         self._needs: PodNeeds | None = None
         self._domains: dict[int, tuple[Domains, Ints]] = {}
-        self._device_capacity = np.zeros((0, 0), dtype=np.int64)
+        self._devices = self._read_devices()
         self._drained: FreeCapacity | None = None
         self._fits_drained: dict[int, bool] = {}
         self._shapes: dict[_Shape, int] = {}
@@ -102,7 +110,8 @@ class CapacityModel:
         classes = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
         self._node_class[rows] = np.array(classes)[inverse]
         self._replace_changed_samples(earlier_classes)
-        self._static.pods_changed()
+        if len(self._samples) > known:
+            self._static.classes_added()
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
         if self._needs is not None and len(self._samples) == known and self._largest_job == len(self._needs.trial_node):
@@ -137,6 +146,8 @@ class CapacityModel:
         """Discard everything that depends on the attributes of these nodes."""
         self._needs = None
         self._static.nodes_changed(rows)
+        if self._devices.allocatable != self._state.allocatable.tobytes():
+            self._devices = self._read_devices()
         # The domain of all nodes depends only on their number.
         whole = self._domains.get(-1)
         self._domains = {-1: whole} if whole and len(whole[1]) == self._state.node_count else {}
@@ -178,30 +189,34 @@ class CapacityModel:
         if self.passing_taint:
             kept = [tuple(taint for taint in own if taint.key != self.passing_taint) for own in nodes.taints.values]
             nodes = replace(nodes, taints=Codes(nodes.taints.codes, tuple(kept)))
-        self._device_capacity = np.zeros((len(nodes), 0), dtype=np.int64)
-        gpu_size = np.full(len(nodes), -1)
-        if self._has_devices and nodes.devices is not None and nodes.devices.used.shape[1]:
-            free, gpu_size = free_devices(nodes)
-            self._device_capacity = free + nodes.devices.used
         return kernels.capacity.PodNeeds(
             request=state.pod_request,
             gpu_request=self._gpu_request,
             node_class=self._node_class,
             allowed=self._static.table(nodes, self._samples),
-            gpu_size=gpu_size,
+            gpu_size=self._devices.size,
             trial_node=np.zeros(self._largest_job, dtype=np.int64),
-            trial_units=np.zeros((self._largest_job, self._device_capacity.shape[1]), dtype=np.int64),
+            trial_units=np.zeros((self._largest_job, self.device_count), dtype=np.int64),
         )
+
+    def _read_devices(self) -> _NodeDevices:
+        state = self._state
+        allocatable = state.allocatable.tobytes()
+        if self._has_devices and (nodes := state.node_columns()).devices is not None and nodes.devices.used.shape[1]:
+            free, size = free_devices(nodes)
+            return _NodeDevices(free + nodes.devices.used, size, allocatable)
+        return _NodeDevices(np.zeros((state.node_count, 0), dtype=np.int64), np.full(state.node_count, -1), allocatable)
 
     @property
     def device_count(self) -> int:
         """The number of tracked GPU devices per node."""
-        return int(self.needs.trial_units.shape[1])
+        return int(self._devices.capacity.shape[1])
 
     def free(self) -> FreeCapacity:
         """Return a copy of the current free capacity."""
         state: Any = self._state  # the released port has no devices
-        gpus = self._device_capacity - state.node_devices.used if self.device_count else self._device_capacity
+        capacity = self._devices.capacity
+        gpus = capacity - state.node_devices.used if capacity.shape[1] else capacity
         by_resource = state.allocatable - state.requested
         by_resource *= state.node_alive
         total = np.add.reduce(np.maximum(by_resource, 0), axis=1)

@@ -109,6 +109,10 @@ class SpeedPort(Protocol):
 
     timed: set[int]
 
+    @property
+    def reads_neighbors(self) -> bool:
+        """Whether `affected` can return any job."""
+
     def speed(self, job: int, now_ns: int) -> float:
         """Return the seconds of work that a job does per second."""
 
@@ -295,12 +299,15 @@ class JobProgress:
     def sync(self, now_ns: int) -> None:
         """Apply the changes since the last call, all of which happened at this time."""
         changes = self._state.changes(self._seen)
-        self._seen = self._state.version
         self.grow()
+        if not changes and not self._changed:
+            return
+        self._seen = self._state.version
         nodes: set[int] = set()
         for change in changes:
             if change.event_type in _POD_EVENTS:
-                nodes.update(change.node_rows.tolist(), self._state.pod_node[change.pod_rows].tolist())
+                if self.speeds is not None and self.speeds.reads_neighbors:
+                    nodes.update(change.node_rows.tolist(), self._state.pod_node[change.pod_rows].tolist())
                 self._apply(change, now_ns)
         changed = self._changed
         self._changed = {}
@@ -332,7 +339,7 @@ class JobProgress:
         """Evaluate the speeds again that depended on the time or on progress."""
         if self.speeds is not None:
             self.sync(now_ns)
-            self.speeds.timed.intersection_update(self.running)
+            self.speeds.timed = {job for job in self.speeds.timed if job in self.running}
             for job in sorted(self.speeds.timed):
                 self.update_speed(job, now_ns)
 

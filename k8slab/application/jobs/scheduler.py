@@ -232,8 +232,10 @@ class JobScheduler(SchedulingController):
     def next_ns(self, now_ns: int) -> int | None:
         if self._needs_pass or self._read_version != self._state.version:
             return now_ns
-        times = (super().next_ns(now_ns), self._retry_ns)
-        return min((at_ns for at_ns in times if at_ns is not None), default=None)
+        others_ns = super().next_ns(now_ns)
+        if others_ns is None or self._retry_ns is None:
+            return self._retry_ns if others_ns is None else others_ns
+        return min(others_ns, self._retry_ns)
 
     def run_once(self, now_ns: int) -> None:
         self._now_ns = now_ns

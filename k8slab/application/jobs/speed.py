@@ -160,6 +160,10 @@ class JobSpeeds:
             return 0.0
         return math.prod(speeds) * (job.scale if self._scales else 1.0)
 
+    @property
+    def reads_neighbors(self) -> bool:
+        return bool(self._watched)
+
     def affected(self, node_rows: set[int]) -> list[int]:
         return [job for node in node_rows for job in self._watched.pop(node, ())]
 

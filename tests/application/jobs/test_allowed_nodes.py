@@ -32,7 +32,7 @@ def test_table_follows_added_updated_and_removed_nodes(selector):
         for change in state.changes(version):
             allowed.nodes_changed(change.node_rows)
         if step == 20:
-            allowed.pods_changed()
+            allowed.classes_added()
         known = samples[: 1 if step < 20 and selector[0] == "pool" else 2]
         nodes = state.node_columns()
         assert allowed.table(nodes, known).tolist() == AllowedNodes(state, policy).table(nodes, known).tolist()
