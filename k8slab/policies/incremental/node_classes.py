@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 import numpy as np
+import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
@@ -75,7 +76,7 @@ def attributes_except_taints(nodes: NodeColumns) -> list[object]:
 
 def lasting_attributes(nodes: NodeColumns) -> list[object]:
     """Return a copy of the static attributes that stay the same when nodes are tainted, cordoned or removed."""
-    arrays = [nodes.allocatable, nodes.images.codes, *nodes.arrays.values()]
+    arrays: list[npt.NDArray[Any]] = [nodes.allocatable, nodes.images.codes, *nodes.arrays.values()]
     labels = [(key, column.codes.tobytes()) for key, column in nodes.labels.items()]
     return [*(array.tobytes() for array in arrays), *nodes.arrays, *labels]
 
