@@ -71,11 +71,11 @@ class Case(NamedTuple):
 
 CASES: Final = {
     "drain": Case("drain one node, with remedies", drain, 0.7),
-    "apply": Case("apply one Deployment", apply, 1.2),
-    "lose-any": Case("lose any node", lose_any_node, 35),
+    "apply": Case("apply one Deployment", apply, 0.8),
+    "lose-any": Case("lose any node", lose_any_node, 25),
     "upgrade": Case("upgrade all nodes one by one, with remedies", upgrade, 21),
     "lose-zone": Case("lose a zone, with remedies", lose_zone, 13),
-    "consolidate": Case("consolidate, with the verification", consolidate, 45),
+    "consolidate": Case("consolidate, with the verification", consolidate, 30),
 }
 
 

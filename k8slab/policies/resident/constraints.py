@@ -51,7 +51,7 @@ class ClassConstraints:
         self._groups = groups
         self._number = number
         self._spec = groups.classes[number].spec
-        self._labels = groups.labels(number)
+        self._labels = groups.labels_of(number)
         self._objects = objects
         self._counter = counter
         self._layout = layout

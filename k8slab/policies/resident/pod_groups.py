@@ -91,7 +91,7 @@ class PodGroups:
     def carried(self) -> int:
         return len(self._carriers)
 
-    def labels(self, number: int) -> dict[str, str]:
+    def labels_of(self, number: int) -> dict[str, str]:
         """Return the labels of a class."""
         return dict(self.classes[number].labels)
 
@@ -121,7 +121,7 @@ class PodGroups:
 
     def terms_selecting(self, number: int) -> list[ListedTerm]:
         """Return the terms of all classes whose selector matches a class, whatever their namespaces are."""
-        return self._terms.matching(self.labels(number))
+        return self._terms.matching(self.labels_of(number))
 
     def members(self, group: PodGroup) -> Mapping[int, int]:
         """Return the classes of a group, with what one pod of each adds to its size."""
@@ -142,4 +142,4 @@ class PodGroups:
             candidates = [number for label in labels for number in self._by_label.get(label, ())]
         if not group.with_terminating:
             candidates = [number for number in candidates if not self.classes[number].is_terminating]
-        return [number for number in candidates if selects(group.selector, self.labels(number))]
+        return [number for number in candidates if selects(group.selector, self.labels_of(number))]
