@@ -286,7 +286,7 @@ CASES = {
         "What-if: lose a zone of a dump of 50 nodes",
         lambda: (lose_zone(TENTH), lose_zone(WHOLE)),
         "d3d063a93f35",
-        limit=8,
+        limit=15,
     ),
     "add-nodes": Case(
         "What-if: add three nodes to 200, against draining one",

@@ -126,7 +126,7 @@ class Trials:
             )
             # The remaining seeds cannot decide, because one infinite value would outweigh them all.
             infinite = np.isinf(self._raw_values(name)[:, seeds]).any(axis=1)
-            for position in np.flatnonzero(infinite[others] | infinite[baselines[others]]):
+            for position in np.flatnonzero(infinite[others] | infinite[baselines[others]]).tolist():
                 gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
             numbers += others.tolist()
             rows += [
