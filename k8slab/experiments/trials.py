@@ -125,7 +125,7 @@ class Trials:
                 values[others], values[baselines[others]], exact=exact, blocks=self.blocks
             )
             # The remaining seeds cannot decide, because one infinite value would outweigh them all.
-            infinite = np.isinf(self._raw_values(name)[:, seeds]).any(axis=1)
+            infinite = np.isinf(self._raw_values(name)[:, seeds]).sum(axis=1) > 0
             for position in np.flatnonzero(infinite[others] | infinite[baselines[others]]).tolist():
                 gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
             numbers += others.tolist()
