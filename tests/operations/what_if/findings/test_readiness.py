@@ -14,11 +14,16 @@ def replay(*events, end=100):
     rows = [(time, EVENT_TYPES.index(name), pod, value) for time, name, pod, value in events]
     journal = dict(zip(("time_ns", "verb", "pod_row", "value"), np.array(rows).T, strict=True))
     state = SimpleNamespace(
-        journal=SimpleNamespace(columns=lambda: journal),
+        journal=SimpleNamespace(columns=lambda copy: journal),
+        pod_count=4,
         pod_owner=np.array([0, 0, 0, 1]),
         pod_startup_ns=np.full(4, 10),
     )
-    workloads = SimpleNamespace(names=["web", "other"])
+    names = ["web", "other"]
+    workloads = SimpleNamespace(
+        find_all=lambda wanted: [names.index(name) for name in wanted],
+        spec=lambda owner: SimpleNamespace(name=names[owner]),
+    )
     world = SimpleNamespace(state=state, workloads=workloads, clock=SimpleNamespace(now=lambda: end))
     found = Readiness(SimpleNamespace(world=world), [], ["web"])
     assert "other" not in found.final
