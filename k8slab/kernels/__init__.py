@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from k8slab.kernels.jobs import reservations as reservations
     from k8slab.kernels.jobs import victims as victims
     from k8slab.kernels.node_autoscaling import cluster_snapshot as cluster_snapshot
+    from k8slab.kernels.node_autoscaling import disruption as disruption
     from k8slab.kernels.node_autoscaling import node_claims as node_claims
+    from k8slab.kernels.node_autoscaling import node_claims_inputs as node_claims_inputs
     from k8slab.kernels.node_autoscaling import repacking as repacking
     from k8slab.kernels.node_autoscaling import scale_down as scale_down
     from k8slab.kernels.runtime import fast_forward as fast_forward
@@ -27,7 +29,14 @@ if TYPE_CHECKING:
 
 _EXPORTS = {
     "k8slab.kernels.jobs": ["capacity", "reservations", "victims"],
-    "k8slab.kernels.node_autoscaling": ["cluster_snapshot", "node_claims", "repacking", "scale_down"],
+    "k8slab.kernels.node_autoscaling": [
+        "cluster_snapshot",
+        "disruption",
+        "node_claims",
+        "node_claims_inputs",
+        "repacking",
+        "scale_down",
+    ],
     "k8slab.kernels.runtime": ["fast_forward", "keyed_random", "pod_events", "preemptors", "timers"],
     "k8slab.kernels.scheduling": ["preemption", "score_index"],
 }

@@ -93,6 +93,11 @@ class NodeMutations(StateQueries):
                 self._log("NODE_ADDED", node_rows=rows.copy())
             return rows
 
+    def _check_node_alive(self, node_row: int) -> None:
+        """Raise StateConflict unless the node exists. A valid integer needs no array operation."""
+        if not (type(node_row) is int and 0 <= node_row < self.node_count and self.node_alive[node_row]):
+            self._alive_nodes(node_row)
+
     def remove_node(self, node_row: int) -> None:
         """Remove a node.
 
@@ -107,7 +112,7 @@ class NodeMutations(StateQueries):
             If the node does not exist, or pods are bound to it.
         """
         with self.lock:
-            self._alive_nodes(node_row)
+            self._check_node_alive(node_row)
             bound_count = len(self.pods_on(node_row))
             if bound_count:
                 raise StateConflict(
@@ -132,7 +137,7 @@ class NodeMutations(StateQueries):
             If the node does not exist.
         """
         with self.lock:
-            self._alive_nodes(node_row)
+            self._check_node_alive(node_row)
             assert 0 <= code < len(NODE_STATES), f"node state {code} is not one of 0..{len(NODE_STATES) - 1}"
             if self.node_state[node_row] != code:
                 self.node_state[node_row] = code
@@ -172,7 +177,7 @@ class NodeMutations(StateQueries):
             If the node does not exist.
         """
         with self.lock:
-            self._alive_nodes(node_row)
+            self._check_node_alive(node_row)
             if allocatable is not None:
                 amounts = as_amounts(allocatable, (len(self.schema),), "allocatable")
                 self.allocatable[:, node_row] = amounts
@@ -204,7 +209,7 @@ class NodeMutations(StateQueries):
             If the node does not exist.
         """
         with self.lock:
-            self._alive_nodes(node_row)
+            self._check_node_alive(node_row)
             amounts = as_amounts(foreign, (len(self.schema),), "unattributed usage")
             self.requested[:, node_row] += amounts - self.foreign[:, node_row]
             self.foreign[:, node_row] = amounts

@@ -50,6 +50,14 @@ class PodsByNode:
             kernels.cluster_snapshot.apply_pod_events(*events, _BOUND, _FREES, request, self.lists, free)
         self._initial_events.clear()
 
+    def pods_of(self, node: int) -> list[int]:
+        """Return the pods on one node."""
+        rows, pod = [], self.lists.first.item(node)
+        while pod >= 0:
+            rows.append(pod)
+            pod = self.lists.after.item(pod)
+        return rows
+
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the pods on these nodes, grouped by node, and each pod's index into `nodes`. Both are int64[n]."""
         offsets = np.empty(len(nodes) + 1, dtype=np.int64)

@@ -27,6 +27,7 @@ from k8slab.kernels.node_autoscaling.node_claims_columns import (
     UNSCHEDULABLE,
     UNTRIED,
     UPCOMING,
+    ClaimNodes,
     ClaimPods,
     LaunchOptions,
 )
@@ -297,6 +298,24 @@ def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_opti
     )
     _release(queue, queue.shape[0], pods, nodes, target)
     return claims
+
+
+@kernel
+def schedule_without(
+    closed: Ints, queue: Ints, strict: bool, pods: ClaimPods, nodes: ClaimNodes, options: LaunchOptions, max_claims: int
+) -> tuple[int, Ints, Mask]:
+    """Call `schedule` without the nodes at the positions `closed`. Return its result, targets and options."""
+    was_open = nodes.is_open.copy()
+    for node in closed:
+        nodes.is_open[node] = False
+    target = np.full(pods.role.shape[0], -1)
+    claim_options = np.zeros((max_claims + 1, options.pool.shape[0]), dtype=np.bool_)
+    used = np.zeros((max_claims + 1, pods.request.shape[1]), dtype=np.int64)
+    count = np.zeros(max_claims + 1, dtype=np.int64)
+    claims = schedule(queue, strict, pods, nodes, options, max_claims, target, claim_options, used, count)
+    for node in closed:
+        nodes.is_open[node] = was_open[node]
+    return claims, target, claim_options
 
 
 # -- single-node consolidation -------------------------------------------------------------

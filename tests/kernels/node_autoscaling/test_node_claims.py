@@ -207,6 +207,26 @@ def test_reference_narrows_claim_options_as_pods_are_added():
     assert simulate_scheduling(problem, range(3), max_claims=5)[1][0].options == [0]
 
 
+@settings(max_examples=examples(40), deadline=None)
+@given(problems(), st.booleans(), st.randoms(use_true_random=False))
+def test_schedule_without_nodes_matches_reference_and_opens_them_again(problem, strict, random):
+    closed = random.sample(range(problem.ready), random.randint(0, problem.ready))
+    pods, nodes, options = arrays(problem)
+    queue = np.arange(len(problem.pod_class))
+    found, target, left = node_claims.schedule_without(
+        np.array(closed, dtype=np.int64), queue, strict, pods, nodes, options, 2
+    )
+    assert nodes.is_open.tolist() == list(problem.is_open)
+    without = replace(problem, is_open=[is_open and node not in closed for node, is_open in enumerate(problem.is_open)])
+    expected = simulate_scheduling(without, queue.tolist(), strict=strict, max_claims=2)
+    if isinstance(expected, str):
+        assert found == FAILED[expected]
+        return
+    where, opened = expected
+    assert [np.flatnonzero(kept).tolist() for kept in left[:found]] == [claim.options for claim in opened]
+    assert {pod: int(node) for pod, node in enumerate(target) if 0 <= node < len(problem.free)} == where
+
+
 @given(refit_cases(), st.randoms(use_true_random=False))
 def test_lower_starts_moves_to_first_node_with_free_capacity(case, random):
     request, free, *_ = case

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
-from functools import partial
 from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
 
+from k8slab import kernels
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.application.node_autoscaling.karpenter.pods import BLOCKED_BY, DisruptionClassifier
 from k8slab.application.node_autoscaling.karpenter.pools import WHEN_EMPTY, Offerings, PoolConfig
@@ -25,7 +25,8 @@ from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 # Pod events that restart a node's consolidate_after timer.
 _POD_EVENTS = np.isin(EVENT_TYPES, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
 _NODE_ADDED = EVENT_TYPES.index("NODE_ADDED")
-_NOT_READY, _UNKNOWN = map(NODE_STATES.index, (NodeState.NOT_READY, NodeState.UNKNOWN))
+# A cordoned node is neither being disrupted nor NotReady, so it does not use a budget.
+_IS_UNREADY = np.array([state in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])
 
 
 class Candidates(NamedTuple):
@@ -53,6 +54,11 @@ class Candidates(NamedTuple):
         """Return the candidates at these indices, in that order."""
         rows, pool, price, cost, pod_counts = self
         return Candidates(rows[indices], pool[indices], price[indices], cost[indices], pod_counts[indices])
+
+    def where(self, mask: Mask) -> Candidates:
+        """Return the candidates that are set in `mask`, bool[N]."""
+        (indices,) = mask.nonzero()
+        return self if len(indices) == len(mask) else self.take(indices)
 
 
 class CandidateFinder:
@@ -86,6 +92,7 @@ class CandidateFinder:
         self._joined_ns: Ints = self._last_event_ns.copy()
         # Each node's pool, or -1 for an unmanaged node.
         self._pool: Ints = np.zeros(0, dtype=np.int64)
+        self._pool_of_group = np.append(offerings.pool, -1)
         self._activity: dict[NodeBudget, tuple[bool, int]] = {}
         self._consolidate_after_ns = np.array([pool.consolidate_after_ns for pool in pools], dtype=np.int64)
         self._has_delays = bool(self._consolidate_after_ns.any())
@@ -111,10 +118,9 @@ class CandidateFinder:
         if _NODE_ADDED in record.event_type.tobytes():
             joined = record.event_type == _NODE_ADDED
             self._last_event_ns[record.node[joined]] = self._joined_ns[record.node[joined]] = record.at_ns[joined]
-        nodes = record.places(self._state.pod_node)
-        (relevant,) = (_POD_EVENTS.take(record.event_type) & (nodes >= 0)).nonzero()
-        relevant = relevant[self._pods.base_statuses(record.pod[relevant]) != STAYS]
-        np.maximum.at(self._last_event_ns, nodes[relevant], record.at_ns[relevant])
+        kernels.disruption.record_pod_events(
+            *record, _POD_EVENTS, self._state.pod_node, self._pods.all_statuses(), self._last_event_ns
+        )
 
     def nominate(self, node_rows: Ints, until_ns: int) -> None:
         """Protect nodes from disruption until `until_ns`, because pending pods are planned for them."""
@@ -125,7 +131,7 @@ class CandidateFinder:
         count = self._state.node_count
         if count > len(self._pool):
             groups = self._provider.group_of()[len(self._pool) :]
-            self._pool = np.concatenate([self._pool, np.where(groups >= 0, self._offerings.pool[groups], -1)])
+            self._pool = np.concatenate([self._pool, self._pool_of_group[groups]])
             self._last_event_ns, self._nominated_until_ns, self._joined_ns = (
                 with_room(column, count) for column in (self._last_event_ns, self._nominated_until_ns, self._joined_ns)
             )
@@ -149,10 +155,10 @@ class CandidateFinder:
         eligible = self._managed() & ~self._marked()
         self._block_by_label(eligible)
         nodes = eligible.nonzero()[0] if among is None else among[eligible[among]]
-        not_before_ns = self._not_before_ns(nodes)
-        self.next_change_ns = int(not_before_ns.compress(not_before_ns > now_ns).min(initial=NEVER))
-        self.next_change_ns = min(self.next_change_ns, self._pods.next_protection_end_ns)
-        nodes = nodes.compress(not_before_ns <= now_ns)
+        nodes, next_ns = kernels.disruption.split_by_time(
+            nodes, self._settled_ns(nodes), self._nominated_until_ns, now_ns
+        )
+        self.next_change_ns = min(next_ns, self._pods.next_protection_end_ns)
         self._block_by_evictions(eligible, nodes, now_ns)
         return self._as_candidates(nodes[eligible[nodes]] if self.blocked else nodes)
 
@@ -190,10 +196,6 @@ class CandidateFinder:
             return last_event_ns
         delay_ns = self._consolidate_after_ns[self._pool[nodes]]
         return np.where(delay_ns < NEVER - np.maximum(last_event_ns, 0), last_event_ns + delay_ns, NEVER)
-
-    def _not_before_ns(self, nodes: Ints) -> Ints:
-        """Return the earliest time at which each of these nodes may be consolidated."""
-        return np.asarray(np.maximum(self._settled_ns(nodes), self._nominated_until_ns[nodes]))
 
     def _block_by_label(self, eligible: Mask) -> None:
         do_not_disrupt = self._state.node_label(DO_NOT_DISRUPT)
@@ -265,9 +267,9 @@ class CandidateFinder:
         is_blocked = self._pods.node_costs().is_blocked[nodes.rows]
         return nodes.take(np.lexsort((nodes.cost, ~nodes.empty, is_blocked))[:count])
 
-    def consolidatable(self, candidates: Candidates) -> Ints:
-        """Return the indices of non-empty candidates whose pool allows consolidating them."""
-        return np.logical_and(candidates.pod_counts, self._consolidates[candidates.pool]).nonzero()[0]
+    def consolidatable(self, candidates: Candidates) -> Candidates:
+        """Return the non-empty candidates whose pool allows consolidating them."""
+        return candidates.where(np.logical_and(candidates.pod_counts, self._consolidates[candidates.pool]))
 
     def pool_totals(self, number: int) -> tuple[float, float]:
         """Return the total hourly price and the total disruption cost of a pool's nodes."""
@@ -291,11 +293,12 @@ class CandidateFinder:
         return self._allowed[reason]
 
     def _count(self) -> tuple[list[int], list[int]]:
-        managed, state = self._managed(), self._state.node_state
-        # A cordoned node is neither being disrupted nor NotReady, so it does not use the budget.
-        disrupted = managed & (self._marked() | (state == _NOT_READY) | (state == _UNKNOWN))
-        by_pool = partial(np.bincount, minlength=len(self._pools))
-        return by_pool(self._pool[managed]).tolist(), by_pool(self._pool[disrupted]).tolist()
+        self._grow()
+        state = self._state
+        nodes, disrupted = kernels.disruption.count_by_pool(
+            self._pool, state.node_alive, self._marked(), state.node_state, _IS_UNREADY, len(self._pools)
+        ).tolist()
+        return nodes, disrupted
 
     def _active(self, pool: PoolConfig, now_ns: int) -> list[ActiveBudget]:
         budgets = []

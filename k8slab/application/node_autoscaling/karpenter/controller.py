@@ -323,7 +323,9 @@ class Karpenter:
         if not len(marked):
             return self._unschedulable(), marked
         rows, _ = self._pods.reschedulable_pods(marked)
-        return self._unschedulable(), rows[~self._budgets.never_evictable(rows, now_ns)]
+        if self._budgets.budgets:
+            rows = rows[~self._budgets.never_evictable(rows, now_ns)]
+        return self._unschedulable(), rows
 
     # -- node replacement and termination ------------------------------------------------------
 

@@ -5,6 +5,7 @@ The methods are tried in this order, and produce one command at a time.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -129,6 +130,7 @@ class DisruptionPlanner:
         self._provider = provider
         self._pools = pools
         self._offerings = offerings
+        self._has_drift = bool(offerings.drifted.any())
         self._unplaced = unplaced
         self._spot_to_spot = spot_to_spot
         self._reasons = reasons
@@ -163,46 +165,48 @@ class DisruptionPlanner:
         if method == Method.DRIFT:
             return self._drift(usable, now_ns)
         if method == Method.EMPTINESS:
-            (indices,) = candidates.empty.nonzero()
-        else:
-            indices = self._finder.consolidatable(candidates)
-        if not len(indices):
+            return self._emptiness(candidates, now_ns)
+        nodes = self._finder.consolidatable(candidates)
+        if not len(nodes.rows):
             return None
         allowed = self._finder.allowed(METHOD_REASONS[method], now_ns)
-        if method == Method.EMPTINESS:
-            return self._emptiness(candidates, allowed)
-        in_turn = indices[interleave_pools(candidates.pool[indices])]
-        open_pools = np.array([allowed[number] > 0 for number in range(len(self._pools))], dtype=np.bool_)
-        is_open = open_pools[candidates.pool[in_turn]]
+        in_turn = nodes.take(interleave_pools(nodes.pool)) if len(self._pools) > 1 else nodes
+        is_open = np.array([allowed[number] > 0 for number in range(len(self._pools))])[in_turn.pool]
         if method == Method.SINGLE_NODE:
-            indices, within_budget = in_turn, is_open
+            chosen = self._within_budget(in_turn, is_open)
         else:
-            within_budget = within_budgets(candidates.pool[indices], allowed)
-        self._reasons.record(candidates.rows[indices[~within_budget]], _BUDGET_EXHAUSTED)
-        if not within_budget.any():
+            chosen = self._within_budget(nodes, within_budgets(nodes.pool, allowed))
+        if not len(chosen.rows):
             return None
-        singles = candidates.take(in_turn[is_open])
         if method == Method.MULTI_NODE:
-            command = self._multi_node(candidates.take(indices[within_budget]), singles, usable)
+            command = self._multi_node(chosen, in_turn.where(is_open), usable)
         else:
-            command = self._single_node(singles, usable)
+            command = self._single_node(chosen, usable)
         if command is not None and method in self.fruitless.methods:
             # Upstream skips this search. Here it runs, so that each node that is kept has a current reason.
             self._reasons.record(command.nodes.rows, _AWAITS_SEARCH)
             return None
-        if command is None and within_budget.all():
+        if command is None and len(chosen.rows) == len(nodes.rows):
             self.fruitless.methods.add(method)
         return command
+
+    def _within_budget(self, candidates: Candidates, is_allowed: Mask) -> Candidates:
+        """Return the candidates that the budgets allow, and record the reason for the others."""
+        chosen = candidates.where(is_allowed)
+        if len(chosen.rows) < len(candidates.rows):
+            self._reasons.record(candidates.rows[~is_allowed], _BUDGET_EXHAUSTED)
+        return chosen
 
     def validate(self, command: DisruptionCommand, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command if it is still valid, or None. An emptiness command may lose some nodes."""
         if command.method == Method.EMPTINESS:
             nodes = self._find(now_ns, np.sort(command.nodes.rows))
-            return self._emptiness(nodes, self._finder.allowed(command.reason, now_ns))
+            return self._emptiness(nodes, now_ns)
         nodes = self._find(now_ns, command.nodes.rows)
-        if len(nodes.rows) < len(command.nodes.rows) or nodes.empty.any():
+        if np.count_nonzero(nodes.pod_counts) < len(command.nodes.rows):  # A node is blocked or empty now.
             return None
-        if not within_budgets(nodes.pool, self._finder.allowed(command.reason, now_ns)).all():
+        allowed = self._finder.allowed(command.reason, now_ns)
+        if any(count > allowed[pool] for pool, count in Counter(nodes.pool.tolist()).items()):
             return None
         inputs, node_index = self._consolidation_input(nodes, usable)
         result = self._simulator.simulate_removal(inputs, nodes.rows, np.arange(len(node_index)))
@@ -216,13 +220,12 @@ class DisruptionPlanner:
 
     # -- emptiness --------------------------------------------------------------------------------
 
-    def _emptiness(self, candidates: Candidates, allowed: dict[int, int]) -> DisruptionCommand | None:
-        (indices,) = candidates.empty.nonzero()
-        if not len(indices):
+    def _emptiness(self, candidates: Candidates, now_ns: int) -> DisruptionCommand | None:
+        if np.count_nonzero(candidates.pod_counts) == len(candidates.rows):
             return None
-        within_budget = within_budgets(candidates.pool[indices], allowed)
-        self._reasons.record(candidates.rows[indices[~within_budget]], _BUDGET_EXHAUSTED)
-        nodes = candidates.take(indices[within_budget])
+        empty = candidates.where(candidates.empty)
+        allowed = self._finder.allowed(METHOD_REASONS[Method.EMPTINESS], now_ns)
+        nodes = self._within_budget(empty, within_budgets(empty.pool, allowed))
         if not len(nodes.rows):
             return None
         return DisruptionCommand(Method.EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
@@ -231,7 +234,7 @@ class DisruptionPlanner:
 
     def _drift(self, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command that replaces the first drifted node whose pods fit elsewhere, whatever the price."""
-        if not self._offerings.drifted.any():
+        if not self._has_drift:
             return None
         candidates = self._finder.find_drifted(now_ns)
         self._record_blocked()
@@ -310,6 +313,8 @@ class DisruptionPlanner:
             return None
         if len(singles.rows) > _MAX_SHARED_CANDIDATES:
             inputs, position = self._consolidation_input(candidates, usable)
+        elif len(self._pools) == 1:  # The candidates are the first of `singles`.
+            inputs, position = self._scan_input(singles, usable)
         else:
             inputs, node_index = self._scan_input(singles, usable)
             of_node = np.full(singles.rows.max() + 1, count)
@@ -339,17 +344,16 @@ class DisruptionPlanner:
             if begin < count:
                 command = self._try_candidate(candidates, inputs, node_index, begin)
                 begin += 1
-        kept = search.outcome >= min(_KEEP_REASONS)
-        self._reasons.record(candidates.rows[kept], self._reason_ids[search.outcome[kept]])
+        (kept,) = (search.outcome >= min(_KEEP_REASONS)).nonzero()
+        self._reasons.record(candidates.rows[kept], self._reason_ids.take(search.outcome[kept]))
         return command
 
     def _try_candidate(
         self, candidates: Candidates, inputs: SimulationInput, node_index: Ints, index: int
     ) -> DisruptionCommand | None:
-        nodes = candidates.take(np.array([index]))
-        result = self._simulator.simulate_removal(
-            inputs, nodes.rows, np.flatnonzero((node_index == index) | (node_index < 0))
-        )
+        nodes = candidates.take(slice(index, index + 1))
+        (pods,) = ((node_index == index) | (node_index < 0)).nonzero()
+        result = self._simulator.simulate_removal(inputs, nodes.rows, pods)
         return None if result is None else self._command(Method.SINGLE_NODE, nodes, result)
 
     def _command(self, method: Method, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:

@@ -82,7 +82,7 @@ class Launcher:
 
     def _launch_order(self, options: Mask) -> Ints:
         """Return these options by price, then by type, and then with the zones in a random order."""
-        rows = np.flatnonzero(options)
+        (rows,) = options.nonzero()
         zone_rank = self._random.permutation(len(self._zones.values))[self._zones.codes[rows]]
         return rows[np.lexsort((zone_rank, self._offerings.kind[rows], self._offerings.price[rows]))]
 

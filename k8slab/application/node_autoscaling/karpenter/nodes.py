@@ -74,22 +74,29 @@ class SortedNodeIndex:
         self._sync_key = key
         if len(request) > len(self.start):
             self.start = np.pad(self.start, (0, len(request) - len(self.start)))
-        nodes = state.record(self._version).places(state.pod_node)
+        record = state.record(self._version)
         # Events that the feasibility cache has not applied yet are read again after it has.
         self._version = self.feasibility_version
         if state.node_count + spare > len(self.free):
             self.free = np.zeros((2 * (state.node_count + spare), len(state.schema)), dtype=np.int64)
-            self._read_free(self.rows())
+            live = self.rows()
+            self.free[live] = (state.allocatable[:, live] - state.requested[:, live]).T
         if not self._names or 1.2 * np.count_nonzero(state.node_alive) < len(self._names):
             self._sort_all(self.rows())
         if self._sorted_count < state.node_count:
             self._insert_nodes(np.arange(self._sorted_count, state.node_count))
-        nodes = nodes[nodes >= 0]
-        self._read_free(nodes)
-        kernels.node_claims.lower_starts(nodes[state.node_alive[nodes]], self.position, request, self.free, self.start)
-
-    def _read_free(self, nodes: Ints) -> None:
-        self.free[nodes] = (self._state.allocatable.take(nodes, axis=1) - self._state.requested.take(nodes, axis=1)).T
+        kernels.node_claims_inputs.read_changed_nodes(
+            record.pod,
+            record.node,
+            state.pod_node,
+            state.node_alive,
+            state.allocatable,
+            state.requested,
+            self.position,
+            request,
+            self.free,
+            self.start,
+        )
 
     def _sort_all(self, live: Ints) -> None:
         names = [self._state.node_name(row) for row in live.tolist()]

@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from k8slab import kernels
 from k8slab.application.node_autoscaling.pods_by_node import PodsByNode
 from k8slab.application.node_autoscaling.running_pods import (
     BARE,
-    MOVES,
     STAYS,
     UNSAFE,
     DrainClassifier,
@@ -93,45 +93,58 @@ class DisruptionClassifier(DrainClassifier):
             self._node_bound_blockers[rows] = is_protected & stays
             self._costs_version = None
 
-    def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """Apply new journal events, and return the result of `PodsByNode.pods_on`."""
+    def _follow_journal(self) -> None:
         if self._index_version != self._state.version or self._costs_version is None:
             self._by_node.apply_events(self._state.record(self._index_version))
             self._index_version = self._state.version
+
+    def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
+        """Apply new journal events, and return the result of `PodsByNode.pods_on`."""
+        self._follow_journal()
         return self._by_node.pods_on(nodes)
+
+    def pods_of(self, node: int) -> list[int]:
+        """Apply new journal events, and return the pods on one node."""
+        self._follow_journal()
+        return self._by_node.pods_of(node)
 
     def reschedulable_pods(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the result of `pods_on` for only the pods that need another node if theirs is removed."""
-        rows, node_index = self.pods_on(nodes)
-        reschedulable = self._is_reschedulable(rows)
-        return rows[reschedulable], node_index[reschedulable]
-
-    def _is_reschedulable(self, rows: Ints) -> npt.NDArray[np.bool_]:
-        # Most terminating pods already have a pending or running replacement.
-        statuses = self.base_statuses(rows)
-        return np.asarray((statuses == MOVES) & (~is_terminating(self._state, rows) | self._recreated_later[rows]))
+        self._follow_journal()
+        lists, statuses = self._by_node.lists, self.all_statuses()
+        result: tuple[Ints, Ints] = kernels.disruption.reschedulable_pods(
+            nodes, lists.first, lists.after, statuses, self._state.pod_leaving, self._recreated_later
+        )
+        return result
 
     def node_costs(self) -> NodeDisruptionCosts:
         """Return the current per-node totals. Only nodes with new events are recomputed."""
         state, count = self._state, self._state.node_count
         if self._costs_version == state.version:
             return self._node_costs
-        nodes = (
-            np.arange(count)
-            if self._costs_version is None
-            else state.record(self._costs_version).places(state.pod_node)
+        self._follow_journal()
+        if self._costs_version is None:
+            pods, nodes = np.full(count, -1), np.arange(count)
+        else:
+            _, pods, nodes, _ = state.record(self._costs_version)
+        if count > len(self._node_costs.cost):
+            self._node_costs = NodeDisruptionCosts._make(with_room(column, count) for column in self._node_costs)
+        lists, statuses = self._by_node.lists, self.all_statuses()
+        kernels.disruption.update_node_costs(
+            pods,
+            nodes,
+            state.pod_node,
+            lists.first,
+            lists.after,
+            statuses,
+            state.pod_leaving,
+            self._recreated_later,
+            self._node_bound_blockers,
+            self._cost,
+            *self._node_costs,
         )
-        nodes = np.array([*{*nodes.tolist()} - {-1}], dtype=np.int64)
-        rows, node_index = self.pods_on(nodes)
-        reschedulable, old = self._is_reschedulable(rows), self._node_costs
-        costs = NodeDisruptionCosts(
-            with_room(old.pod_counts, count), with_room(old.cost, count), with_room(old.is_blocked, count)
-        )
-        costs.pod_counts[nodes] = np.bincount(node_index[reschedulable], minlength=len(nodes))
-        costs.cost[nodes] = np.bincount(node_index[reschedulable], self._cost[rows[reschedulable]], len(nodes))
-        costs.is_blocked[nodes] = np.bincount(node_index[self.blocking_statuses(rows) > STAYS], minlength=len(nodes))
-        self._node_costs, self._costs_version = costs, state.version
-        return costs
+        self._costs_version = state.version
+        return self._node_costs
 
     def blocking_statuses(self, rows: Ints) -> DrainStatuses:
         """Return `statuses`, but with UNSAFE for node-bound pods that have do-not-disrupt."""

@@ -126,5 +126,5 @@ class Offerings:
 
     def ranked(self, options: npt.NDArray[np.bool_]) -> Ints:
         """Return the indices of these options, cheapest first."""
-        rows = np.flatnonzero(options)
-        return rows[np.argsort(self.price[rows], kind="stable")]
+        (rows,) = options.nonzero()
+        return rows[self.price[rows].argsort(kind="stable")]

@@ -95,11 +95,11 @@ class Provisioner:
                 reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
                 self._recorder.launched(option, len(claim.pods), reason, now_ns)
                 self._recorder.check_for_loop(option, claim.pods, now_ns)
-        self._report_unschedulable(result.pods[(result.node == UNPLACED) & (result.role == PENDING)], usable, now_ns)
+        (unplaced,) = (result.node == UNPLACED).nonzero()
+        if len(unplaced):
+            self._report_unschedulable(result.pods[unplaced[result.role[unplaced] == PENDING]], usable, now_ns)
 
     def _report_unschedulable(self, pods: Ints, usable: Mask, now_ns: int) -> None:
-        if not len(pods):
-            return
         classes = self._simulator.class_of(pods)
         for pod_class in np.unique(classes).tolist():
             self._recorder.unschedulable(pods[classes == pod_class], self._rejection_reason(pod_class, usable), now_ns)

@@ -179,8 +179,8 @@ class DecisionRecorder:
 
     def _workloads(self, pods: Ints) -> set[int]:
         """Return the owners of these pods. A pod without one is itself pending again, and gets a negative number."""
-        owners = self._state.pod_owner[pods]
-        return {*np.where(owners >= 0, owners, -1 - pods).tolist()}
+        owners = self._state.pod_owner[pods].tolist()
+        return {owner if owner >= 0 else -1 - pod for pod, owner in zip(pods.tolist(), owners, strict=True)}
 
     # -- pods ---------------------------------------------------------------------------------------
 

@@ -16,6 +16,7 @@ from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offer
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
@@ -33,6 +34,7 @@ Roles = npt.NDArray[np.int8]
 # Targets of a pod that is not placed on an existing node.
 UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
 _NO_NODES: Ints = np.zeros(0, dtype=np.int64)
+_READY = NODE_STATES.index(NodeState.READY)
 
 
 @dataclass(frozen=True, eq=False)
@@ -120,29 +122,15 @@ class SchedulingSimulator:
         self._feasibility = feasibility
         self._offerings = offerings
         self._groups = provider.groups
-        empty = np.zeros((0, 0), dtype=np.bool_)
-        self._options = LaunchOptions(
-            empty,
-            offerings.available,
-            offerings.capacity,
-            offerings.pool,
-            offerings.price,
-            np.zeros((0, 0), dtype=np.int64),
-            offerings.label,
-            offerings.min_values,
-        )
         self._marked = marked
         self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, LaunchOptions] | None = None
         self._last_run: tuple[ClaimPods, object, tuple[int, Ints, Mask]] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
-        # int64[G + 1, K * R]: what a node of each option takes of each finite limit. The last row is for other nodes.
-        taken = np.zeros((len(offerings.pool) + 1, *self._limits.shape), dtype=np.int64)
-        taken[np.arange(len(offerings.pool)), offerings.pool] = offerings.capacity
-        self._taken = (taken * (self._limits < UNLIMITED)).reshape(len(taken), -1)
+        # int64[G, R]: what a node of each option takes of its pool's finite limits.
+        self._taken = offerings.capacity * (self._limits < UNLIMITED)[offerings.pool]
         self._sort_resources = [state.schema.index(name) for name in (CPU, MEMORY)]
-        # The scheduling rank of each class: by CPU, then by memory, largest first.
-        self._class_rank: Ints = np.zeros(0, dtype=np.int64)
+        self._class_key: Ints = np.zeros(0, dtype=np.int64)
 
     @property
     def request(self) -> Ints:
@@ -176,7 +164,7 @@ class SchedulingSimulator:
         if self._cached_nodes is None or self._cached_nodes[0] != key:
             self._cached_nodes = key, *self._build_nodes(usable)
         _, nodes, options = self._cached_nodes
-        pod_arrays = ClaimPods(role, classes, feasibility.request, (self._class_ranks().take(classes) << 40) + pods)
+        pod_arrays = ClaimPods(role, classes, feasibility.request, self._class_keys().take(classes) + pods)
         relational = feasibility.any_relational(classes)
         kernels.node_claims.advance_starts(pod_arrays, nodes)
         return SimulationInput(pods, pod_arrays, nodes, node_index.position, options, relational)
@@ -189,13 +177,10 @@ class SchedulingSimulator:
             self._offerings.available[:] = [group.template.available for group in self._groups]
         upcoming = np.arange(len(self._groups)).repeat(self._provider.upcoming())
         node_index.sync(len(upcoming))
-        existing, last = node_index.by_name, state.node_count
-        rows = existing
-        is_open = (feasibility.is_open() & ~self._marked())[existing]
-        if len(upcoming):
-            node_index.free[last : last + len(upcoming)] = self._offerings.available.take(upcoming, axis=0)
-            rows = np.concatenate([existing, np.arange(last, last + len(upcoming))])
-            is_open = np.concatenate([is_open, [True] * len(upcoming)])
+        existing, available = node_index.by_name, self._offerings.available
+        rows, is_open = kernels.node_claims_inputs.list_nodes(
+            existing, state.node_alive, state.node_state, _READY, self._marked(), upcoming, available, node_index.free
+        )
         nodes = ClaimNodes(
             rows,
             len(existing),
@@ -206,23 +191,44 @@ class SchedulingSimulator:
             feasibility.on_template,
             node_index.start,
         )
-        return nodes, self._options._replace(on_option=feasibility.on_template & usable, remaining=self._remaining())
+        return nodes, self._launch_options(feasibility.on_template & usable, self._remaining())
 
-    def _class_ranks(self) -> Ints:
-        """Return each class's rank, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
+    def _launch_options(self, on_option: Mask, remaining: Ints) -> LaunchOptions:
+        offerings = self._offerings
+        return LaunchOptions(
+            on_option,
+            offerings.available,
+            offerings.capacity,
+            offerings.pool,
+            offerings.price,
+            remaining,
+            offerings.label,
+            offerings.min_values,
+        )
+
+    def _class_keys(self) -> Ints:
+        """Return each class's sort key, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
         request = self.request
-        if len(self._class_rank) < len(request):
+        if len(self._class_key) < len(request):
             _, rank = np.unique(-request[:, self._sort_resources], axis=0, return_inverse=True)
-            self._class_rank = rank.reshape(-1).astype(np.int64)
-        return self._class_rank
+            self._class_key = rank.reshape(-1).astype(np.int64) << 40
+        return self._class_key
 
     def _remaining(self) -> Ints:
         """Return the unused limits of each pool, int64[K, R]. Upcoming nodes count, and marked nodes do not."""
         if not self._is_limited:
             return self._limits
-        groups = self._provider.group_of()[self._state.node_alive & ~self._marked()]
-        sizes = np.bincount(groups + 1, minlength=len(self._taken))[1:] + self._provider.upcoming()
-        return np.asarray(self._limits - sizes.dot(self._taken[:-1]).reshape(self._limits.shape))
+        provider = self._provider
+        remaining: Ints = kernels.node_claims_inputs.remaining_limits(
+            self._limits,
+            provider.group_of(),
+            self._state.node_alive,
+            self._marked(),
+            provider.upcoming(),
+            self._offerings.pool,
+            self._taken,
+        )
+        return remaining
 
     def blocked_by_topology(self, pod_class: int) -> Mask:
         """Return the options, bool[G], from which only the inter-pod rules of an unplaced pod can have kept it."""
@@ -245,9 +251,10 @@ class SchedulingSimulator:
         options = inputs.options
         if not self._is_limited or not len(closed):
             return options
-        groups = self._provider.group_of().take(inputs.nodes.row.take(closed))
-        released = np.add.reduce(self._taken.take(groups, axis=0))
-        return options._replace(remaining=options.remaining + released.reshape(self._limits.shape))
+        remaining = kernels.node_claims_inputs.released_limits(
+            options.remaining, closed, inputs.nodes.row, self._provider.group_of(), options.pool, self._taken
+        )
+        return self._launch_options(options.on_option, remaining)
 
     # -- simulations ---------------------------------------------------------------------------
 
@@ -284,22 +291,8 @@ class SchedulingSimulator:
                 inputs, queue, closed, strict=strict, max_claims=max_claims
             )
             return None if claims < 0 else self._build_result(inputs, queue, target, claim_options)
-        is_open = inputs.nodes.is_open.copy()
-        is_open[closed] = False
-        target = np.full(len(inputs.rows), -1, dtype=np.int64)
-        claim_options = np.zeros((max_claims + 1, len(inputs.options.pool)), dtype=np.bool_)
-        used = np.zeros((max_claims + 1, self.request.shape[1]), dtype=np.int64)
-        claims = kernels.node_claims.schedule(
-            queue,
-            strict,
-            inputs.pods,
-            inputs.nodes._replace(is_open=is_open),
-            self._options_without(inputs, closed),
-            max_claims,
-            target,
-            claim_options,
-            used,
-            np.zeros(max_claims + 1, dtype=np.int64),
+        claims, target, claim_options = kernels.node_claims.schedule_without(
+            closed, queue, strict, inputs.pods, inputs.nodes, self._options_without(inputs, closed), max_claims
         )
         return None if claims < 0 else self._build_result(inputs, queue, target, claim_options[:claims])
 

@@ -14,7 +14,7 @@ import numpy.typing as npt
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.application.node_autoscaling.running_pods import STAYS
+from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
 from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
@@ -62,7 +62,7 @@ class NodeTerminator:
         """Return which nodes, bool[N], are being deleted or are waiting for their replacement."""
         missing = self._state.node_count - len(self._is_marked)
         if missing:
-            self._is_marked = np.append(self._is_marked, np.zeros(missing, dtype=np.bool_))
+            self._is_marked = np.concatenate([self._is_marked, np.zeros(missing, dtype=np.bool_)])
         return self._is_marked
 
     def mark(self, node: int) -> None:
@@ -130,11 +130,12 @@ class NodeTerminator:
         state = self._state
         if not state.node_alive[entry.node]:
             return True
-        rows = np.sort(self._pods.pods_on(np.array([entry.node]))[0])
-        statuses = self._pods.statuses(rows)
+        rows, statuses = sorted(self._pods.pods_of(entry.node)), self._pods.all_statuses()
+        terminating = {row for row in rows if is_terminating(state, row)}
+        to_evict = {statuses.item(row) for row in rows if row not in terminating} - {STAYS}
         # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
-        remaining = rows[(statuses != STAYS) | is_terminating(state, rows)]
-        entry.evicted_ns = min(entry.evicted_ns, now_ns) if (statuses == STAYS).all() else NEVER
+        remaining = np.array([row for row in rows if row in terminating or statuses.item(row) != STAYS], dtype=np.int64)
+        entry.evicted_ns = NEVER if to_evict else min(entry.evicted_ns, now_ns)
         overdue_ns = now_ns - entry.evicted_ns - STUCK_NS
         if not len(remaining) or (overdue_ns > 0 and overdue_ns > self._evictor.grace_periods_ns(remaining).max()):
             self._evictor.forget(entry.node)
@@ -142,7 +143,7 @@ class NodeTerminator:
             return True
         if now_ns >= entry.force_ns:
             self._evictor.delete(remaining, entry.reason, now_ns, grace_ns=0)
-        elif _CORDON_OWNER not in self._evictor.cordon_of(entry.node).draining and not (statuses > STAYS).any():
+        elif _CORDON_OWNER not in self._evictor.cordon_of(entry.node).draining and to_evict <= {MOVES}:
             # The drain starts only when no blocking pod remains, and again if an operator has uncordoned the node.
             self._evictor.drain(entry.node, entry.reason, now_ns, owner=_CORDON_OWNER)
         self._plan_next_poll(entry, now_ns)

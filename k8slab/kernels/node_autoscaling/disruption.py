@@ -1,0 +1,158 @@
+"""Karpenter's view of nodes that it may disrupt: their pods, their costs, their last events and their pools' counts.
+
+Shapes: N nodes, P pods, E journal events, K pools. These kernels run thousands of times on a few values, so they take
+single arrays, which are passed faster than tuples. Several share these arguments:
+
+first, after    : int64[>= N], int64[>= P]  the pods of each node, as in `PodsByNodeIndex`
+status          : int8[P]   drain status, ignoring termination
+terminating     : int8[P]   nonzero for a terminating pod
+recreated_later : bool[P]   whether the pod is replaced only after it has terminated
+pod_node        : int32[P]  each pod's current node, or -1
+event_pod, event_node : int64[E]  the pod and the node of each event, or -1
+"""
+
+from __future__ import annotations
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab.kernels._numba.jit import kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints, Mask
+
+Codes8 = npt.NDArray[np.int8]
+Codes32 = npt.NDArray[np.int32]
+NEVER = 2**63 - 1
+# Drain statuses, as in application.node_autoscaling.running_pods. Larger values block the drain.
+MOVES, STAYS = 0, 1
+
+
+@no_refcount_kernel
+def node_of_event(pod: int, node: int, pod_node: Codes32) -> int:
+    """Return the node of an event, or else the current node of its pod, or else -1."""
+    return node if node >= 0 or pod < 0 else int(pod_node[pod])
+
+
+@no_refcount_kernel
+def _is_reschedulable(pod: int, status: Codes8, terminating: Codes8, recreated_later: Mask) -> bool:
+    # Most terminating pods already have a pending or running replacement.
+    return bool(status[pod] == MOVES and (terminating[pod] == 0 or recreated_later[pod]))
+
+
+@kernel
+def reschedulable_pods(
+    nodes: Ints, first: Ints, after: Ints, status: Codes8, terminating: Codes8, recreated_later: Mask
+) -> tuple[Ints, Ints]:
+    """Return the pods that need another node if these are removed, by node, and each one's index into `nodes`."""
+    count = 0
+    for node in nodes:
+        pod = first[node]
+        while pod >= 0:
+            count += 1
+            pod = after[pod]
+    rows, node_index = np.empty(count, dtype=np.int64), np.empty(count, dtype=np.int64)
+    count = 0
+    for index in range(nodes.shape[0]):
+        pod = first[nodes[index]]
+        while pod >= 0:
+            if _is_reschedulable(pod, status, terminating, recreated_later):
+                rows[count], node_index[count] = pod, index
+                count += 1
+            pod = after[pod]
+    return rows[:count], node_index[:count]
+
+
+@kernel
+def update_node_costs(
+    event_pod: Ints,
+    event_node: Ints,
+    pod_node: Codes32,
+    first: Ints,
+    after: Ints,
+    status: Codes8,
+    terminating: Codes8,
+    recreated_later: Mask,
+    node_bound_blockers: Mask,
+    pod_cost: Floats,
+    pod_counts: Ints,
+    cost: Floats,
+    is_blocked: Mask,
+) -> None:
+    """Compute the totals of the nodes of these events again.
+
+    node_bound_blockers : bool[P]         the pods that block although their status is STAYS
+    pod_cost            : float64[>= P]   eviction cost
+    pod_counts, cost    : [>= N]          output: the number and the cost of the pods to reschedule
+    is_blocked          : bool[>= N]      output: whether a blocking pod is not terminating
+    """
+    is_done = np.zeros(pod_counts.shape[0], dtype=np.bool_)
+    for event in range(event_pod.shape[0]):
+        node = node_of_event(event_pod[event], event_node[event], pod_node)
+        if node < 0 or is_done[node]:
+            continue
+        is_done[node] = True
+        pod_counts[node], cost[node], is_blocked[node] = 0, 0.0, False
+        pod = first[node]
+        while pod >= 0:
+            if _is_reschedulable(pod, status, terminating, recreated_later):
+                pod_counts[node] += 1
+                cost[node] += pod_cost[pod]
+            if terminating[pod] == 0 and (status[pod] > STAYS or node_bound_blockers[pod]):
+                is_blocked[node] = True
+            pod = after[pod]
+
+
+@no_refcount_kernel
+def record_pod_events(
+    event_type: Codes8,
+    event_pod: Ints,
+    event_node: Ints,
+    at_ns: Ints,
+    counts: Mask,
+    pod_node: Codes32,
+    status: Codes8,
+    last_event_ns: Ints,
+) -> None:
+    """Raise `last_event_ns`, int64[>= N], to the times of the events whose pods do not stay with their node.
+
+    counts : bool[V]  the event types that count, all of which have a pod
+    """
+    for event in range(event_type.shape[0]):
+        if counts[event_type[event]] and status[event_pod[event]] != STAYS:
+            node = node_of_event(event_pod[event], event_node[event], pod_node)
+            if node >= 0:
+                last_event_ns[node] = max(last_event_ns[node], at_ns[event])
+
+
+@kernel
+def split_by_time(nodes: Ints, settled_ns: Ints, nominated_until_ns: Ints, now_ns: int) -> tuple[Ints, int]:
+    """Return the nodes for which both times have come, and the earliest time at which another one follows, or NEVER.
+
+    settled_ns         : int64[n]     for each of `nodes`
+    nominated_until_ns : int64[>= N]  by node row
+    """
+    due = np.empty(nodes.shape[0], dtype=np.int64)
+    count, next_ns = 0, NEVER
+    for index in range(nodes.shape[0]):
+        not_before_ns = max(settled_ns[index], nominated_until_ns[nodes[index]])
+        if not_before_ns <= now_ns:
+            due[count] = nodes[index]
+            count += 1
+        else:
+            next_ns = min(next_ns, not_before_ns)
+    return due[:count], next_ns
+
+
+@kernel
+def count_by_pool(pool: Ints, alive: Mask, marked: Mask, node_state: Codes8, is_unready: Mask, pools: int) -> Ints:
+    """Return int64[2, K]: the live nodes of each pool, and those of them that are marked or unready.
+
+    pool       : int64[N]  -1 for a node in no pool
+    is_unready : bool[S]   by node state
+    """
+    counts = np.zeros((2, pools), dtype=np.int64)
+    for node in range(alive.shape[0]):
+        if alive[node] and pool[node] >= 0:
+            counts[0, pool[node]] += 1
+            if marked[node] or is_unready[node_state[node]]:
+                counts[1, pool[node]] += 1
+    return counts
