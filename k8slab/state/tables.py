@@ -141,6 +141,8 @@ _FEW_NAMES = 32
 class CodeColumn(Generic[V]):
     """A growable dictionary-encoded column. Code -1 marks a row without a value."""
 
+    _append_only = ("_values", "_index")
+
     def __init__(self, rows: int = 0) -> None:
         self._codes = Column(np.int32, fill=-1)
         self._codes.extend(rows)

@@ -80,6 +80,8 @@ class DisruptionBudgets:
     prunes = True
     _failures: Mapping[str, str] = MappingProxyType({})
 
+    _append_only = ("_protected_by",)
+
     def __init__(
         self,
         state: ClusterStatePort,
@@ -150,7 +152,7 @@ class DisruptionBudgets:
         vars(self).pop("_index", None)
         self._is_protected = np.zeros(0, dtype=np.bool_)
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
-        self._protected_by.clear()
+        self._protected_by = {}
         self._matched_count = 0
 
     def set_scales(self, scales: ScalePort) -> None:

@@ -52,6 +52,7 @@ class WorkloadPods:
     _was_rejected = False
     # The pods with lower rows existed before time 0, so those that are ready then are also available.
     existing_pods = 0
+    _append_only = ("_numbers",)
 
     def __init__(
         self, state: ClusterStatePort, sink: EventSinkPort, on_create: Callable[[Ints, int], None] | None

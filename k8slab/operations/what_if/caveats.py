@@ -98,6 +98,8 @@ def absent_volumes(workloads: list[str]) -> list[Notice]:
 
 def applied_autoscalers(before: Dump, after: Dump) -> list[Notice]:
     """Return the caveat for the HorizontalPodAutoscalers that a change adds."""
+    if after is before:
+        return []
     kind = "HorizontalPodAutoscaler"
     names = [obj.full_name for obj in after.of(kind) if before.get(kind, obj.full_name) is None]
     if not names:

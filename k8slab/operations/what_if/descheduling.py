@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass
+from functools import cache
 from typing import Final
 
 import numpy as np
@@ -40,6 +41,12 @@ class LaterCycles:
 
 
 def no_evictions() -> pd.DataFrame:
+    return _empty_evictions().copy()
+
+
+@cache
+def _empty_evictions() -> pd.DataFrame:
+    """Copying this frame takes a tenth of the time of building it."""
     return pd.DataFrame(columns=COLUMNS)
 
 

@@ -14,6 +14,7 @@ from k8slab.domain.claims.index import ClaimIndex
 from k8slab.domain.claims.objects import ClaimObjects, Volume, VolumeClaim
 from k8slab.domain.columns import Names
 from k8slab.domain.pod_spec import Image, NodeTerm, PodSpec, PodTerm, Requirement
+from k8slab.domain.selectors import SelectorIndex
 from k8slab.operations.what_if.replacements import prepare_for_replacements
 from k8slab.operations.what_if.steady_state import Start
 from k8slab.simulation.runtime.checkpoint import Checkpoint, UnsupportedObject
@@ -22,7 +23,7 @@ from k8slab.simulation.workloads.imported import Imported
 # The descriptions from which runs are built. They are most of the objects of a run.
 _INPUTS: Final = (
     Cluster, Imported, WorkloadSpec, PodSpec, PodTerm, NodeTerm, Requirement, Image, Budget, ApiObjects, ClaimObjects,
-    ClaimIndex, Volume, VolumeClaim, Names,
+    ClaimIndex, Volume, VolumeClaim, Names, SelectorIndex,
 )  # fmt: skip
 
 

@@ -79,7 +79,6 @@ def pods_of(steady: SteadyState, rows: Ints | None = None) -> dict[str, Pod]:
     statuses = _statuses(steady, rows, node_bound)
     nodes = state.pod_node[rows].tolist()
     owners = state.pod_owner[rows].tolist()
-    node_names = list(state.node_names)
     pods = {}
     codes = specs.codes.tolist()
     for index, row in enumerate(rows.tolist()):
@@ -94,7 +93,7 @@ def pods_of(steady: SteadyState, rows: Ints | None = None) -> dict[str, Pod]:
             row=row,
             name=name,
             workload=workloads.spec(owner).name if owner >= 0 else _controller_name(name, spec),
-            node=node_names[nodes[index]] if nodes[index] >= 0 else "",
+            node=state.node_name(nodes[index]) if nodes[index] >= 0 else "",
             status=statuses[index],
             is_stateful=is_stateful,
             is_node_bound=bool(node_bound[index]),
@@ -162,9 +161,7 @@ class Comparison:
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
         self._preempted = _removed_pods(after, "preempt")
         self._evicted = _removed_pods(after, "evict")
-        moves = moves_frame(after.world)
-        # The replacement of each descheduled pod.
-        self._descheduled = dict(zip(moves["pod"], moves["replacement"].fillna(""), strict=True))
+        self._descheduled = _descheduled_pods(after)
         bound = before.world.cluster.bound
         self._bound_in_dump = {name for name in self.pods_before if bound is not None and bound.names.row(name) >= 0}
         self._drained = _node_names(after, after.drained)
@@ -340,6 +337,14 @@ def _removed_pods(steady: SteadyState, action: str) -> set[str]:
     healing = steady.world.sink.columns("healing")
     rows = healing["pod_row"][healing["action"] == action]
     return {steady.world.state.pod_name(row) for row in rows.tolist()}
+
+
+def _descheduled_pods(steady: SteadyState) -> dict[str, str]:
+    """Return the replacement of each pod that the descheduler has evicted."""
+    if not len(steady.world.sink.columns("descheduling")["pod_row"]):
+        return {}
+    moves = moves_frame(steady.world)
+    return dict(zip(moves["pod"], moves["replacement"].fillna(""), strict=True))
 
 
 def _node_names(steady: SteadyState, rows: Ints) -> set[str]:

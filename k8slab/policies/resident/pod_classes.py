@@ -30,6 +30,8 @@ class ResidentClasses:
     selector_class, constraint_class, shape : int64[>= C]
     """
 
+    _append_only = ("_numbers", "_shapes")
+
     def __init__(
         self, policy: Policy, schema: ResourceSchema, label_keys: Sequence[str], topology: Topology, static: StaticRows
     ) -> None:

@@ -5,11 +5,12 @@ An addition costs time for the classes or selectors that share a label value wit
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Mapping
 from typing import Generic, NamedTuple, TypeVar
 
 from k8slab.domain.columns import Tolerations
+from k8slab.domain.growing_table import GrowingTable
 from k8slab.domain.pod_spec import HostPort, PodSpec, Selector
 from k8slab.domain.selectors import selects
 from k8slab.policies.selection.specs import ListedTerm, listed_terms
@@ -47,7 +48,7 @@ class _SelectorIndex(Generic[_T]):
     """Items with a selector, each listed under the least used values that its selector requires."""
 
     def __init__(self) -> None:
-        self._by_label: defaultdict[_Label, list[tuple[Selector, _T]]] = defaultdict(list)
+        self._by_label: GrowingTable[_Label, list[tuple[Selector, _T]]] = GrowingTable(list)
         self._unlisted: list[tuple[Selector, _T]] = []
 
     def add(self, selector: Selector | None, item: _T) -> None:
@@ -78,14 +79,16 @@ class PodGroups:
     carried : the number of distinct terms and host ports
     """
 
+    _append_only = ("classes",)
+
     def __init__(self) -> None:
         self.classes: list[SelectorClass] = []
         self.ports: list[HostPort] = []
-        self._by_label: defaultdict[_Label, list[int]] = defaultdict(list)
+        self._by_label: GrowingTable[_Label, list[int]] = GrowingTable(list)
         self._terms: _SelectorIndex[ListedTerm] = _SelectorIndex()
         self._selectors: _SelectorIndex[Selected] = _SelectorIndex()
-        self._carriers: dict[Carrying, dict[int, int]] = {}
-        self._selected: dict[Selected, dict[int, int]] = {}
+        self._carriers: GrowingTable[Carrying, dict[int, int]] = GrowingTable(dict)
+        self._selected: GrowingTable[Selected, dict[int, int]] = GrowingTable(dict)
 
     @property
     def carried(self) -> int:
@@ -117,7 +120,7 @@ class PodGroups:
                 self.ports.append(item)
             else:
                 self._terms.add(item[2].selector, item)
-        return self._carriers.setdefault(Carrying(item), {})
+        return self._carriers[Carrying(item)]
 
     def terms_selecting(self, number: int) -> list[ListedTerm]:
         """Return the terms of all classes whose selector matches a class, whatever their namespaces are."""

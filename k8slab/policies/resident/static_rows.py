@@ -35,6 +35,8 @@ def _with_rows(table: npt.NDArray[Any], rows: npt.NDArray[Any]) -> npt.NDArray[A
 class StaticRows:
     """A row of each static table for each constraint class in use. Without scores, only `allowed` has rows."""
 
+    _append_only = ("_numbers",)
+
     def __init__(self, policy: Policy, width: int) -> None:
         self._policy = policy
         self._numbers: dict[Hashable, int] = {}

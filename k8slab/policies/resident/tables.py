@@ -28,6 +28,7 @@ from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.layouts import LayoutRule
 from k8slab.policies.resident.pod_classes import ResidentClasses
+from k8slab.policies.resident.saved_counts import SavedCounts
 from k8slab.policies.resident.static_rows import StaticRows
 from k8slab.policies.resident.topology import Topology
 from k8slab.policies.results import Decisions
@@ -115,6 +116,10 @@ class ResidentTables:
             self._counted_as,
             self._log,
         )
+
+    def save_arrays(self) -> SavedCounts:
+        """Record the largest arrays for a `Checkpoint`."""
+        return SavedCounts(self)
 
     # -- following the state -----------------------------------------------------------------
 

@@ -6,7 +6,6 @@ The constraints of a class are encoded when one of its pods is first placed, and
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Iterable
 from functools import partial
 from typing import Final
@@ -15,6 +14,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, with_room
+from k8slab.domain.growing_table import GrowingTable
 from k8slab.kernels.scheduling.inter_pod import INCREMENTS, TABLES, InterPodTables
 from k8slab.kernels.trials.tables import DOMAINS, MAX_COUNT
 from k8slab.policies.policy import Policy
@@ -71,6 +71,8 @@ class Topology:
     totals : int64[>= T]
     """
 
+    _append_only = ("_class_numbers", "_counter_layouts")
+
     def __init__(self, policy: Policy, width: int) -> None:
         self._policy = policy
         self._groups = PodGroups()
@@ -88,12 +90,12 @@ class Topology:
         self._lists.make_room(len(self._class_numbers))
         self._encoded: set[int] = set()
         # By group, then by layout: the number of the counter.
-        self._counters: defaultdict[PodGroup, dict[int, int]] = defaultdict(dict)
+        self._counters: GrowingTable[PodGroup, dict[int, int]] = GrowingTable(dict)
         self._counter_layouts: list[int] = []
         # The layout, first slot and capacity of the counters that have memory.
         self._allocated: Ints = np.zeros((0, 3), dtype=np.int64)
         self._total_capacity = 0
-        self._increments: defaultdict[int, list[Row]] = defaultdict(list)
+        self._increments: GrowingTable[int, list[Row]] = GrowingTable(list)
         self._changed_increments: set[int] = set()
 
     def tables(self) -> InterPodTables:

@@ -3,6 +3,12 @@
 A checkpoint records the contents of every mutable object that the run can reach, and puts them back in place. Objects
 keep their identity, so callbacks, views of arrays and keys by `id` stay valid, and no controller needs code for this.
 Random generators get their positions back. Objects that the run creates later become unreachable.
+
+A class with large contents can make the restore cheaper in three ways:
+
+- `_append_only` names attributes whose dicts or lists only get new entries at their ends. Their lengths are recorded.
+- A `GrowingTable` holds many such containers, and tells which of them have been used.
+- `save_arrays()` returns `SavedArrays`, which puts back just the parts of some arrays that have changed.
 """
 
 from __future__ import annotations
@@ -21,9 +27,11 @@ from itertools import chain, compress
 from operator import is_, ne
 from re import Pattern
 from types import BuiltinMethodType, CellType, FunctionType, MappingProxyType, MethodType, ModuleType, NoneType
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import numpy as np
+
+from k8slab.domain.growing_table import GrowingTable
 
 _SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes, range, object})
 # A lock is free between the steps of a run.
@@ -39,8 +47,21 @@ class UnsupportedObject(Exception):
     """A run holds an object whose state cannot be recorded, such as an iterator or an instance of a user's class."""
 
 
+class SavedArrays(Protocol):
+    """The recorded contents of some arrays."""
+
+    @property
+    def arrays(self) -> Sequence[np.ndarray]:
+        """The arrays, which the checkpoint leaves alone."""
+
+    def restore(self) -> None:
+        """Put the contents back. This is called before any other object is restored."""
+
+
 class Checkpoint:
     """The state of all objects that `root` reaches. Raises UnsupportedObject if one is of an unknown kind.
+
+    A run can have only one checkpoint at a time.
 
     shared : the classes whose instances no run modifies. Neither they nor their contents are recorded
 
@@ -57,8 +78,13 @@ class Checkpoint:
         self._dicts: list[dict[Any, Any]] = []
         self._lists: list[list[Any]] = []
         self._value_lists: list[list[Any]] = []
+        # By ID, each append-only container with its length.
+        self._append_only: dict[int, tuple[Any, int]] = {}
+        # Each table with the lengths of its values, by ID.
+        self._tables: list[tuple[GrowingTable[Any, Any], dict[int, int]]] = []
+        self._writable: list[np.ndarray] = []
+        self._saved_arrays: list[SavedArrays] = []
         # Each entry has an object and a copy of its contents.
-        self._arrays: list[tuple[np.ndarray, np.ndarray]] = []
         self._attributes: list[tuple[object, str, object]] = []
         self._others: list[tuple[Any, Any]] = []
         self._cached_functions: list[Any] = []
@@ -70,11 +96,21 @@ class Checkpoint:
             if id(item) not in visited:
                 visited[id(item)] = item
                 waiting += [part for part in self._record(item) if type(part) not in _SCALARS]
+        saved = {id(values) for part in self._saved_arrays for values in part.arrays}
+        self._arrays = [(values, values.copy()) for values in self._writable if id(values) not in saved]
         self._value_copies = [list(item) for item in self._value_lists]
         self._groups = [*_grouped(self._dicts), *_grouped(self._lists)]
 
     def restore(self) -> None:
         """Give all objects their recorded state. This may be repeated."""
+        for part in self._saved_arrays:
+            part.restore()
+        for container, length in self._append_only.values():
+            _truncate(container, length)
+        for table, lengths in self._tables:
+            for value in table.accessed.values():
+                _truncate(value, lengths.get(id(value), 0))
+            table.accessed.clear()
         has_changed = map(ne, self._value_lists, self._value_copies)
         for listed, contents in compress(zip(self._value_lists, self._value_copies, strict=True), has_changed):
             listed[:] = contents
@@ -92,6 +128,10 @@ class Checkpoint:
     def _record(self, item: Any) -> list[Any]:
         """Record the state of one object, and return the objects that it refers to."""
         kind = type(item)
+        if kind is GrowingTable:
+            return self._record_table(item)
+        if id(item) in self._append_only:
+            return _entries(item)
         if kind in _MAPPINGS or (kind.__base__ is dict and _is_own(kind)):
             self._dicts.append(item)
             return [*item, *item.values(), getattr(item, "default_factory", None), getattr(item, "__dict__", None)]
@@ -112,6 +152,11 @@ class Checkpoint:
             return self._record_instance(item)
         return self._record_callable(item)
 
+    def _record_table(self, table: GrowingTable[Any, Any]) -> list[Any]:
+        self._append_only[id(table)] = table, len(table)
+        self._tables.append((table, {id(value): len(value) for value in table.values()}))
+        return [*table, *chain.from_iterable(map(_entries, table.values()))]
+
     def _record_collection(self, item: Any) -> list[Any]:
         if isinstance(item, list):
             (self._value_lists if _holds_values(item) else self._lists).append(item)
@@ -123,11 +168,16 @@ class Checkpoint:
         if isinstance(values.base, np.ndarray):
             return [values.base]
         if values.flags.writeable:
-            self._arrays.append((values, values.copy()))
+            self._writable.append(values)
         return values.ravel().tolist() if values.dtype == object else []
 
     def _record_instance(self, item: object) -> list[Any]:
         parts: list[Any] = [getattr(item, "__dict__", None)]
+        for name in getattr(item, "_append_only", ()):
+            if (container := vars(item).get(name)) is not None:
+                self._append_only[id(container)] = container, len(container)
+        if hasattr(item, "save_arrays"):
+            self._saved_arrays.append(item.save_arrays())
         for kind in type(item).__mro__:
             for name in set(vars(kind).get("__slots__", ())) - {"__dict__", "__weakref__"}:
                 if not hasattr(item, name):
@@ -193,6 +243,18 @@ def _holds_values(items: list[Any]) -> bool:
     except TypeError:  # A tuple holds a mutable object.
         return False
     return True
+
+
+def _entries(container: Any) -> list[Any]:
+    return [*container, *container.values()] if isinstance(container, dict) else [*container]
+
+
+def _truncate(container: Any, length: int) -> None:
+    assert len(container) >= length, "an append-only container has lost entries"
+    if isinstance(container, list):
+        del container[length:]
+    while len(container) > length:
+        container.popitem()
 
 
 def _refill(container: Any, contents: Any) -> None:

@@ -325,6 +325,7 @@ class _PodInitializer:
 
     usage: PodUsage
     workloads: WorkloadController
+    _append_only = ("_parts",)
 
     def __init__(self, streams: Streams, kubelets: Kubelets) -> None:
         self._streams = streams
