@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Final
 
 import numpy as np
@@ -27,6 +28,7 @@ def parse_taint(text: str) -> Taint:
     return Taint(key, value, effect or "NoSchedule")
 
 
+@lru_cache(maxsize=1024)  # The workloads of a dump repeat few distinct ones.
 def parse_toleration(text: str) -> Toleration:
     """Parse "key=value:Effect". Omitting the value or the effect matches any, and the key "*" matches any key.
 

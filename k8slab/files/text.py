@@ -28,7 +28,8 @@ MAX_INPUT_BYTES: Final = 4 * 2**30
 MIN_EXPANSION_BYTES: Final = 256 * 2**20
 MAX_EXPANSION_RATIO: Final = 250
 
-_CHUNK_BYTES: Final = 2**22
+# Larger chunks leave the CPU cache while they are decoded and parsed.
+_CHUNK_BYTES: Final = 2**20
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 # The UTF-32 LE mark starts with the UTF-16 LE mark, so it comes first.
 _BYTE_ORDER_MARKS: Final = (

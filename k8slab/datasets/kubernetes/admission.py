@@ -6,10 +6,10 @@ applied where the field is read, in `requests` and `pods`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from fractions import Fraction
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.claims.extended import ExtendedResources
 from k8slab.datasets.kubernetes.dump import Dump
@@ -25,17 +25,25 @@ from k8slab.datasets.kubernetes.requests import (
 )
 from k8slab.domain.admission.limit_range import LIMIT_TYPES, LimitRangeItem, admit_pod
 from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_limits
-from k8slab.domain.admission.resource_lists import exceeded
+from k8slab.domain.admission.resource_lists import Amount, exceeded
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.resources import CPU, MEMORY
 
 _DEFAULT_PRIORITY: Final = {"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}
 _LIMITS: Final[ResultsByContent[tuple[tuple[str, int], ...]]] = ResultsByContent()
-_DEFAULTED: Final[ResultsByContent[tuple[AdmittedPod, list[str]]]] = ResultsByContent()
+_DEFAULTED: Final[ResultsByContent[_Defaulted]] = ResultsByContent()
 
 
 class _Rejected(Exception):
     """The API server would not create the pod. The message is the reason."""
+
+
+class _Defaulted(NamedTuple):
+    """The `resources` of a pod's containers with the defaults of the LimitRanges, and the reasons to reject it."""
+
+    containers: list[dict[str, Any]]
+    init_containers: list[dict[str, Any]]
+    problems: list[str]
 
 
 def _complete_pods(pods: list[ApiObject]) -> set[ApiObject]:
@@ -90,7 +98,7 @@ class Admission:
         """Return why the API server would reject a new pod, or ""."""
         try:
             self._runtime_class(pod)
-            self._limit_ranges(pod)
+            self._defaulted(pod)
         except _Rejected as reason:
             return str(reason)
         return ""
@@ -149,21 +157,27 @@ class Admission:
         return {"nodeSelector": added | existing, "tolerations": tolerations, "overhead": overhead}
 
     def _limit_ranges(self, pod: ApiObject) -> dict[str, Any]:
-        items = self._limits.get(pod.namespace)
-        if not items:
+        admitted = self._defaulted(pod)
+        if admitted is None:
             return {}
-        inputs = self._written_limits[pod.namespace], _resource_fields(pod)
-        admitted, problems = _DEFAULTED.get(inputs, lambda: _with_limit_ranges(pod, items))
-        if problems:
-            raise _Rejected(f"LimitRange: {problems[0]}")
         return {
             "containers": list(map(_with_resources, pod.spec.items("containers"), admitted.containers)),
             "initContainers": list(map(_with_resources, pod.spec.items("initContainers"), admitted.init_containers)),
         }
 
+    def _defaulted(self, pod: ApiObject) -> _Defaulted | None:
+        """Return None if the namespace has no LimitRange. Raises _Rejected if the pod violates one."""
+        items = self._limits.get(pod.namespace)
+        if not items:
+            return None
+        inputs = self._written_limits[pod.namespace], _resource_fields(pod)
+        defaulted = _DEFAULTED.get(inputs, lambda: _with_limit_ranges(pod, items))
+        if defaulted.problems:
+            raise _Rejected(f"LimitRange: {defaulted.problems[0]}")
+        return defaulted
 
-def _with_limit_ranges(pod: ApiObject, items: list[LimitRangeItem]) -> tuple[AdmittedPod, list[str]]:
-    """Return a pod's resources with the defaults of the LimitRanges, and the reasons to reject it."""
+
+def _with_limit_ranges(pod: ApiObject, items: list[LimitRangeItem]) -> _Defaulted:
     pod_level = pod.spec.inside("resources")
     written = AdmittedPod(
         containers=tuple(map(_resources, pod.spec.items("containers"))),
@@ -174,7 +188,17 @@ def _with_limit_ranges(pod: ApiObject, items: list[LimitRangeItem]) -> tuple[Adm
     admitted, problems = admit_pod(written, items, "Create")
     for entry in (*admitted.containers, *admitted.init_containers):
         problems += [f"the {name} request exceeds its limit" for name in exceeded(entry.requests, entry.limits)]
-    return admitted, problems
+    containers = list(map(_as_field, admitted.containers))
+    return _Defaulted(containers, list(map(_as_field, admitted.init_containers)), problems)
+
+
+def _as_field(resources: ContainerResources) -> dict[str, Any]:
+    return {"requests": _as_written(resources.requests), "limits": _as_written(resources.limits)}
+
+
+def _as_written(amounts: Mapping[str, Amount]) -> dict[str, str | Amount]:
+    """Return whole thousandths as text, which is faster to fingerprint and to read than a fraction."""
+    return {name: value if value * 1000 % 1 else f"{value * 1000}m" for name, value in amounts.items()}
 
 
 def _resource_fields(pod: ApiObject) -> tuple[Any, ...]:
@@ -248,5 +272,5 @@ def _resources(container: Fields) -> ContainerResources:
     )
 
 
-def _with_resources(container: Fields, admitted: ContainerResources) -> dict[str, Any]:
-    return {**container.content, "resources": {"requests": admitted.requests, "limits": admitted.limits}}
+def _with_resources(container: Fields, resources: dict[str, Any]) -> dict[str, Any]:
+    return {**container.content, "resources": resources}

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from fractions import Fraction
-from functools import cached_property, lru_cache, wraps
-from typing import Any, Final, Never, TypeAlias, TypeVar
+from functools import lru_cache, wraps
+from typing import Any, Final, Generic, Never, TypeAlias, TypeVar
 
 from k8slab.domain.api_parsing import UNVALIDATED, describe, expect_integer, reject_field
 from k8slab.domain.instants import to_ns
@@ -34,6 +34,20 @@ _TIMESTAMP: Final = re.compile(
 def is_object(value: object) -> bool:
     """Return whether a value is a mapping. The fast dict check comes first, since this runs millions of times."""
     return isinstance(value, dict) or isinstance(value, Mapping)  # noqa: SIM101
+
+
+class _stored_property(Generic[_T]):
+    """`functools.cached_property` without the lock of Python 3.11, which takes longer than reading a field."""
+
+    def __init__(self, read: Callable[[Any], _T]) -> None:
+        self._read = read
+        self.__doc__ = read.__doc__
+
+    def __get__(self, obj: object, owner: type | None = None) -> _T:
+        if obj is None:
+            return self  # type: ignore[return-value]  # only tools read it from the class
+        value = obj.__dict__[self._read.__name__] = self._read(obj)
+        return value
 
 
 @dataclass(frozen=True, eq=False)
@@ -72,14 +86,14 @@ class ApiObject:
     controller: ApiObject | None = None
     replica_names: tuple[str, ...] = ()
 
-    @cached_property
+    @_stored_property
     def name(self) -> str:
         name = self.metadata.get("name")
         if not isinstance(name, str) or not name:
             reject_field(f"{self._position}: metadata.name", name, "a name")
         return name
 
-    @cached_property
+    @_stored_property
     def namespace(self) -> str:
         namespace = self.metadata.get("namespace") or "default"
         if not isinstance(namespace, str | int):
@@ -91,7 +105,7 @@ class ApiObject:
         """The number of objects that this one stands for."""
         return len(self.replica_names) or 1
 
-    @property
+    @_stored_property
     def has_uid(self) -> bool:
         """Whether an API server has stored the object, and therefore validated it and set its defaults."""
         return bool(self.metadata.get("uid"))
@@ -118,7 +132,7 @@ class ApiObject:
     def _position(self) -> str:
         return f"{self.kind} number {self.number} of the dump" + (f" (in {self.origin})" if self.origin else "")
 
-    @cached_property
+    @_stored_property
     def full_name(self) -> str:
         """namespace/name, or only the name for a cluster-scoped object."""
         return self.name if self.kind in _CLUSTER_SCOPED else f"{self.namespace}/{self.name}"
@@ -126,19 +140,19 @@ class ApiObject:
     def __str__(self) -> str:
         return self._location
 
-    @cached_property
+    @_stored_property
     def _location(self) -> str:
         return f"{self.origin}: {self.title}" if self.origin else self.title
 
-    @cached_property
+    @_stored_property
     def metadata(self) -> Fields:
         return self._part("metadata")
 
-    @cached_property
+    @_stored_property
     def spec(self) -> Fields:
         return self._part("spec")
 
-    @cached_property
+    @_stored_property
     def status(self) -> Fields:
         return self._part("status")
 
@@ -154,7 +168,7 @@ class ApiObject:
 
     def _part(self, key: str) -> Fields:
         part = self.content.get(key)
-        if part is not None and not is_object(part):
+        if type(part) is not dict and part is not None and not is_object(part):
             reject_field(f"{self._position if key == 'metadata' else self}: {key}", part, "an object")
         return Fields(self, part or {}, f"spec.template.{key}" if self.controller else key)
 
@@ -229,6 +243,16 @@ class Fields:
         entries = self._objects(key)
         return [Fields(self.owner, item, f"{self.path}.{key}[{number}]") for number, item in enumerate(entries)]
 
+    def first_of_type(self, key: str, wanted: str) -> Fields | None:
+        """Return the first object of a list, such as the conditions, whose field `type` has this value."""
+        for number, item in enumerate(self._objects(key)):
+            found = item.get("type")
+            if found == wanted:
+                return Fields(self.owner, item, f"{self.path}.{key}[{number}]")
+            if found is not None and not isinstance(found, str):
+                self.fail(f"{key}[{number}].type", found, "a string")
+        return None
+
     def values_of_items(self, key: str, names: tuple[str, ...]) -> list[list[Any]]:
         """Return the raw values of some fields for each object of a list. This is faster than `items`."""
         if self.content.get(key) is None:
@@ -292,6 +316,8 @@ class Fields:
 
     def quantities(self, key: str) -> ExactAmounts:
         """Return the exact quantities of a resource list."""
+        if self.content.get(key) is None:
+            return {}
         resources = self.inside(key)
         return {resource: resources.quantity(resource) for resource in resources.content}
 

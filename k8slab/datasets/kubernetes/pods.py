@@ -210,9 +210,11 @@ def _request_key(pod: ApiObject, *containers: list[Fields]) -> bytes:
 
 def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[Any, ...]:
     """Return a cache key of all fields that determine the rest of a pod's spec."""
-    fields = ("nodeSelector", "affinity", "topologySpreadConstraints", "schedulingGates", "preemptionPolicy")
+    fields = ("nodeSelector", "affinity", "topologySpreadConstraints", "schedulingGates")
+    policy = pod.spec.get("preemptionPolicy")
     return (
         [pod.spec.get(field) for field in fields],
+        None if policy == "PreemptLowerPriority" else policy,  # Running pods state this default, unlike templates.
         [[(c.get("restartPolicy"), c.get("image"), c.get("ports")) for c in group] for group in containers],
         pod.metadata.get("ownerReferences"),
         nominated_node(pod),

@@ -319,9 +319,12 @@ class ObjectShrinker:
     def _share_fields(self, fields: dict[str, Any]) -> dict[str, Any]:
         shared = {}
         for name, value in fields.items():
-            # Most fields are strings, which are not worth a call.
-            is_text = type(value) is str
-            shared[sys.intern(name)] = self._texts.setdefault(value, value) if is_text else self._share(value)
+            if type(value) is str:  # Most fields are strings, which are not worth a call.
+                shared[sys.intern(name)] = self._texts.setdefault(value, value)
+            elif name == "template" and self._whole_templates:  # These are large, and nearly all differ.
+                shared["template"] = value
+            else:
+                shared[sys.intern(name)] = self._share(value)
         return shared
 
     def _share(self, value: Any) -> Any:

@@ -62,8 +62,8 @@ def is_not_ready(pod: ApiObject) -> bool:
     """Return whether a pod has a node and a Ready condition that is not true."""
     if not node_of(pod):
         return False
-    ready = [entry.get("status") for entry in pod.status.items("conditions") if entry.get("type") == "Ready"]
-    return bool(ready) and ready[0] not in ("True", True)
+    ready = pod.status.first_of_type("conditions", "Ready")
+    return ready is not None and ready.get("status") not in ("True", True)
 
 
 def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report: Report) -> int:
@@ -96,7 +96,7 @@ def youngest_first(pods: list[ApiObject], now_ns: int | None) -> list[ApiObject]
     """
     since_ns = {}
     for pod in pods:
-        ready = next((entry for entry in pod.status.items("conditions") if entry.get("type") == "Ready"), None)
+        ready = pod.status.first_of_type("conditions", "Ready")
         ready_ns = ready.timestamp_ns("lastTransitionTime") if ready and not is_not_ready(pod) else None
         since_ns[pod] = ready_ns or pod.metadata.timestamp_ns("creationTimestamp") or 0
     end_ns = max(now_ns or 0, *since_ns.values(), 0) + _DELAY_NS

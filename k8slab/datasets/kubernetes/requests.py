@@ -133,8 +133,8 @@ def is_sidecar(container: Fields) -> bool:
 
 def resize_is_infeasible(pod: ApiObject) -> bool:
     """Return whether the kubelet reports the pod's resize as infeasible."""
-    pending = [c for c in pod.status.items("conditions") if c.text("type") == "PodResizePending"]
-    return bool(pending) and pending[0].text("reason") == "Infeasible"
+    pending = pod.status.first_of_type("conditions", "PodResizePending")
+    return pending is not None and pending.text("reason") == "Infeasible"
 
 
 def _container_request(

@@ -10,6 +10,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.pods import PodReader
 from k8slab.domain.api_parsing import UNVALIDATED
 from k8slab.errors import InputError
+from k8slab.units import parse_quantity
 
 CHOICES = {
     "main": ["100m", "1", 1, "0.0004", "2"],
@@ -51,10 +52,19 @@ def test_kept_rejections_equal_computed_ones_under_other_limit_ranges():
         limit = {"type": rng.choice(["Container", "Pod"]), "max": {"cpu": rng.choice(["500m", "2", "9"])}}
         admission = Admission(Dump.read({"kind": "LimitRange", "metadata": {"name": "a"}, "spec": {"limits": [limit]}}))
         pod = pod_of({name: rng.choice(options[:2]) for name, options in CHOICES.items()})
-        _, problems = _with_limit_ranges(pod, admission.limit_ranges("default"))
+        problems = _with_limit_ranges(pod, admission.limit_ranges("default")).problems
         assert admission.rejection(pod) == (f"LimitRange: {problems[0]}" if problems else "")
         results.add(admission.rejection(pod))
     assert len(results) > 4
+
+
+@pytest.mark.parametrize("default", ["250m", "3", "1500u", "1Ei"])
+def test_defaults_of_a_limit_range_keep_their_exact_value(default):
+    limit = {"type": "Container", "default": {"memory": default}}
+    admission = Admission(Dump.read({"kind": "LimitRange", "metadata": {"name": "a"}, "spec": {"limits": [limit]}}))
+    (pod,) = admission.admit([ApiObject("Pod", {"metadata": {"name": "web"}, "spec": {"containers": [{}]}})])
+    resources = pod.spec.items("containers")[0].inside("resources")
+    assert resources.quantities("requests") == resources.quantities("limits") == {"memory": parse_quantity(default)}
 
 
 def test_a_spec_that_was_read_without_validation_is_still_rejected_with_it():

@@ -5,7 +5,6 @@ An unknown field is a notice and not an error, because a later version of Kubern
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from difflib import get_close_matches
 from functools import lru_cache
 from typing import Any, Final
@@ -16,6 +15,7 @@ from k8slab.datasets.kubernetes.report import Report
 from k8slab.datasets.kubernetes.requests import is_tracked_resource
 from k8slab.domain.api_parsing import describe
 
+_NOT_MODELED: Final = Use.NOT_MODELED  # Python 3.11 looks up the members of an enum slowly.
 # A dump has many objects of these kinds. By kind, the spec fields that need no notice.
 _NUMEROUS: Final = {
     kind: frozenset(
@@ -53,24 +53,26 @@ def unknown_pod_fields(pod: ApiObject) -> list[str]:
     return [f"spec{path}" for code, path, _ in _findings(pod.spec.content, POD_SPEC) if code == "unknown-field"]
 
 
-def _findings(value: Any, schema: Schema) -> Iterator[tuple[str, str, str]]:
-    """Yield the notice code, the relative path and a hint for each field to report."""
-    if isinstance(value, list):
-        for number, item in enumerate(value):
-            for code, path, hint in _findings(item, schema):
-                yield code, f"[{number}]{path}", hint
-    elif isinstance(value, dict):
+def _findings(value: Any, schema: Schema) -> list[tuple[str, str, str]]:
+    """Return the notice code, the relative path and a hint for each field to report."""
+    found = []
+    if isinstance(value, dict):
         for key, child in value.items():
             if (field := schema.get(key)) is None:
                 if not (schema is AMOUNTS and is_tracked_resource(str(key))):
                     # Wrong indentation can turn a value into a key.
                     name = str(key) if describe(key) == repr(key) else "<invalid name>"
-                    yield "unknown-field", f".{name}", _hint(name, tuple(schema))
+                    found.append(("unknown-field", f".{name}", _hint(name, tuple(schema))))
             elif field.fields:
                 for code, path, hint in _findings(child, field.fields):
-                    yield code, f".{key}{path}", hint
-            elif field.use is Use.NOT_MODELED and child and child != field.default:
-                yield "unmodeled-field", f".{key}", ""
+                    found.append((code, f".{key}{path}", hint))
+            elif field.use is _NOT_MODELED and child and child != field.default:
+                found.append(("unmodeled-field", f".{key}", ""))
+    elif isinstance(value, list):
+        for number, item in enumerate(value):
+            for code, path, hint in _findings(item, schema):
+                found.append((code, f"[{number}]{path}", hint))
+    return found
 
 
 @lru_cache(maxsize=256)
