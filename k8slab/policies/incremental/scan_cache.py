@@ -31,12 +31,15 @@ from k8slab.policies.ties import Ties
 SHORT_RUN: Final = 256
 # Building the tables costs about as much as this many decisions in NumPy, and at least one per so many classes.
 _BREAK_EVEN, _CLASSES_PER_DECISION = 4, 32
+# A snapshot costs about as much as this many decisions on it.
+_DECISIONS_PER_SNAPSHOT: Final = 2
 # The maximum number of decisions between two attempts to build the tables.
 _MAX_PAUSE: Final = 256
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 
 SHORT: Final = "The run is so short that NumPy finishes before the compiled kernels would have loaded."
 _COMPILING: Final = "The compiled scan is being compiled in the background."
+_MANY_SPECS: Final = "The cluster has so many pod specs that NumPy finishes before the compiled tables would be built."
 _UNSTABLE: Final = "Nodes or pod classes change so often that building the compiled tables would take longer."
 _CLAIMS: Final = "A pod has volumes or resource claims, which are checked on a snapshot."
 _NOMINATED: Final = (
@@ -55,6 +58,8 @@ class ScanCache:
     # None if the caller cannot wait, because the resident tables need several kernels.
     _tables: TableCache | None = None
     _numpy_decisions = 0
+    # What all calls so far would cost in NumPy, in decisions.
+    _work = 0
     _break_even = _BREAK_EVEN
 
     def __init__(
@@ -87,6 +92,7 @@ class ScanCache:
     def place(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
         """Place pods on the state, whose columns are `nodes`. Return None, and set `reason`, to decline."""
         self._calls += 1
+        self._work += _DECISIONS_PER_SNAPSHOT + len(pods)
         if self._journal is not getattr(self._state, "journal", None):
             self._reset()  # Compacting or restoring the state replaces its journal and renumbers its pods.
         if not 0 < len(pods) <= SMALL_PODS or len(self._policy.profiles) > 1:
@@ -95,6 +101,8 @@ class ScanCache:
             self.reason = _CLAIMS
         elif not (len(nodes) and (known := len(self._state.pod_node)) and self._calls + known > SHORT_RUN):
             self.reason = SHORT
+        elif self._numpy_decisions and self._work < len(pods.specs.values) // _CLASSES_PER_DECISION:
+            self.reason = _MANY_SPECS
         elif (decisions := self._decide_on_tables(nodes, pods, search_start)) is not None:
             return decisions
         elif nodes.nominated is not None:
