@@ -20,7 +20,7 @@ from k8slab.domain.admission.resource_lists import Amount, add, subtract_floor_z
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.admission.usage import pod_usage
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import NEVER, PodColumns
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PLAIN
@@ -176,22 +176,26 @@ class AdmissionController:
     def charge_pods(self, pod_rows: Ints) -> None:
         """Charge the quotas for pods that were admitted and have been created."""
         pods, phases = self._state.pod_columns(pod_rows), self._state.pod_phase[pod_rows].tolist()
+        rows = pod_rows.tolist()
         has_own_limits = self._limits_of != self._limits_from_spec
         # Equal pods are one object, by which each namespace's pods are counted and then charged together.
         distinct: dict[int, AdmittedPod] = {}
         counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
-        for index, row in enumerate(pod_rows.tolist()):
-            namespace = pods.namespaces[index] or ""
-            if namespace not in self._rules or row in self._charged:
+        for indices in _equal_pods(pods, phases, is_each_distinct=has_own_limits):
+            first = indices[0]
+            namespace = pods.namespaces[first] or ""
+            new = [rows[index] for index in indices if rows[index] not in self._charged]
+            if namespace not in self._rules or not new:
                 continue
-            limits = self._limits_of(row) if has_own_limits else (pods.specs[index] or PLAIN).limits
-            pod, _ = self._pod(namespace, pods.requests[index], int(pods.priority[index]), limits)
-            if phases[index] in _ENDED:
-                self._hold(row, namespace, replace(pod, phase=_ENDED[phases[index]]))
+            limits = self._limits_of(new[0]) if has_own_limits else (pods.specs[first] or PLAIN).limits
+            pod, _ = self._pod(namespace, pods.requests[first], int(pods.priority[first]), limits)
+            if phases[first] in _ENDED:
+                for row in new:
+                    self._hold(row, namespace, replace(pod, phase=_ENDED[phases[first]]))
             else:
-                self._charged[row] = (namespace, pod)
+                self._charged.update(dict.fromkeys(new, (namespace, pod)))
                 distinct[id(pod)] = pod
-                counts[namespace][id(pod)] += 1
+                counts[namespace][id(pod)] += len(new)
         usages = {key: pod_usage(pod, NEVER) for key, pod in distinct.items()}
         for namespace, counted in counts.items():
             charges = [PodCharge(distinct[key], usages[key], count) for key, count in counted.items()]
@@ -418,6 +422,17 @@ class AdmissionController:
             for name in self._state.schema.names
         ]
         return np.array([-(-value // 1) for value in values], dtype=np.int64)
+
+
+def _equal_pods(pods: PodColumns, phases: list[int], *, is_each_distinct: bool) -> Iterable[list[int]]:
+    """Return the indices of the pods that have the same namespace, spec, priority, phase and request."""
+    if is_each_distinct or len(phases) == 1:
+        return [[index] for index in range(len(phases))]
+    columns = (pods.namespaces.codes, pods.specs.codes, pods.priority, *pods.requests.T)
+    groups = defaultdict(list)
+    for index, key in enumerate(zip(phases, *(column.tolist() for column in columns), strict=True)):
+        groups[key].append(index)
+    return groups.values()
 
 
 def _amounts(pairs: Iterable[tuple[str, int]]) -> dict[str, Amount]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -207,9 +208,8 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
     namespaces = expect_list(namespaces, "namespaces", "Namespaces", Namespace)
     if not isinstance(priority_classes, Mapping):
         raise InputError(f"priority_classes: {priority_classes!r}; expected a mapping of names to values")
-    names = [item.name for item in namespaces]
-    for name in names:
-        if names.count(name) > 1:
+    for name, count in Counter(item.name for item in namespaces).items():
+        if count > 1:
             raise InputError(f"two namespaces are named {name!r}; merge them into one")
     for name, value in priority_classes.items():
         check_integer(value, f"priority class {name!r}: value", -(2**31), 2**31 - 1)

@@ -6,6 +6,7 @@ from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from itertools import chain
 from typing import Any, Final
 
 import numpy as np
@@ -37,6 +38,8 @@ _END_EVENTS: Final = ("FINISHED", "POD_REMOVED", "LEAVING", "UNBOUND")
 # Events that change a pod's readiness, which rollouts and the later pods of a StatefulSet wait for.
 _READINESS_EVENTS: Final = ("BOUND", "RESTARTED", "READY")
 _NODE_EVENTS: Final = ("NODE_ADDED", "NODE_REMOVED", "NODE_STATE", "NODE_UPDATED")
+# From this many workloads on, it pays to check them together when all are due, as at the start of a run.
+_MANY_WORKLOADS: Final = 16
 
 
 class WorkloadController(WorkloadPods):
@@ -383,9 +386,22 @@ class WorkloadController(WorkloadPods):
     def _reconcile_due(self, now_ns: int) -> None:
         self._dirty.update(owner for owner, at_ns in self._requeue_ns.items() if at_ns <= now_ns)
         waiting = {owner for start, owner in self._starts}
+        if len(self._dirty) >= max(_MANY_WORKLOADS, len(self._specs)):
+            self._dirty -= self._complete_deployments()
         for owner in sorted(self._dirty - waiting):
             self._reconcile(owner, now_ns)
         self._dirty.clear()
+
+    def _complete_deployments(self) -> set[int]:
+        """Return the Deployments that have exactly their replicas, all active, and nothing else to reconcile."""
+        state = self._state
+        counts = np.array([len(rows) for rows in self._pods])
+        rows = np.fromiter(chain.from_iterable(self._pods), dtype=np.int64)
+        is_active = self._is_live(rows) & ~is_terminating(state, rows)
+        is_complete = counts == self.all_replicas()
+        is_complete[np.repeat(np.arange(len(counts)), counts)[~is_active]] = False
+        complete = {owner for owner in np.flatnonzero(is_complete).tolist() if self._specs[owner].kind == "Deployment"}
+        return complete.difference(self._rollouts, self._requeue_ns, self._backoffs or ())
 
     def _read_journal(self) -> None:
         owner_of = self._state.pod_owner

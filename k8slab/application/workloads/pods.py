@@ -198,12 +198,17 @@ class WorkloadPods:
         """Return the active pods, and stop tracking finished and deleted pods. Terminating pods stay tracked."""
         state = self._state
         rows = self.pods(owner)
-        phase = state.pod_phase[rows]
-        live = state.pod_alive[rows] & (phase != _SUCCEEDED) & (phase != _FAILED)
+        live = self._is_live(rows)
         if np.count_nonzero(live) < len(rows):
             self._pods[owner] = rows[live].tolist()
             self._removed.append(rows[~live])
         return np.asarray(rows[live & ~is_terminating(state, rows)])
+
+    def _is_live(self, rows: Ints) -> Mask:
+        """Return which pods exist and have not finished."""
+        phase = self._state.pod_phase[rows]
+        is_live: Mask = self._state.pod_alive[rows] & (phase != _SUCCEEDED) & (phase != _FAILED)
+        return is_live
 
     def unfinished(self, rows: Ints) -> Ints:
         """Return those of the pods that have neither succeeded nor failed."""

@@ -56,6 +56,16 @@ def _with_priority(pods: list[ApiObject]) -> set[ApiObject]:
     return {pod for pod in pods if pod.spec.get("priority") is not None}
 
 
+def _limits_by_namespace(ranges: list[ApiObject]) -> tuple[dict[str, list[LimitRangeItem]], dict[str, list[Any]]]:
+    """Return the entries of the LimitRanges, parsed and as written."""
+    parsed: dict[str, list[LimitRangeItem]] = {}
+    written: dict[str, list[Any]] = {}
+    for entry in ranges:
+        written.setdefault(entry.namespace, []).append(entry.spec.get("limits"))
+        parsed.setdefault(entry.namespace, []).extend(map(_limit_item, entry.spec.items("limits")))
+    return parsed, written
+
+
 class Admission:
     """The admission rules that a set of objects defines."""
 
@@ -64,11 +74,7 @@ class Admission:
         self._priorities = _priority_classes(dump)
         self._extended = ExtendedResources(dump)
         self._quota_namespaces = {quota.namespace for quota in dump.of("ResourceQuota")}
-        self._limits: dict[str, list[LimitRangeItem]] = {}
-        self._written_limits: dict[str, list[Any]] = {}
-        for entry in dump.of("LimitRange"):
-            self._written_limits.setdefault(entry.namespace, []).append(entry.spec.get("limits"))
-            self._limits.setdefault(entry.namespace, []).extend(map(_limit_item, entry.spec.items("limits")))
+        self._limits, self._written_limits = dump.summary("LimitRange", _limits_by_namespace)
 
     def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
         """Yield the pods with their defaults and gang labels. Rejected pods are reported and left out."""

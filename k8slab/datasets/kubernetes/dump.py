@@ -286,7 +286,8 @@ class Dump:
 
     def add_if_absent(self, obj: ApiObject) -> None:
         """Add an object that a controller creates."""
-        self._to_change(obj.kind).setdefault(obj.full_name, obj)
+        if self.get(obj.kind, obj.full_name) is None:
+            self.put(obj)
 
     def of(self, kind: str) -> list[ApiObject]:
         """Return the objects of one kind, in input order."""
@@ -317,6 +318,11 @@ class Dump:
             self._reusable[key] = [*kept[:1], known]
         result: T = known.value
         return result
+
+    def edited_since(self, earlier: Dump) -> set[ApiObject]:
+        """Return the objects that only one of two versions of a dump has. An edit replaces an object."""
+        edited = [kind for kind in API_VERSIONS if self._summaries[kind] is not earlier._summaries[kind]]
+        return {obj for kind in edited for obj in set(self.of(kind)).symmetric_difference(earlier.of(kind))}
 
     def count(self, kind: str) -> int:
         """Return the number of objects of one kind."""

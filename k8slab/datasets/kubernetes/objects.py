@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from k8slab.datasets.kubernetes.claims.objects import claim_objects
@@ -33,7 +34,7 @@ def api_objects(dump: Dump) -> ApiObjects:
     return ApiObjects(
         namespaces={obj.name: obj.labels for obj in dump.of("Namespace")},
         services=dump.summary("Service", _services),
-        controllers=tuple(_controller(obj) for kind in _SPREADING_KINDS for obj in dump.of(kind)),
+        controllers=dump.reused(_controllers, [obj for kind in _SPREADING_KINDS for obj in dump.of(kind)]),
         budgets=tuple(_budgets(dump)),
         claims=claim_objects(dump),
         kubernetes_version=server.version,
@@ -43,6 +44,10 @@ def api_objects(dump: Dump) -> ApiObjects:
 
 def _services(services: list[ApiObject]) -> tuple[Service, ...]:
     return tuple(Service(obj.namespace, obj.name, _equality_selector(obj)) for obj in services)
+
+
+def _controllers(objects: list[ApiObject]) -> tuple[Controller, ...]:
+    return tuple(map(_controller, objects))
 
 
 @once_per_object
@@ -55,15 +60,22 @@ def _budgets(dump: Dump) -> Iterator[DisruptionBudget]:
     budgets = dump.of("PodDisruptionBudget")
     unscalable = _pods_without_scale(dump, {obj.namespace for obj in budgets if _needs_scale(obj)})
     for obj in budgets:
-        yield DisruptionBudget(
-            obj.namespace,
-            obj.name,
-            _selector(obj),
-            allowed=obj.status.integer("disruptionsAllowed", 0, _INT32, 0),
-            disrupted=tuple(sorted(obj.status.inside("disruptedPods").content)),
-            spec=_budget_spec(obj),
-            failure=_sync_failure(obj, unscalable[obj.namespace]) if _needs_scale(obj) else "",
-        )
+        budget = _budget_with_scalable_pods(obj)
+        pods = unscalable.get(obj.namespace)
+        yield replace(budget, failure=_sync_failure(obj, pods)) if pods and _needs_scale(obj) else budget
+
+
+@once_per_object
+def _budget_with_scalable_pods(obj: ApiObject) -> DisruptionBudget:
+    return DisruptionBudget(
+        obj.namespace,
+        obj.name,
+        _selector(obj),
+        allowed=obj.status.integer("disruptionsAllowed", 0, _INT32, 0),
+        disrupted=tuple(sorted(obj.status.inside("disruptedPods").content)),
+        spec=_budget_spec(obj),
+        failure=_sync_failure(obj, []) if _needs_scale(obj) else "",
+    )
 
 
 def _needs_scale(budget: ApiObject) -> bool:
@@ -109,7 +121,6 @@ def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:
     return "its status is SyncFailed" if failed and status_applies else ""
 
 
-@once_per_object
 def _budget_spec(obj: ApiObject) -> BudgetSpec:
     settings = {key: obj.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")}
     for key, value in settings.items():

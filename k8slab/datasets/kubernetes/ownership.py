@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
-from k8slab.datasets.kubernetes.pod_index import PodIndex
+from k8slab.datasets.kubernetes.pod_index import OwnerName, PodIndex
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.domain.api_parsing import parse_match_labels, parse_selector
 from k8slab.domain.pod_spec import Selector
@@ -21,8 +23,9 @@ REVISION_HASH: Final = "controller-revision-hash"
 
 def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, list[ApiObject]]:
     """Return the pods of each top-level controller. A Deployment stands for its ReplicaSets."""
+    deployments = deployments_by_replica_set(dump)
     owned: dict[ApiObject, list[ApiObject]] = {
-        obj: [] for kind in CONTROLLER_KINDS for obj in dump.of(kind) if top_level(dump, obj) is obj
+        obj: [] for kind in CONTROLLER_KINDS for obj in dump.of(kind) if obj not in deployments
     }
     if not owned:
         return owned
@@ -31,7 +34,7 @@ def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, lis
         if selector := _adoption_selector(obj):
             adopters[obj.namespace].append((obj, selector))
     index = dump.reused(PodIndex, pods)
-    groups = [(_controller_of(dump, group[0], key.kind, key.name), group) for key, group in index.by_owner.items()]
+    groups = [(_controller_of(dump, key, group[0], deployments), group) for key, group in index.by_owner.items()]
     groups += [(_adopter(pod, adopters[pod.namespace]), [pod]) for pod in index.ownerless]
     merged = set()
     for controller, group in groups:
@@ -68,27 +71,38 @@ def is_applied(controller: ApiObject, pods: list[ApiObject]) -> bool:
     return controller.previous is not None or not (controller.is_live or with_its_pods)
 
 
-def top_level(dump: Dump, controller: ApiObject) -> ApiObject:
-    """Return the Deployment of a ReplicaSet if the dump has it, and otherwise the controller itself."""
-    if controller.kind != "ReplicaSet":
-        return controller
-    owner = owner_of(controller)
-    if owner is None:
-        return _deployment_by_name(dump, controller.name, controller) or controller
-    deployment = dump.get("Deployment", f"{controller.namespace}/{owner.name}") if owner.kind == "Deployment" else None
-    return deployment or controller
+def deployments_by_replica_set(dump: Dump) -> Mapping[ApiObject, ApiObject]:
+    """Return the Deployment of each ReplicaSet for which the dump has one, in input order."""
+    return dump.reused(_match_deployments, dump.of("ReplicaSet"), dump.of("Deployment"))
 
 
-def _controller_of(dump: Dump, pod: ApiObject, kind: str, name: str) -> ApiObject | None:
-    if controller := dump.get(kind, f"{pod.namespace}/{name}"):
-        return top_level(dump, controller)
-    return _deployment_by_name(dump, name, pod) if kind == "ReplicaSet" else None
+def _match_deployments(replica_sets: list[ApiObject], deployments: list[ApiObject]) -> dict[ApiObject, ApiObject]:
+    find = {obj.full_name: obj for obj in deployments}.get
+    matched = {}
+    for item in replica_sets:
+        if (owner := owner_of(item)) is None:
+            deployment = _deployment_by_name(find, item.name, item)
+        else:
+            deployment = find(f"{item.namespace}/{owner.name}") if owner.kind == "Deployment" else None
+        if deployment is not None:
+            matched[item] = deployment
+    return matched
 
 
-def _deployment_by_name(dump: Dump, replica_set: str, member: ApiObject) -> ApiObject | None:
+def _controller_of(
+    dump: Dump, owner: OwnerName, pod: ApiObject, deployments: Mapping[ApiObject, ApiObject]
+) -> ApiObject | None:
+    if controller := dump.get(owner.kind, f"{owner.namespace}/{owner.name}"):
+        return deployments.get(controller, controller)
+    return _deployment_by_name(partial(dump.get, "Deployment"), owner.name, pod) if owner.kind == "ReplicaSet" else None
+
+
+def _deployment_by_name(
+    find: Callable[[str], ApiObject | None], replica_set: str, member: ApiObject
+) -> ApiObject | None:
     """Find a Deployment from the name of its ReplicaSet, which is DEPLOYMENT-HASH, and a member's labels."""
     for name in (replica_set.rpartition("-")[0], replica_set):
-        deployment = dump.get("Deployment", f"{member.namespace}/{name}")
+        deployment = find(f"{member.namespace}/{name}")
         if deployment and selects(_selector(deployment) or (), member.labels):
             return deployment
     return None

@@ -49,8 +49,10 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
     jobs: dict[str, list[ApiObject]] = {}
     for obj in (*dump.of("Deployment"), *dump.of("Job")):
         old = before.get(obj.kind, obj.full_name)
+        if obj is old:
+            continue
         title = source_title(obj)
-        if obj is old or (obj.kind == "Deployment" and title == obj.title):
+        if obj.kind == "Deployment" and title == obj.title:
             continue
         is_plain_new_job = old is None and title == obj.title
         if not obj.labels.get(QUEUE_LABEL) and is_plain_new_job and scope.has_default_queue(obj.namespace):

@@ -23,7 +23,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 from k8slab.experiments import manifest
 from k8slab.experiments.progress import hidden_progress, progress_bar
-from k8slab.operations.kueue.gating import admitted_controllers, report_gated_pods
+from k8slab.operations.kueue.gating import Scope, admitted_controllers, report_gated_pods
 from k8slab.operations.what_if import caveats, descheduling
 from k8slab.operations.what_if.accepted import Acceptance, differing_workloads, remaining_notices, select_accepted
 from k8slab.operations.what_if.answers import ChangeAnswer, ReplicasAnswer
@@ -59,7 +59,9 @@ from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_d
 from k8slab.operations.what_if.tables import node_table, workload_table
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
+from k8slab.policies.plugins.image_locality import image_index
 from k8slab.policies.routing import scheduler_names
+from k8slab.policies.selection.specs import selector_keys, service_index
 from k8slab.policies.versions import version_notices, version_reason
 from k8slab.simulation.adoption.inputs import Adoption, adopt
 from k8slab.simulation.disruption.descheduling import Descheduler
@@ -134,6 +136,17 @@ class Baseline:
         if order not in self.steady_states:
             self.steady_states[order] = self.settle(Change(), self.dump, self.adoption, order)
         return self.steady_states[order]
+
+    def prepare(self) -> None:
+        """Settle the cluster, and build the indexes of its objects that all questions share."""
+        self.steady_state()
+        cluster = self.adoption.cluster
+        cluster.content_hash()
+        Scope(self.dump).has_default_queue("")
+        image_index(cluster.images.values)
+        service_index(cluster.objects.services)
+        selector_keys(cluster.objects.services)
+        selector_keys(cluster.objects.controllers)
 
     def order_count(self, changed_pods: int) -> int:
         """Return in how many orders of placement a change to so many pods is simulated."""
@@ -378,9 +391,15 @@ class Evaluation:
                 **platforms.findings_of_change(
                     self._baseline.adoption.cluster, after.world.state, outcomes, comparison.pods_after
                 ),
-                **({} if self._change.apply is None else undrainable_workloads(before, after)),
+                **self._undrainable(before, after, comparison),
             },
         )
+
+    def _undrainable(self, before: SteadyState, after: SteadyState, comparison: Comparison) -> dict[Finding, Reason]:
+        if self._change.apply is None:
+            return {}
+        edited = {obj.namespace for obj in self._dump.edited_since(self._baseline.dump)}
+        return undrainable_workloads(before, after, edited | comparison.touched_namespaces())
 
     def _undrained_nodes(self, after: SteadyState) -> list[str]:
         """Return the nodes after the one at which a series of drains stops."""
@@ -544,7 +563,8 @@ class Evaluation:
             return []
         admission = Admission(self._dump)
         rejected = []
-        for pod in self._dump.of("Pod"):
+        edited = self._dump.edited_since(self._baseline.dump)
+        for pod in filter(edited.__contains__, self._dump.of("Pod")):
             is_new = not self._baseline.dump.get("Pod", pod.full_name) and not pod.is_live
             if is_new and (text := admission.rejection(pod)):
                 reason = Reason(text, (Cause.ADMISSION_REFUSED,))

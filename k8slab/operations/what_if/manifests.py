@@ -61,7 +61,9 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     rollouts = {obj: argo.convert_running(dump, obj) for obj in _objects(files) if obj.kind == "Rollout"}
     before = dump.copy()
     _add_files(dump, files, rollouts)
-    applied = [obj for kind in API_VERSIONS for obj in dump.of(kind) if obj is not before.get(kind, obj.full_name)]
+    edited = dump.edited_since(before)
+    kinds = {obj.kind for obj in edited}
+    applied = [obj for kind in API_VERSIONS if kind in kinds for obj in dump.of(kind) if obj in edited]
     for obj in applied:
         if node_pools and obj.kind == "NodePool":
             _link_node_pool(obj, before, dump)
@@ -73,13 +75,15 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     maybe_new = [entry.item for entry in manifests.entries if not (entry.is_left_out or entry.is_stored)]
     check_object_counts(maybe_new, namespace, before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
-    _enforce_autoscaler_bounds(dump, {obj.title for obj in applied})
+    _enforce_autoscaler_bounds(dump, applied)
     report_gated_manifests(as_given, namespace, dump)
     _record_dry_runs(manifests.pods, before, dump)
 
 
 def _record_dry_runs(pods: Mapping[str, PodResult], before: Dump, dump: Dump) -> None:
     """Give the changed controllers what the API server has done to their pods."""
+    if not pods:
+        return
     for controller in (obj for kind in CONTROLLER_KINDS for obj in dump.of(kind) if obj.title in pods):
         if controller is before.get(controller.kind, controller.full_name):
             continue
@@ -218,9 +222,13 @@ def _expansion_of(dump: Dump, kind: str, full_name: str) -> ApiObject | None:
     return found if is_expansion else None
 
 
-def _enforce_autoscaler_bounds(dump: Dump, applied: Collection[str]) -> None:
+def _enforce_autoscaler_bounds(dump: Dump, objects: Collection[ApiObject]) -> None:
     """Bring the target of each applied HorizontalPodAutoscaler within its bounds, which hold whatever the load."""
+    applied = {obj.title for obj in objects}
+    namespaces = {obj.namespace for obj in objects}
     for autoscaler in dump.of("HorizontalPodAutoscaler"):
+        if autoscaler.namespace not in namespaces:
+            continue
         reference = autoscaler.spec.inside("scaleTargetRef")
         kind = reference.text("kind")
         name = f"{autoscaler.namespace}/{reference.text('name')}"

@@ -168,6 +168,14 @@ class Comparison:
         self._lost = _node_names(after, after.lost)
         self._tainted = _node_names(after, evicting_nodes(after.world))
 
+    def touched_namespaces(self) -> set[str]:
+        """Return the namespaces in which the pods of the two runs may differ."""
+        names: set[str] = set()
+        for steady in (self._before, self._after):
+            pods = steady.world.state.pod_columns(_other_rows(steady, self._untouched))
+            names.update(pods.namespaces.compact().values)
+        return names
+
     def outcomes(self) -> list[Outcome]:
         """Return one entry per pod that the change affects, or that is pending, in the order of OUTCOMES."""
         before = self._without_daemons_of_autoscaled_nodes(self.pods_before)

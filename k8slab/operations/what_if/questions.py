@@ -107,8 +107,7 @@ class ClusterWhatIf(PlanQuestions):
         self._policy = following_cluster(chosen, self.cluster.objects)
         if self._dump.count("Pod") >= _LARGE_DUMP:
             with gc_paused():
-                self._baseline().steady_state()
-                self.cluster.content_hash()
+                self._baseline().prepare()
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the simulations, which the next question repeats."""

@@ -63,7 +63,7 @@ class ImageLocality(StableRepr):
 
     def by_itself(self, decision: Decision) -> Floats | None:
         """Return zeros if no node has one of the pod's images; else None, as the score depends on all nodes."""
-        index = _index_of(decision.nodes.images.values)
+        index = image_index(decision.nodes.images.values)
         found = any(normalize_image(image) in index.sizes for image in self._images(decision.spec))
         return None if found else np.zeros(len(decision.nodes))
 
@@ -104,7 +104,8 @@ class _ImageIndex:
 _RECENT_INDEXES: Final[deque[_ImageIndex]] = deque(maxlen=4)
 
 
-def _index_of(lists: tuple[Images, ...]) -> _ImageIndex:
+def image_index(lists: tuple[Images, ...]) -> _ImageIndex:
+    """Return the index of these image lists."""
     # Snapshots of one cluster share each list, so the comparison needs only their identities.
     for index in reversed(tuple(_RECENT_INDEXES)):
         if index.lists is lists or index.lists == lists:
@@ -120,7 +121,7 @@ def _scaled_size(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, n
 
     The size is the one that the first such node reports.
     """
-    sizes = _index_of(nodes.images.values).sizes.get(image, {})
+    sizes = image_index(nodes.images.values).sizes.get(image, {})
     size_by_code = np.full(len(nodes.images.values) + 1, -1, dtype=np.int64)
     size_by_code[list(sizes)] = list(sizes.values())
     size_at = size_by_code[nodes.images.codes]

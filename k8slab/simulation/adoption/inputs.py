@@ -260,6 +260,7 @@ class _PodMarker:
     def __init__(self, pods: list[ApiObject], workloads: list[AdoptedWorkload], namespaces: list[Namespace]) -> None:
         self._pods = pods
         self._workloads = [item for item in workloads if item.pods]
+        self._owned = [(item.part.name, item.controller.kind, item.pods) for item in self._workloads]
         # By pod name, the labels with its grace period, its timers and its history.
         self.delays: dict[str, dict[str, str]] = {}
         # The time at which the ages of the pods are taken, or None for no ages.
@@ -276,8 +277,7 @@ class _PodMarker:
 
     @property
     def _inputs(self) -> tuple[object, ...]:
-        owned = [(item.part.name, item.controller.kind, item.pods) for item in self._workloads]
-        return self._pods, owned, self.delays, self.now_ns, self._revision_of, self._with_limits
+        return self._pods, self._owned, self.delays, self.now_ns, self._revision_of, self._with_limits
 
     @cached_property
     def workload_of(self) -> dict[str, str]:

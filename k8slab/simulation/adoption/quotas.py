@@ -31,8 +31,12 @@ class SelectingQuota(Quota):
 
 def adopt_quotas(dump: Dump) -> list[Namespace]:
     """Return the namespaces that have quotas. LimitRanges are left out, because the reader applies them to pods."""
+    return dump.summary("ResourceQuota", _namespaces)
+
+
+def _namespaces(objects: list[ApiObject]) -> list[Namespace]:
     quotas: defaultdict[str, list[Quota]] = defaultdict(list)
-    for item in dump.of("ResourceQuota"):
+    for item in objects:
         if quota := _quota(item):
             quotas[item.namespace].append(quota)
     return [Namespace(name=name, quotas=tuple(entries)) for name, entries in quotas.items()]

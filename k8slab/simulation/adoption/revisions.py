@@ -11,7 +11,7 @@ from k8slab.datasets.kubernetes import templates
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, once_per_object
 from k8slab.datasets.kubernetes.kinds.template_form import digest
-from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, is_applied, top_level
+from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, deployments_by_replica_set, is_applied
 from k8slab.datasets.kubernetes.pruning import DAEMON_GENERATION
 from k8slab.datasets.kubernetes.replicas import strategy_fields
 from k8slab.simulation.adoption.pod_templates import created_at, newest
@@ -58,8 +58,8 @@ class RevisionFinder:
 
     def __init__(self, dump: Dump) -> None:
         self.replica_sets: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
-        for item in dump.of("ReplicaSet"):
-            if _has_template(item) and (owner := top_level(dump, item)) is not item:
+        for item, owner in deployments_by_replica_set(dump).items():
+            if _has_template(item):
                 self.replica_sets[owner].append(item)
 
     def find(self, controller: ApiObject, pods: list[ApiObject]) -> tuple[list[Revision], Revision]:

@@ -47,7 +47,7 @@ def _has_gangs(part: Part) -> bool:
     if isinstance(part, PodStream):
         return False
     if not isinstance(part, Workload):
-        return GANG in part.pod_labels()
+        return GANG in part.labels
     labeled = any(key in part.labels and (part.labels[key].codes >= 0).any() for key in (GANG, TOPOLOGY_KEY))
     return labeled or (MIN_COUNT in part.arrays and bool((part.arrays[MIN_COUNT] > 1).any()))
 

@@ -201,17 +201,17 @@ def _is_capacity_based(policy: Policy, objects: ApiObjects) -> bool:
 
 
 def _schema(cluster: Cluster, parts: Sequence[Part]) -> ResourceSchema:
-    schema = cluster.schema
+    names = list(cluster.schema.names)
     for part in parts:
         if isinstance(part, Workload):
-            schema = schema.union(part.schema)
+            names += part.schema.names
         elif isinstance(part, PodStream):
-            schema = schema.union(part.pods.schema)
+            names += part.pods.schema.names
         else:
             templates = (part, *part.earlier) if isinstance(part, Imported) else (part,)
             for template in templates:
-                schema = schema.union(ResourceSchema.of(template.requests))
-    return schema
+                names += template.requests
+    return ResourceSchema.of(names)
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator
 from typing import Any, Final
 
-from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields, is_object, once_per_object
 from k8slab.datasets.kubernetes.requests import pod_total
 from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.pod_spec import (
@@ -35,6 +35,7 @@ _OPERATORS: Final = ("Equal", "Exists")
 _LARGEST: Final = 2**63 - 1
 
 
+@once_per_object
 def pod_claims(pod: ApiObject) -> PodClaims | None:
     """Return the claims of a pod, or None if it has none."""
     templates = pod.controller.spec.items("volumeClaimTemplates") if pod.controller else []

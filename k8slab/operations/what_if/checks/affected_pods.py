@@ -106,6 +106,7 @@ class AffectedPodChecks:
         self._schedulers = schedulers
         self._critical_pods = CriticalPods(dump)
         self._checked: set[str] = set()
+        self._assigned: dict[str, str] = {}
         self.report = Report()
 
     def check_pods(self, pods: Iterable[Pod]) -> None:
@@ -185,7 +186,7 @@ class AffectedPodChecks:
         namespace = self._dump.get("Namespace", source.owner.namespace)
         if namespace is not None and (keys := queue_keys(namespace.metadata.content)):
             return f"{keys[0]} on its namespace"
-        if scheduler := self._assigned_schedulers.get(source.owner.namespace):
+        if scheduler := self._assigned_scheduler(source.owner.namespace):
             return f"a webhook gives pods of its namespace to scheduler {scheduler}"
         kind = source.owner.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
         if kind and (scheduler := self._schedulers_of_operators.get(_OPERATOR_GROUPS.get(kind, kind))):
@@ -207,16 +208,19 @@ class AffectedPodChecks:
     def _admission(self) -> Admission:
         return Admission(self._dump)
 
-    @cached_property
-    def _assigned_schedulers(self) -> dict[str, str]:
-        """By namespace, a scheduler that is not simulated, and that running pods have but their template lacks."""
-        assigned = {}
-        for item in self._workloads.values():
+    def _assigned_scheduler(self, namespace: str) -> str:
+        """Return a scheduler that is not simulated, and that running pods have but their template lacks, or ""."""
+        if namespace in self._assigned:
+            return self._assigned[namespace]
+        assigned = ""
+        prefix = f"{namespace}/"
+        for item in (item for name, item in self._workloads.items() if name.startswith(prefix)):
             template = template_pod(item.controller.previous or item.controller)
             for pod in item.pods[:1]:
                 is_changed = scheduler_of(pod) != scheduler_of(template)
                 if is_changed and not is_scheduled_by(pod, self._schedulers, Report()):
-                    assigned[pod.namespace] = scheduler_of(pod)
+                    assigned = scheduler_of(pod)
+        self._assigned[namespace] = assigned
         return assigned
 
     @cached_property

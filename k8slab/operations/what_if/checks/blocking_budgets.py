@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Container
 from typing import NamedTuple
 
 import numpy as np
@@ -23,10 +24,13 @@ class _Blocker(NamedTuple):
     reason: Reason
 
 
-def undrainable_workloads(before: SteadyState, after: SteadyState) -> dict[Finding, Reason]:
-    """Return a finding for each workload that blocks every drain of its nodes after a change, but not without it."""
-    blockers = _blockers_by_workload(after)
-    earlier = _blockers_by_workload(before) if blockers else {}
+def undrainable_workloads(before: SteadyState, after: SteadyState, namespaces: Container[str]) -> dict[Finding, Reason]:
+    """Return a finding for each workload that blocks every drain of its nodes after a change, but not without it.
+
+    namespaces : those in which the change affects any object or pod. A budget depends only on its own namespace
+    """
+    blockers = _blockers_by_workload(after, namespaces)
+    earlier = _blockers_by_workload(before, namespaces) if blockers else {}
     found = {}
     for workload, entries in blockers.items():
         if workload not in earlier:
@@ -36,9 +40,11 @@ def undrainable_workloads(before: SteadyState, after: SteadyState) -> dict[Findi
     return found
 
 
-def _candidates(steady: SteadyState, budgets: DisruptionBudgets) -> Ints:
+def _candidates(steady: SteadyState, budgets: DisruptionBudgets, namespaces: Container[str]) -> Ints:
     """Return the rows of the pods that have several budgets, or one that allows no eviction."""
     rows = np.flatnonzero(steady.world.state.pod_alive)
+    column = steady.world.state.pod_columns(rows).namespaces
+    rows = rows[np.array([*(name in namespaces for name in column.values), True])[column.codes]]
     budget_count = np.zeros(len(rows), dtype=np.int64)
     is_held = np.zeros(len(rows), dtype=np.bool_)
     for number, indices in budgets.group_by_budget(rows).items():
@@ -49,11 +55,11 @@ def _candidates(steady: SteadyState, budgets: DisruptionBudgets) -> Ints:
     return rows[is_held | (budget_count > 1)]
 
 
-def _blockers_by_workload(steady: SteadyState) -> dict[str, list[_Blocker]]:
+def _blockers_by_workload(steady: SteadyState, namespaces: Container[str]) -> dict[str, list[_Blocker]]:
     _, budgets = ensure_evictor(steady.world)
     if not budgets.budgets:
         return {}
-    rows = _candidates(steady, budgets)
+    rows = _candidates(steady, budgets, namespaces)
     pods = [pod for pod in pods_of(steady, rows).values() if not pod.is_node_bound]  # A drain leaves those alone.
     reasons: dict[Pod, Reason] = {}
     covered: set[int] = set()
