@@ -72,7 +72,10 @@ def cpu_milli(quantity: Quantity, where: str = "") -> int:
     >>> cpu_milli("100m"), cpu_milli("0.1"), cpu_milli(2), cpu_milli("0.4m")
     (100, 100, 2000, 1)
     """
-    return round_up(parse_quantity(quantity, where) * 1000)
+    value = parse_quantity(quantity, where)
+    if 1000 % value.denominator == 0:  # Multiplying fractions is slow.
+        return value.numerator * (1000 // value.denominator)
+    return round_up(value * 1000)
 
 
 def memory_bytes(quantity: Quantity, where: str = "") -> int:
@@ -81,6 +84,8 @@ def memory_bytes(quantity: Quantity, where: str = "") -> int:
     >>> memory_bytes("1.5Gi"), memory_bytes("1k"), memory_bytes("100m")
     (1610612736, 1000, 1)
     """
+    if type(quantity) is int and abs(quantity) < 2**63:
+        return quantity
     return round_up(parse_quantity(quantity, where))
 
 

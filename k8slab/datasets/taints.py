@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 from k8slab.domain.columns import Taints, Tolerations
@@ -32,6 +33,7 @@ def parse_taints(text: str) -> Taints:
     return tuple(parse_taint(item) for item in _items(text))
 
 
+@lru_cache(maxsize=1024)  # The workloads of a dump repeat few distinct ones.
 def parse_tolerations(text: str) -> Tolerations:
     """Parse a cell of tolerations. Raises ValueError for a missing key or an unknown effect.
 

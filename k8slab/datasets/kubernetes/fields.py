@@ -11,7 +11,7 @@ from functools import lru_cache, wraps
 from typing import Any, Final, Generic, Never, TypeAlias, TypeVar
 
 from k8slab.domain.api_parsing import UNVALIDATED, describe, expect_integer, reject_field
-from k8slab.domain.instants import to_ns
+from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.errors import InputError, QuantityError
 from k8slab.units import parse_quantity
 
@@ -390,4 +390,4 @@ def _parse_timestamp(value: str) -> int | None:
         seconds = datetime.fromisoformat((match[1] + match[3]).upper())
     except ValueError:
         return None
-    return to_ns(seconds) + int(((match[2] or "") + "0" * 9)[:9])
+    return int(seconds.timestamp()) * SECOND_NS + (int(match[2][:9].ljust(9, "0")) if match[2] else 0)

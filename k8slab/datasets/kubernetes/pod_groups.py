@@ -92,6 +92,8 @@ def _group_name(pod: ApiObject) -> str:
         return group.required_text("podGroupName")
     annotations = pod.metadata.inside("annotations")
     labels = pod.labels
+    if labels.keys().isdisjoint(_GROUP_KEYS) and annotations.content.keys().isdisjoint(_GROUP_KEYS):
+        return ""
     return next((name for key in _GROUP_KEYS if (name := labels.get(key) or annotations.text(key))), "")
 
 

@@ -61,7 +61,7 @@ from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.plugins.image_locality import image_index
 from k8slab.policies.routing import scheduler_names
-from k8slab.policies.selection.specs import selector_keys, service_index
+from k8slab.policies.selection.specs import index_owners
 from k8slab.policies.versions import version_notices, version_reason
 from k8slab.simulation.adoption.inputs import Adoption, adopt
 from k8slab.simulation.disruption.descheduling import Descheduler
@@ -144,9 +144,7 @@ class Baseline:
         cluster.content_hash()
         Scope(self.dump).has_default_queue("")
         image_index(cluster.images.values)
-        service_index(cluster.objects.services)
-        selector_keys(cluster.objects.services)
-        selector_keys(cluster.objects.controllers)
+        index_owners(cluster.objects)
 
     def order_count(self, changed_pods: int) -> int:
         """Return in how many orders of placement a change to so many pods is simulated."""

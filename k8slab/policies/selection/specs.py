@@ -12,7 +12,7 @@ from typing import Any, Final, Literal, TypeVar
 
 import numpy as np
 
-from k8slab.domain.api_objects import Controller, Service
+from k8slab.domain.api_objects import ApiObjects, Controller, Service
 from k8slab.domain.arrays import Ints
 from k8slab.domain.pod_spec import HostPort, PodSpec, PodTerm
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
@@ -133,3 +133,11 @@ def service_index(services: tuple[Service, ...]) -> SelectorIndex:
 def selector_keys(owners: tuple[Service | Controller, ...]) -> set[str]:
     """Return the label keys in the selectors of services or controllers."""
     return {rule.key for owner in owners for rule in owner.selector or ()}
+
+
+def index_owners(objects: ApiObjects) -> None:
+    """Build the indexes of services and controllers, which the first placement would otherwise build."""
+    service_index(objects.services)
+    selector_keys(objects.services)
+    selector_keys(objects.controllers)
+    _ = objects.controllers_by_owner

@@ -106,6 +106,8 @@ def with_running_requests(template: ApiObject, running: ApiObject, earlier: ApiO
 
 def _mutated(new: Fields, running: Fields, earlier: Fields, has_defaults: bool) -> dict[str, Any] | None:
     """Return the resources of a new container, or None if they are those of its template."""
+    if running.get("resources") == earlier.get("resources"):
+        return None
     written = effective_requests(new.inside("resources"))
     before = effective_requests(earlier.inside("resources"))
     # With another image, the pod may come from an older template instead, so the larger request is the safe one.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Final
 
 from k8slab.application.workloads.spec import Kind, Strategy
@@ -27,14 +28,17 @@ class Revision:
     """The pods of one template.
 
     name        : the hash in their labels
-    template    : a pod of the template, or None if the input does not have it
     replica_set : the ReplicaSet, if the input has it
     """
 
     name: str
     pods: list[ApiObject] = field(default_factory=list)
-    template: ApiObject | None = None
     replica_set: ApiObject | None = None
+
+    @cached_property
+    def template(self) -> ApiObject | None:
+        """A pod of the template, or None if the input does not have it. That of an old ReplicaSet is rarely read."""
+        return None if self.replica_set is None else templates.template_pod(self.replica_set)
 
     @property
     def size(self) -> int:
@@ -91,13 +95,16 @@ class RevisionFinder:
             name = pod.labels.get(TEMPLATE_HASH if controller.kind == "Deployment" else REVISION_HASH, "")
             found.setdefault(name, Revision(name)).pods.append(pod)
         for item in self.replica_sets[controller]:
-            template = templates.template_pod(item)
-            name = template.labels.get(TEMPLATE_HASH) or item.labels.get(TEMPLATE_HASH, "")
-            if name:
-                revision = found.setdefault(name, Revision(name))
-                revision.template = template
-                revision.replica_set = item
+            if name := _template_hash(item):
+                found.setdefault(name, Revision(name)).replica_set = item
         return sorted(found.values(), key=lambda item: item.created_at)
+
+
+def _template_hash(replica_set: ApiObject) -> str:
+    name = replica_set.spec.inside("template", "metadata", "labels").get(TEMPLATE_HASH)
+    if not isinstance(name, str):  # YAML may have read it as a number.
+        name = templates.template_pod(replica_set).labels.get(TEMPLATE_HASH)
+    return name or replica_set.labels.get(TEMPLATE_HASH, "")
 
 
 @once_per_object

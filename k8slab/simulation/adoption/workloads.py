@@ -197,7 +197,8 @@ class _Converter:
         live = controller.previous
         if live is None or controller.kind not in ROLLING_KINDS or inactive_reason(live, []):
             return None
-        revision = Revision("1", template=template_pod(live))
+        revision = Revision("1")
+        revision.template = template_pod(live)
         if same_template(template_pod(controller), template_pod(live)):
             return None
         fields = self._pod_fields(self._next_pod(live, revision, revision, [], True))

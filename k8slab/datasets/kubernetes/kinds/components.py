@@ -26,6 +26,8 @@ FLAGS_ANNOTATION: Final = "k8slab.io/autoscaler-flags"
 # On the list of a snapshot: the ConfigMaps, as NAMESPACE/NAME, that RBAC did not allow it to get.
 FORBIDDEN_CONFIG_MAPS: Final = "k8slab.io/forbidden-config-maps"
 
+# The check for a dict is much faster, and each pod of a dump is examined.
+_OBJECT: Final = (dict, Mapping)
 _SHELLS: Final = ("sh", "bash", "ash")
 _ARCHITECTURES: Final = ("", "-amd64", "-arm64", "-s390x")
 _VARIABLE: Final = re.compile(r"\$[({]?(\w+)[)}]?")
@@ -112,9 +114,9 @@ def _pod_spec(body: Body) -> Body:
 
 def _inside(body: Body, *keys: str) -> Body:
     for key in keys:
-        body = child if isinstance(child := body.get(key), Mapping) else {}
+        body = child if isinstance(child := body.get(key), _OBJECT) else {}
     return body
 
 
 def _objects(value: Any) -> list[Body]:
-    return [item for item in value if isinstance(item, Mapping)] if type(value) is list else []
+    return [item for item in value if isinstance(item, _OBJECT)] if type(value) is list else []
