@@ -14,6 +14,7 @@ from benchmarks.production_dump import production_dump, write_dump
 from k8slab import simulation as sim
 from k8slab.kernels._numba import interpreter
 from k8slab.kernels._numba.dispatcher import Kernel
+from k8slab.kernels._numba.interpreted_time import InterpretedTime
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.utilization import usage
 from k8slab.policies.trials.inputs import filters_only
@@ -78,6 +79,30 @@ def test_short_calls_are_compiled_once_they_have_used_the_total_budget(uncached,
         assert count(np.array([0, 3]), 0) == (0, 9)
         compiled.append(bool(count.signatures))
     assert compiled == [False, False, False, False, True]
+
+
+@pytest.mark.parametrize(("calls", "first_compiled"), [(1, 4), (3, 2)])
+def test_repeated_run_is_compiled_once_earlier_ones_have_used_the_budget(uncached, monkeypatch, calls, first_compiled):
+    ticks = itertools.count()
+    monkeypatch.setattr(interpreter, "time", SimpleNamespace(thread_time=lambda: next(ticks) / 2))  # 1 s for each call
+    monkeypatch.setattr(interpreter, "_budget_s", lambda function: 3.9)
+    compiled = []
+    for _ in range(first_compiled + 1):
+        count = uncached()  # as in a new process
+        for _ in range(calls):
+            assert count(np.array([0, 3]), 0) == (0, 9)
+        compiled.append(bool(count.signatures))
+    assert compiled == [False] * first_compiled + [True]
+
+
+def test_interpreted_time_goes_to_the_first_writable_file(tmp_path):
+    (tmp_path / "not-a-folder").touch()
+    files = [tmp_path / "not-a-folder" / "time", tmp_path / "new" / "time", tmp_path / "unused"]
+    used = InterpretedTime(files)
+    for _ in range(101):
+        used.add(0.01)
+    assert InterpretedTime(files).earlier_s == pytest.approx(1)
+    assert not files[2].exists()
 
 
 def test_overflow_of_narrow_integer_gives_compiled_result(uncached):

@@ -22,6 +22,7 @@ from numba.core.caching import CompileResultCacheImpl, FunctionCache, IndexDataC
 from numba.misc.appdirs import AppDirs
 
 from k8slab.kernels._numba import compile_notice
+from k8slab.kernels._numba.interpreted_time import InterpretedTime
 from k8slab.kernels._numba.sources import source_hash
 
 try:
@@ -98,9 +99,16 @@ class _Folders:
                 return
         saved_in.append(None)
 
+    def interpreted_time(self, key: Any) -> InterpretedTime:
+        # The stamp is in the name, because the time of an older source does not count.
+        name = f"{self._entry_name(key)}-{self._stamp[:16]}.interpreted"
+        return InterpretedTime([folder / name for folder in self._folders])
+
     def _files(self, folder: Path, key: Any) -> _VerifiedFiles:
-        digest = hashlib.sha256(repr(key).encode()).hexdigest()[:12]
-        return _VerifiedFiles(str(folder), f"{self._name}-{digest}", self._stamp)
+        return _VerifiedFiles(str(folder), self._entry_name(key), self._stamp)
+
+    def _entry_name(self, key: Any) -> str:
+        return f"{self._name}-{hashlib.sha256(repr(key).encode()).hexdigest()[:12]}"
 
 
 class _Locator(InTreeCacheLocator):
@@ -130,9 +138,11 @@ class _KernelCache(FunctionCache):
         self._cache_path = str(preferred)
         self._cache_file: Any = _Folders([preferred, fallback], self._impl.filename_base, stamp)
 
-    def contains(self, sig: Any, target_context: Any) -> bool:
-        """Return whether there is an entry for a signature, without loading it."""
-        return bool(self._cache_file.contains(self._index_key(sig, target_context.codegen())))
+    def interpreted_time(self, sig: Any, target_context: Any) -> InterpretedTime | None:
+        """Return how long a signature has run as Python, or None if there is an entry for it. Loads nothing."""
+        key = self._index_key(sig, target_context.codegen())
+        folders: _Folders = self._cache_file
+        return None if folders.contains(key) else folders.interpreted_time(key)
 
     def load_overload(self, sig: Any, target_context: Any) -> Any:
         try:

@@ -23,6 +23,7 @@ from numba.core.dispatcher import OmittedArg, _FunctionCompiler  # type: ignore[
 from numba.core.registry import CPUDispatcher
 from numba.core.types.misc import Omitted, unliteral
 
+from k8slab.kernels._numba.interpreted_time import InterpretedTime
 from k8slab.kernels._numba.interpreter import Interpreter
 from k8slab.kernels._numba.pipeline import Pipeline
 from k8slab.kernels._numba.struct_passing import by_reference, by_value_type
@@ -150,13 +151,14 @@ class Kernel(CPUDispatcher):
 
     def _compile_for_args(self, *args: Any, **kws: Any) -> Any:
         """Return the function to call with arguments for which no machine code is loaded."""
-        return self._interpreter.select(args, self._is_cached, super()._compile_for_args)
+        return self._interpreter.select(args, self._interpreted_time, super()._compile_for_args)
 
-    def _is_cached(self, *args: Any) -> bool:
+    def _interpreted_time(self, *args: Any) -> InterpretedTime | None:
         if isinstance(self._cache, NullCache):
-            return False
+            return InterpretedTime()
         signature = tuple(Omitted(arg.value) if isinstance(arg, OmittedArg) else self.typeof_pyval(arg) for arg in args)
-        return bool(self._cache.contains(signature, self.targetctx))
+        used: InterpretedTime | None = self._cache.interpreted_time(signature, self.targetctx)
+        return used
 
     def get_call_template(self, args: Any, kws: Any) -> Any:
         """Type a call from another kernel, dropping literal types so that constants do not cause recompilation."""

@@ -3,7 +3,8 @@
 The first calls of a process share a small budget, within which Numba is not even imported. After that, each
 specialization that is not in the disk cache gets about its compile time for all calls, and half of that for one.
 A call that exhausts a budget, overflows, or raises any other exception is undone: its arrays are restored, and the
-compiled kernel repeats it. So a small input compiles nothing. K8SLAB_INTERPRET=0 compiles every kernel.
+compiled kernel repeats it. So a small input compiles nothing, until earlier processes with the same cache have
+together exceeded a kernel's budget. K8SLAB_INTERPRET=0 compiles every kernel.
 
 Only the kernels in `INTERPRETED` qualify, because Python and Numba differ without an error in some operations: sorting
 ties, array sums, transcendental NumPy functions, float32, sums and `~` of booleans, and shifts of narrow integers.
@@ -24,6 +25,8 @@ from typing import Any, Final
 
 import numpy as np
 
+from k8slab.kernels._numba.interpreted_time import InterpretedTime
+
 # Packages, modules and single kernels, relative to k8slab.kernels.
 INTERPRETED: Final = (
     "choice", "groups", "jobs", "node_autoscaling", "plans", "pod_autoscaling.horizontal", "pod_autoscaling.pod_usage",
@@ -36,7 +39,6 @@ _WRAPPING: Final = ("choice", "plans.packing.uniform", "runtime.keyed_random")
 # Compiling takes 0.3 to 1.5 ms per byte of bytecode, and seconds more for the first kernel of a process.
 _BUDGET_PER_BYTE_S: Final = 8e-4
 _MIN_BUDGET_S: Final = 4.0
-# Every process spends the budget again until the kernel is compiled.
 _MAX_BUDGET_S: Final = 10.0
 # Importing Numba and loading a first kernel from the cache take about a second.
 _BUDGET_BEFORE_LOADING_S: Final = 0.4
@@ -92,29 +94,37 @@ class Interpreter:
 
     def __init__(self, function: Function) -> None:
         self._function = function
-        self._spent_s: dict[Hashable, float] = {}  # by the types of the arguments
+        # By the types of the arguments. None for those that are compiled from now on.
+        self._times: dict[Hashable, InterpretedTime | None] = {}
 
-    def select(self, args: tuple[Any, ...], is_cached: Function, compile_for: Function) -> Any:
-        """Return the function to call with `args`. `is_cached` and `compile_for` take the same arguments."""
+    def select(
+        self, args: tuple[Any, ...], interpreted_time: Callable[..., InterpretedTime | None], compile_for: Function
+    ) -> Any:
+        """Return the function to call with `args`, which the two callables take too.
+
+        interpreted_time : returns None if the disk cache has machine code for the arguments
+        """
         function = self._function
         if not _may_interpret(function):
             return compile_for(*args)
         types = _types_of(args)
-        if types not in self._spent_s:
-            self._spent_s[types] = np.inf if is_cached(*args) else 0.0
-        if self._spent_s[types] >= _budget_s(function):
+        if types not in self._times:
+            self._times[types] = interpreted_time(*args)
+        used = self._times[types]
+        # The two are not added, so that the second of two equal runs compiles nothing that the first did not.
+        if used is None or max(used.earlier_s, used.spent_s) >= _budget_s(function):
             return compile_for(*args)
-        return partial(self._call, compile_for, types)
+        return partial(self._call, compile_for, types, used)
 
-    def _call(self, compile_for: Function, types: Hashable, *args: Any) -> Any:
+    def _call(self, compile_for: Function, types: Hashable, used: InterpretedTime, *args: Any) -> Any:
         start_s = time.thread_time()
-        left_s = _budget_s(self._function) - self._spent_s[types]
+        budget_s = _budget_s(self._function)
         try:
-            result = _interpret(self._function, args, min(left_s, _budget_s(self._function) / 2))
+            result = _interpret(self._function, args, min(budget_s - used.spent_s, budget_s / 2))
         except _NeedsCompiling:
-            self._spent_s[types] = np.inf
+            self._times[types] = None
         else:
-            self._spent_s[types] += time.thread_time() - start_s
+            used.add(time.thread_time() - start_s)
             return result
         return compile_for(*args)(*args)
 
