@@ -178,5 +178,5 @@ def as_texts(cells: Cells) -> pd.Series[str]:
 def as_labels(cells: Cells) -> pd.Series[str]:
     """Like `as_texts`, with missing values for blank strings too, which a data frame can hold."""
     texts = as_texts(cells)
-    blanks = [text for text in texts.unique().tolist() if isinstance(text, str) and not text.strip()]
-    return texts.mask(texts.isin(blanks)) if blanks else texts
+    is_blank = texts.str.strip() == ""
+    return texts.mask(is_blank) if is_blank.any() else texts
