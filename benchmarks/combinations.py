@@ -30,6 +30,7 @@ from benchmarks.generated import (
 from benchmarks.sizes import check_answer, sized
 from benchmarks.timing import cpu
 from k8slab import simulation as sim
+from k8slab.errors import InputError
 from k8slab.policies.node_plugins.shipped import tetris
 
 UNTIL = sized("2h", "40m")
@@ -85,7 +86,7 @@ def draw(random):
             continue
         try:
             build(features, 12).run("1s", progress=False)
-        except k8slab.InputError:
+        except InputError:
             continue
         return tuple(features)
 
