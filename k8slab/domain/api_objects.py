@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Final
 
@@ -75,6 +75,12 @@ class ApiObjects:
     def controllers_by_owner(self) -> dict[tuple[str | None, Owner | None], Controller]:
         """The controllers by namespace and owner reference. A real cluster has thousands."""
         return {(controller.namespace, controller.owner): controller for controller in self.controllers}
+
+    def with_controller(self, added: Controller) -> ApiObjects:
+        """Return the objects with one more controller. Its index is a copy, which is much faster than a new one."""
+        extended = replace(self, controllers=(*self.controllers, added))
+        vars(extended)["controllers_by_owner"] = self.controllers_by_owner | {(added.namespace, added.owner): added}
+        return extended
 
 
 NOTHING: Final = ApiObjects()

@@ -235,8 +235,7 @@ class WorkloadController(WorkloadPods):
         if replica_set is not None and (spec.namespace, replica_set) not in objects.controllers_by_owner:
             # Default topology spreading counts only the pods of the new ReplicaSet.
             selector = Requirement(WORKLOAD, "In", (spec.name,)), Requirement(REVISION, "In", (spec.revision,))
-            added = Controller(spec.namespace, replica_set, selector)
-            self._state.set_objects(replace(objects, controllers=(*objects.controllers, added)))
+            self._state.set_objects(objects.with_controller(Controller(spec.namespace, replica_set, selector)))
         self.set_rollout(owner, rollout)
         self._rejections.pop(owner, None)
         self._dirty.add(owner)

@@ -24,6 +24,7 @@ def prepare_for_replacements(world: World) -> None:
     state = world.state
     _, budgets = ensure_evictor(world)
     budgets.protects(np.zeros(0, dtype=np.int64))
+    state.ever_bound()
     if state.objects.claims:
         claim_ledger(state.node_columns())
     if state.pod_count <= SHORT_RUN or not world.workloads.names or not isinstance(world.placer, PlacementService):

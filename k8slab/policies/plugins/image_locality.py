@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import Images, PodSpec, StableRepr
 from k8slab.policies.plugins.base import Decision
@@ -98,6 +98,17 @@ class _ImageIndex:
             for image in images:
                 for name in image.names:
                     self.sizes.setdefault(name, {}).setdefault(code, image.size_bytes)
+        self._as_arrays: dict[str, Ints] = {}
+
+    def size_by_list(self, image: str) -> Ints:
+        """Return int64[lists + 1]: the image's size in each list, or -1. The last entry is for nodes without a list."""
+        size_by_code = np.full(len(self.lists) + 1, -1, dtype=np.int64)
+        if image in self.sizes:
+            if image not in self._as_arrays:
+                self._as_arrays[image] = np.array(list(self.sizes[image].items()), dtype=np.int64).T
+            codes, sizes = self._as_arrays[image]
+            size_by_code[codes] = sizes
+        return size_by_code
 
 
 # The plugin has no state, and each snapshot has its own node columns, so the latest indexes are kept here.
@@ -121,12 +132,9 @@ def _scaled_size(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, n
 
     The size is the one that the first such node reports.
     """
-    sizes = image_index(nodes.images.values).sizes.get(image, {})
-    size_by_code = np.full(len(nodes.images.values) + 1, -1, dtype=np.int64)
-    size_by_code[list(sizes)] = list(sizes.values())
-    size_at = size_by_code[nodes.images.codes]
+    size_at = image_index(nodes.images.values).size_by_list(image)[nodes.images.codes]
     has_image = (size_at >= 0) & nodes.alive
-    node_count, total = int(has_image.sum()), int(nodes.alive.sum())
+    node_count, total = np.count_nonzero(has_image), np.count_nonzero(nodes.alive)
     if not node_count:
         return 0, has_image
     return int(float(size_at[np.argmax(has_image)]) * (float(node_count) / float(total))), has_image

@@ -6,11 +6,11 @@ A rule proposes at most one remedy per finding. One simulation tests all that a 
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from functools import partial
+from functools import cache, cached_property, partial
 from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.admission import limits_of
@@ -77,6 +77,7 @@ class RemedySearch:
         self._dump = dump
         self._workloads = {item.part.name: item for item in workloads}
         self._pending = {item.workload: item for item in findings if item.finding == PENDING}
+        self._models_by_zone = cache(partial(models_by_zone, dump))
         self._node_counts = self._estimate_nodes()
         self._trials_left = max(1, _PODS_IN_ALL_TRIALS // (len(dump.of("Pod")) + 1))
         # The least invasive come first.
@@ -167,7 +168,7 @@ class RemedySearch:
         like = self._like(self._pending[finding.workload])
         if not self._node_counts[like]:
             return None
-        zones = models_by_zone(self._dump, like)
+        zones = self._models_by_zone(like)
         usable = len(zones.keys() - set(self._change.lose_zone))
         if not usable:
             return None
@@ -181,7 +182,7 @@ class RemedySearch:
         counts: defaultdict[str | None, float] = defaultdict(float)
         for finding in self._pending.values():
             like = self._like(finding)
-            model = next(iter(models_by_zone(self._dump, like).values()))
+            model = next(iter(self._models_by_zone(like).values()))
             allocatable = model.status.quantities("allocatable")
             wanted = self._usage(finding)
             fitting = [allocatable[name] // value for name, value in wanted.items() if value and name in allocatable]
@@ -195,7 +196,7 @@ class RemedySearch:
         names = finding.nodes.split(", ")
         if workload is not None:
             for key, value in (template_pod(workload.controller).spec.pairs("nodeSelector") or {}).items():
-                if 0 < sum(node.labels.get(key) == value for node in self._nodes) < len(self._nodes):
+                if 0 < self._label_counts[key, value] < self._dump.count("Node"):
                     return f"{key}={value}"
             names += [node_of(pod) for pod in workload.pods]
         nodes = [node for name in names if name and (node := self._dump.get("Node", name))]
@@ -204,9 +205,10 @@ class RemedySearch:
         surviving = (node.name for node in nodes if node.labels.get(ZONE) not in self._change.lose_zone)
         return next(surviving, self._change.like)
 
-    @property
-    def _nodes(self) -> list[ApiObject]:
-        return self._dump.of("Node")
+    @cached_property
+    def _label_counts(self) -> Counter[tuple[str, str]]:
+        """The number of nodes with each label."""
+        return Counter(label for node in self._dump.of("Node") for label in node.labels.items())
 
     # -- Quotas and budgets ----------------------------------------------------------------
 
