@@ -1,6 +1,7 @@
 """Each what-if question about a production-like dump, against `json.loads` of the same file."""
 
 import json
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -29,8 +30,20 @@ def drain(cluster: k8slab.ClusterWhatIf) -> list[Any]:
     return [answer.pods, answer.findings]
 
 
+def drain_with_outage(cluster: k8slab.ClusterWhatIf) -> list[Any]:
+    """Drain the nodes of a workload that has at most two pods and no budget."""
+    pods = cluster.cluster.bound
+    apps = pods.labels["app"].to_array()
+    with_budget = {budget.name for budget in cluster.cluster.objects.budgets}
+    app = next(name for name, count in Counter(apps).items() if count <= 2 and name not in with_budget)
+    answer = cluster.drain(sorted(set(cluster.cluster.names.take(cluster.cluster.bound_node[apps == app]))))
+    assert (answer.findings["remedy"] != "").any()
+    return [answer.pods, answer.findings]
+
+
 def apply(cluster: k8slab.ClusterWhatIf) -> list[Any]:
-    answer = cluster.apply(manifest("Deployment", "new", pod_spec("500m"), "team-0", replicas=NEW_REPLICAS))
+    template = pod_spec("500m", limits={"memory": "1Gi"})  # The default of a limit range would be below the request.
+    answer = cluster.apply(manifest("Deployment", "new", template, "team-0", replicas=NEW_REPLICAS))
     assert answer.summary["scheduled"] == NEW_REPLICAS
     return [answer.pods, answer.findings]
 
@@ -70,12 +83,18 @@ class Case(NamedTuple):
 
 
 CASES: Final = {
-    "drain": Case("drain one node, with remedies", drain, 0.7),
-    "apply": Case("apply one Deployment", apply, 0.8),
-    "lose-any": Case("lose any node", lose_any_node, 25),
-    "upgrade": Case("upgrade all nodes one by one, with remedies", upgrade, 21),
-    "lose-zone": Case("lose a zone, with remedies", lose_zone, 13),
+    "drain": Case("drain one node, with remedies", drain, 0.4),
+    "apply": Case("apply one Deployment", apply, 0.4),
+    "lose-any": Case("lose any node", lose_any_node, 15),
+    "upgrade": Case("upgrade all nodes one by one, with remedies", upgrade, 14),
+    "lose-zone": Case("lose a zone, with remedies", lose_zone, 10),
     "consolidate": Case("consolidate, with the verification", consolidate, 30),
+}
+
+CASES_WITH_QUOTAS: Final = {
+    "drain": Case("drain one node, with quotas", drain, 0.4),
+    "outage": Case("drain two nodes and test a remedy, with quotas", drain_with_outage, 1),
+    "apply": Case("apply one Deployment, with quotas", apply, 0.4),
 }
 
 
@@ -100,6 +119,11 @@ def loaded(tmp_path_factory: pytest.TempPathFactory) -> Loaded:
     return measure_loading(tmp_path_factory.mktemp("dump"), quotas=False)
 
 
+@pytest.fixture(scope="module")
+def with_quotas(tmp_path_factory: pytest.TempPathFactory) -> Loaded:
+    return measure_loading(tmp_path_factory.mktemp("dump"), quotas=True)
+
+
 def publish(title: str, seconds: float, parse_s: float, limit: float) -> None:
     case = f"Production dump of {NODES} nodes: {title}"
     publish_against("`json.loads` of the file", case, seconds, parse_s, limit=limit)
@@ -108,19 +132,27 @@ def publish(title: str, seconds: float, parse_s: float, limit: float) -> None:
 def test_loading(loaded: Loaded) -> None:
     assert len(loaded.cluster.cluster.bound) > 15 * NODES
     check_answer(len(loaded.cluster.cluster.bound))
-    publish("load and settle", loaded.load_s, loaded.parse_s, limit=8)
+    publish("load and settle", loaded.load_s, loaded.parse_s, limit=6)
 
 
-def test_loading_with_quotas_and_small_pods(tmp_path: Path) -> None:
-    loaded = measure_loading(tmp_path, quotas=True)
+def test_loading_with_quotas_and_small_pods(with_quotas: Loaded) -> None:
+    loaded = with_quotas
     assert len(loaded.cluster.cluster.bound) > 25 * NODES
     check_answer(len(loaded.cluster.cluster.bound))
-    publish("load and settle, with quotas, limit ranges and small pods", loaded.load_s, loaded.parse_s, limit=8)
+    publish("load and settle, with quotas, limit ranges and small pods", loaded.load_s, loaded.parse_s, limit=6)
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_question(loaded: Loaded, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    case = CASES[name]
+    measure_question(loaded, CASES[name], monkeypatch)
+
+
+@pytest.mark.parametrize("name", CASES_WITH_QUOTAS)
+def test_question_with_quotas(with_quotas: Loaded, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    measure_question(with_quotas, CASES_WITH_QUOTAS[name], monkeypatch)
+
+
+def measure_question(loaded: Loaded, case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     # A small cluster would be simulated in several orders, which the full size is not.
     monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
     monkeypatch.setattr("k8slab.operations.plans.rehearsal._SHUFFLED_ORDERS", 0)
