@@ -186,8 +186,8 @@ class AffectedPodChecks:
         namespace = self._dump.get("Namespace", source.owner.namespace)
         if namespace is not None and (keys := queue_keys(namespace.metadata.content)):
             return f"{keys[0]} on its namespace"
-        if scheduler := self._assigned_scheduler(source.owner.namespace):
-            return f"a webhook gives pods of its namespace to scheduler {scheduler}"
+        if assigned := self._assigned_scheduler(source.owner.namespace):
+            return f"a webhook gives pods of its namespace to scheduler {assigned}"
         kind = source.owner.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")[0]
         if kind and (scheduler := self._schedulers_of_operators.get(_OPERATOR_GROUPS.get(kind, kind))):
             return f"its operator gives pods to scheduler {scheduler}"

@@ -42,7 +42,7 @@ def undrainable_workloads(before: SteadyState, after: SteadyState, namespaces: C
 
 def _candidates(steady: SteadyState, budgets: DisruptionBudgets, namespaces: Container[str]) -> Ints:
     """Return the rows of the pods that have several budgets, or one that allows no eviction."""
-    rows = np.flatnonzero(steady.world.state.pod_alive)
+    rows: Ints = np.flatnonzero(steady.world.state.pod_alive)
     column = steady.world.state.pod_columns(rows).namespaces
     rows = rows[np.array([*(name in namespaces for name in column.values), True])[column.codes]]
     budget_count = np.zeros(len(rows), dtype=np.int64)
