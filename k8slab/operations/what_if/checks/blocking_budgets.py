@@ -42,7 +42,7 @@ def undrainable_workloads(before: SteadyState, after: SteadyState, namespaces: C
 
 def _candidates(steady: SteadyState, budgets: DisruptionBudgets, namespaces: Container[str]) -> Ints:
     """Return the rows of the pods that have several budgets, or one that allows no eviction."""
-    rows: Ints = np.flatnonzero(steady.world.state.pod_alive)
+    rows = np.flatnonzero(steady.world.state.pod_alive)
     column = steady.world.state.pod_columns(rows).namespaces
     rows = rows[np.array([*(name in namespaces for name in column.values), True])[column.codes]]
     budget_count = np.zeros(len(rows), dtype=np.int64)
@@ -52,7 +52,7 @@ def _candidates(steady: SteadyState, budgets: DisruptionBudgets, namespaces: Con
         budget_count[indices] += 1
         if status.expected_pods <= status.desired_healthy:
             is_held[indices] = True
-    return rows[is_held | (budget_count > 1)]
+    return np.asarray(rows[is_held | (budget_count > 1)])
 
 
 def _blockers_by_workload(steady: SteadyState, namespaces: Container[str]) -> dict[str, list[_Blocker]]:
