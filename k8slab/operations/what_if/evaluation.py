@@ -142,7 +142,7 @@ class Baseline:
         self.steady_state()
         cluster = self.adoption.cluster
         cluster.content_hash()
-        Scope(self.dump).has_default_queue("")
+        Scope(self.dump).has_default_queue("")  # The first call reads the LocalQueues of all namespaces.
         image_index(cluster.images.values)
         index_owners(cluster.objects)
 

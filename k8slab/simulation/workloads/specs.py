@@ -428,8 +428,7 @@ def pods_by_scheduler(parts: Sequence[Part]) -> Counter[str]:
         if isinstance(part, Workload | PodStream):
             counts.update(count_schedulers(part if isinstance(part, Workload) else part.pods))
         elif not isinstance(part, DaemonSet):
-            scheduler = part.spec.get("schedulerName") or part.labels.get(SCHEDULER_NAME, DEFAULT_NAME)
-            counts[scheduler] += initial_pods(part, nodes=0)
+            counts[part.pod_labels().get(SCHEDULER_NAME, DEFAULT_NAME)] += initial_pods(part, nodes=0)
     return counts
 
 
