@@ -12,6 +12,7 @@ from k8slab._lazy import exported_names, lazy_dir, lazy_getattr
 if TYPE_CHECKING:
     from k8slab.kernels.jobs import capacity as capacity
     from k8slab.kernels.jobs import reservations as reservations
+    from k8slab.kernels.jobs import turns as turns
     from k8slab.kernels.jobs import victims as victims
     from k8slab.kernels.node_autoscaling import cluster_snapshot as cluster_snapshot
     from k8slab.kernels.node_autoscaling import disruption as disruption
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling import score_index as score_index
 
 _EXPORTS = {
-    "k8slab.kernels.jobs": ["capacity", "reservations", "victims"],
+    "k8slab.kernels.jobs": ["capacity", "reservations", "turns", "victims"],
     "k8slab.kernels.node_autoscaling": [
         "cluster_snapshot",
         "disruption",

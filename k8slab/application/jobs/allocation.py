@@ -340,7 +340,6 @@ class _Placing(SchedulingPass):
             pods = pods[count:]
             # Later groups must stay in the topology domain of this one.
             waiting = waiting._replace(peer_node=placed.nodes.item(0))
-            self._free = self._parts.model.free()
 
     def _start_reserved(self, job: int, wanted: _Wanted, profile: Profile) -> None:
         """Bind pods where the policy prefers if that breaks no reservation, and else on the reserved nodes.

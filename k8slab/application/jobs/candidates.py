@@ -6,7 +6,7 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.application.jobs.scheduling_pass import QueueParts
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Ints
 from k8slab.domain.ports.state import is_terminating
 
 
@@ -38,10 +38,8 @@ class Candidates:
         self._running = kernels.victims.RunningJobs(bounds, pods, *parts.model.held(pods))
         stays = ~np.logical_or.reduceat(is_terminating(parts.state, pods), bounds[:-1])
         requests = np.add.reduceat(parts.state.pod_request.take(pods, axis=0), bounds[:-1])
-        # By place in the queue. A terminating job keeps its capacity, so it neither frees nor asks for any.
+        # A terminating job keeps its capacity, so it neither frees nor asks for any.
         requests[~stays] = 0
-        self._requests = np.zeros(least.shape, dtype=np.int64)
-        self._requests[self._place] = requests
         wanted = least.copy()
         wanted[self._place] = requests
         within_capacity = np.empty(len(jobs), dtype=np.bool_)
@@ -49,20 +47,15 @@ class Candidates:
         order = (within_capacity[self._place] * len(jobs) - self._place).argsort()
         self._order = order[stays[order]]
 
-    def may_make_room(self, places: Ints, free_total: Ints) -> Mask:
-        """Return bool[k]: whether the free capacity and the later candidates add up to what each waiting job needs."""
-        held_from_last = self._requests[::-1].cumsum(axis=0)
-        reachable = free_total + held_from_last[len(self._jobs) - 1 - places]
-        return np.asarray((self._parts.tracker.least[self._jobs[places]] <= reachable).all(axis=1))
-
     def victims(self, place: int) -> list[int]:
         """Return the places of the candidates that must stop for a job that does not fit; none if all are too few."""
         model = self._parts.model
         job = self._jobs.item(place)
         waiting = self._parts.tracker.waiting[job]
         later = self._order[self._place[self._order] > place]
+        free = self._parts.free_now.capacity.copy()
         count = kernels.victims.select_victims(
-            model.free(), model.needs, waiting.pods, waiting.needed, model.domains(job, waiting), self._running, later
+            free, model.needs, waiting.pods, waiting.needed, model.domains(job, waiting), self._running, later
         )
         tried = later[:count]
         places: list[int] = self._place[tried[tried >= 0]].tolist()
@@ -70,7 +63,6 @@ class Candidates:
 
     def remove(self, places: list[int]) -> None:
         """Record that the jobs at these places have stopped."""
-        self._requests[places] = 0
         is_stopped = np.zeros(len(self._jobs), dtype=np.bool_)
         is_stopped[places] = True
         self._order = self._order[~is_stopped[self._place[self._order]]]

@@ -29,6 +29,7 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 if TYPE_CHECKING:
     from k8slab.application.jobs.reservations import Room
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
+    from k8slab.kernels.jobs.turns import WaitingJobs
 
 
 class _Shape(NamedTuple):
@@ -84,7 +85,10 @@ class CapacityModel:
         self._drained: FreeCapacity | None = None
         self._fits_drained: dict[int, bool] = {}
         self._shapes: dict[_Shape, int] = {}
-        self._shape_of: dict[int, tuple[WaitingJob, int]] = {}
+        # `WaitingJobs.copies` by shape, and two columns of `WaitingJobs`.
+        self._copies_of_shape: list[int] = []
+        self._sample = np.zeros(table.count, dtype=np.int64)
+        self._copies = np.zeros(table.count, dtype=np.int64)
         self._is_exact: dict[bytes, bool] = {}
         self.changed_jobs: set[int] = set()
         is_custom = policy.sampling or len(policy.profiles) > 1 or node_plugins_of(policy) or unsupported_field(policy)
@@ -161,20 +165,49 @@ class CapacityModel:
 
     def shape(self, job: int) -> int:
         """Return a number that is equal for waiting jobs that no capacity test can tell apart."""
+        number: int = self._tracker.shape.item(job)
+        return number if number >= 0 else self._read_shape(job)
+
+    def _read_shape(self, job: int) -> int:
         waiting = self._tracker.waiting[job]
-        last_waiting, number = self._shape_of.get(job, (None, -1))
-        # The tracker replaces a job's entry whenever its pods change.
-        if last_waiting is not waiting:
-            shape = _Shape(
-                requests=self._state.pod_request[waiting.pods].tobytes(),
-                node_classes=self._node_class[waiting.pods].tobytes(),
-                needed=waiting.needed,
-                peer_node=waiting.peer_node,
-                topology=self._table.topology.item(job),
-            )
-            number = self._shapes.setdefault(shape, len(self._shapes))
-            self._shape_of[job] = (waiting, number)
+        shape = _Shape(
+            requests=self._state.pod_request.take(waiting.pods, axis=0).tobytes(),
+            node_classes=self._node_class[waiting.pods].tobytes(),
+            needed=waiting.needed,
+            peer_node=waiting.peer_node,
+            topology=self._table.topology.item(job),
+        )
+        number = self._shapes.setdefault(shape, len(self._shapes))
+        if number == len(self._copies_of_shape):
+            self._copies_of_shape.append(self._identical_pods_needed(waiting))
+        if job >= len(self._sample):
+            self._sample = with_room(self._sample, self._table.count)
+            self._copies = with_room(self._copies, self._table.count)
+        self._sample[job] = waiting.pods[0]
+        self._copies[job] = self._copies_of_shape[number]
+        self._tracker.shape[job] = number
         return number
+
+    def _identical_pods_needed(self, waiting: WaitingJob) -> int:
+        """Return how many pods like its first one a job needs at least. 0 if the test for the job is not exact."""
+        if not self.is_exact(waiting):
+            return 0
+        first, last = self._state.pod_request[waiting.pods[[0, -1]]].tolist()
+        return waiting.needed if first == last else waiting.needed - 1
+
+    @property
+    def shape_count(self) -> int:
+        """The number of shapes so far."""
+        return len(self._shapes)
+
+    def waiting_jobs(self, jobs: Ints) -> WaitingJobs:
+        """Return the needs of waiting jobs, with valid rows for these."""
+        tracker = self._tracker
+        for job in jobs[tracker.shape[jobs] < 0].tolist():
+            self._read_shape(job)
+        nodes = self.domains_by(-1)[0].nodes
+        scratch = np.empty(self._largest_job, dtype=np.int64)
+        return kernels.turns.WaitingJobs(tracker.shape, tracker.least, self._sample, self._copies, nodes, scratch)
 
     @property
     def needs(self) -> PodNeeds:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab import kernels
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, Staying, copy_of, held_room
+from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, Staying, held_room
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NEVER
 
@@ -46,8 +46,8 @@ class Division:
         # The jobs whose room is not where they run.
         self._moved: set[int] = set()
         # What no job has been granted, and the part of that on which no undecided job runs.
-        self._ungranted = Staying.until(kept, capacity).free if kept else copy_of(capacity._free)
-        self._idle = copy_of(self._ungranted)
+        self._ungranted = Staying.until(kept, capacity).free if kept else capacity._free.copy()
+        self._idle = self._ungranted.copy()
         for room in self._undecided.values():
             self._add(self._idle, room, -1)
         self._restriction = _Restriction(None, None, self._needs)

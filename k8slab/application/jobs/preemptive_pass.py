@@ -23,12 +23,13 @@ from typing import NamedTuple, Protocol
 
 import numpy as np
 
+from k8slab import kernels
 from k8slab.application.jobs.candidates import Candidates
 from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queued_job import OrderInputs, order_keys
 from k8slab.application.jobs.scheduling_pass import QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import PluginError
 
@@ -73,7 +74,7 @@ class PreemptivePass(SchedulingPass):
         self._progress = progress
         self._stopper = stopper
         # What a job can reach on each node only shrinks during a pass, so a shape that has no room gets none later.
-        self._shapes_without_room: set[int] = set()
+        self._out_of_reach = np.zeros(0, dtype=np.bool_)
 
     def preempt_and_start(self) -> int:
         """Make the pass, and return the time at which the queue's timer asks for the next one, or NEVER."""
@@ -101,32 +102,51 @@ class PreemptivePass(SchedulingPass):
     def _start_in_order(self, jobs: Ints) -> None:
         self._start = _Start(jobs, self._parts.tracker.least.take(jobs, axis=0), self._free.total)
         turns = self._turns(0)
-        while turns:
-            place = turns.pop()
+        while len(turns):
+            place = turns.item(0)
             job = jobs.item(place)
             if self._try_start(job):
-                continue
-            if self._preempt_for(place):
+                turns = turns[1:]
+            elif skipped := self._count_out_of_reach(turns):
+                turns = turns[skipped:]
+            elif self._preempt_for(place):
                 turns = self._turns(place + 1)
             elif self._parts.queue.when_blocked == "wait" and self._blocks(job):
                 return  # no later job may overtake one that cannot start
+            else:
+                turns = turns[1:]
         # The optional pods of jobs that already run get what is left, and stop no job.
         is_extra = self._parts.tracker.is_extra
         for job in jobs[is_extra[jobs]].tolist():
             if job in self._waiting and is_extra[job]:
                 self._try_start(job)
 
-    def _turns(self, first: int) -> list[int]:
-        """Return the places, from `first` on and in reverse, of the waiting jobs that have a chance to start."""
-        parts = self._parts
+    def _turns(self, first: int) -> Ints:
+        """Return the places of the waiting jobs, in order, from `first` on."""
         waiting = np.fromiter(self._waiting, dtype=np.int64)
-        places = self._progress.position[waiting[~parts.tracker.is_extra[waiting]]]
-        places = np.sort(places[places >= first])
+        places = self._progress.position[waiting[~self._parts.tracker.is_extra[waiting]]]
+        places.sort()
+        return places[places.searchsorted(first) :] if first else places
+
+    def _count_out_of_reach(self, turns: Ints) -> int:
+        """Return how many of the leading waiting jobs would not fit even if all later running jobs stopped."""
+        parts = self._parts
+        model = parts.model
         # With "wait", a job that cannot start matters too.
-        if len(places) > 1 and parts.queue.when_blocked != "wait" and not parts.force and self._candidates:
-            places = places[self._candidates.may_make_room(places, self._free.total)]
-        turns: list[int] = places[::-1].tolist()
-        return turns
+        if parts.queue.when_blocked == "wait" or parts.force:
+            return 0
+        queue = self._start.jobs
+        waiting = model.waiting_jobs(queue[turns])
+        pods = self._progress.running_pods()
+        places = self._progress.position[parts.table.job_of[pods]]
+        by_place = places.argsort()
+        pods = pods[by_place]
+        running = kernels.turns.QueuedPods(places[by_place], pods, *model.held(pods))
+        self._out_of_reach = with_room(self._out_of_reach, model.shape_count)
+        count: int = kernels.turns.first_within_reach(
+            self._free.copy(), model.needs, waiting, queue, turns, running, self._out_of_reach
+        )
+        return count
 
     @cached_property
     def _candidates(self) -> Candidates | None:
@@ -139,16 +159,14 @@ class PreemptivePass(SchedulingPass):
         """Stop the candidates that a job needs, and start it. If that fails, stop none and return False."""
         model = self._parts.model
         job = self._start.jobs.item(place)
-        shape = model.shape(job)
-        if shape in self._shapes_without_room or self._candidates is None:
-            return False
-        waiting = self._waiting[job]
-        if shape not in self._unfit_shapes and model.fits(self._free, job, waiting):
-            return False  # the job waits for something other than capacity
+        if self._candidates is None or self._parts.free_now.fits(job):
+            return False  # a job that fits waits for something other than capacity
         places = self._candidates.victims(place)
         if not places:
-            if model.is_exact(waiting):
-                self._shapes_without_room.add(shape)
+            if model.is_exact(self._waiting[job]):
+                shape = model.shape(job)
+                self._out_of_reach = with_room(self._out_of_reach, shape + 1)
+                self._out_of_reach[shape] = True
             return False
         if not self._start_in_place_of(job, self._start.jobs[places].tolist()):
             return False
@@ -163,7 +181,6 @@ class PreemptivePass(SchedulingPass):
         bindings = [self._binding(victim) for victim in victims]
         for victim in victims:
             self._stopper.unbind_job(victim)
-        self._forget_capacity()
         if not self._try_start(job):
             # A filter that the capacity test does not know, such as pod affinity, has rejected the job.
             self._restore(bindings)
@@ -184,7 +201,6 @@ class PreemptivePass(SchedulingPass):
             self._parts.state.bind(binding.pods, binding.nodes, devices=devices, force=True)
         self._stopper.read_journal()
         self._progress.skip_journal()
-        self._forget_capacity()
 
     def _timer_ns(self, jobs: Ints) -> int:
         queue = self._parts.queue

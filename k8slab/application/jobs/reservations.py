@@ -68,11 +68,6 @@ def held_room(pods: Ints, capacity: Capacity) -> Room:
     return Room(pods, *capacity._parts.model.held(pods))
 
 
-def copy_of(free: FreeCapacity) -> FreeCapacity:
-    """Return a free capacity that shares no array with this one."""
-    return kernels.capacity.FreeCapacity(free.resources.copy(), free.gpus.copy(), free.total.copy())
-
-
 class Staying(NamedTuple):
     """What the jobs that stay on their nodes leave free, and the events at which they return their room."""
 
@@ -84,7 +79,7 @@ class Staying(NamedTuple):
         """Return that for the running jobs that have an end, by their numbers."""
         room, holders, holder_list, _ = capacity._holdings
         pod_end_ns = np.fromiter(map(end_ns.get, holder_list, repeat(_PAST_NS)), np.int64, len(holders))
-        free = copy_of(capacity._free)
+        free = capacity._free.copy()
         returns = np.empty((len(holders), kernels.reservations.UNITS + room.units.shape[1]), dtype=np.int64)
         count = kernels.reservations.charge_until(free, capacity._needs, *room, holders, pod_end_ns, returns)
         return cls(free, returns[:count])

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from k8slab.application.jobs.capacity import CapacityModel, share_capacity
+from k8slab.application.jobs.free_now import FreeNow
 from k8slab.application.jobs.progress import JobProgress
 from k8slab.application.jobs.queue_policy import QueuePolicy
 from k8slab.application.jobs.queued_job import OrderInputs
@@ -107,6 +108,7 @@ class JobScheduler(SchedulingController):
             table=table,
             tracker=self._tracker,
             model=self._model,
+            free_now=FreeNow(state, self._tracker, self._model),
             placer=placer,
             bind=self._bind_job,
             may_grow=self._may_grow,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cached_property
 from operator import le
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
@@ -12,6 +11,7 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.application.jobs.capacity import CapacityModel
+from k8slab.application.jobs.free_now import FreeNow
 from k8slab.application.jobs.queue_policy import QueuePolicy, submit_time
 from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
 from k8slab.application.jobs.table import JobTable
@@ -64,6 +64,7 @@ class QueueParts:
     table: JobTable
     tracker: JobTracker
     model: CapacityModel
+    free_now: FreeNow
     placer: GangPlacerPort
     bind: Callable[[Ints, Ints], None]
     may_grow: Callable[[int], bool]
@@ -106,24 +107,18 @@ class _Reservation(NamedTuple):
 
 
 class SchedulingPass:
-    """One pass at one time. `kernels.jobs.queue_loop` is its compiled equivalent.
-
-    A pass only takes capacity away, so once a job does not fit, no other job of its shape is tested.
-    """
+    """One pass at one time. `kernels.jobs.queue_loop` is its compiled equivalent."""
 
     def __init__(self, parts: QueueParts, inputs: OrderInputs) -> None:
         self._parts = parts
         self._inputs = inputs
         self._waiting = parts.tracker.waiting
         self._in_a_row = 0
-        self._unfit_shapes: set[int] = set()
-        # The shapes that passed the capacity test since the free capacity last changed.
-        self._fitting_shapes: set[int] = set()
         self._shapes_without_spare: set[int] = set()
 
-    @cached_property
+    @property
     def _free(self) -> FreeCapacity:
-        return self._parts.model.free()
+        return self._parts.free_now.capacity
 
     def run(self) -> Ints:
         """Start jobs. Return those whose turn came but which did not fit, in order."""
@@ -151,10 +146,10 @@ class SchedulingPass:
     def _start_each(self, jobs: Ints, *, by_share: bool = False) -> None:
         """Start every job that fits, in order. With `by_share`, sort the remaining jobs again after each start."""
         while len(jobs):
-            unfit = len(self._unfit_shapes)
+            head = jobs.item(0)
             count = self._start_leading(jobs[:1] if by_share else jobs)
             jobs = jobs[max(count, 1) :]
-            if len(self._unfit_shapes) > unfit:
+            if not count and not self._may_fit(head):
                 jobs = self._fitting(jobs)
             elif not count:
                 jobs = self._without_leading_failures(jobs)
@@ -196,16 +191,8 @@ class SchedulingPass:
         return jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
 
     def _fitting(self, jobs: Ints) -> Ints:
-        """Drop the jobs that do not fit the free capacity, with one test for each shape."""
-        if self._parts.force or not len(jobs):
-            return jobs
-        jobs = jobs[_is_within(self._parts.tracker.least.take(jobs, axis=0), self._free.total)]
-        if not len(jobs):
-            return jobs
-        shapes = [*map(self._parts.model.shape, jobs.tolist())]
-        job_of_shape = dict(zip(shapes, jobs.tolist(), strict=True))
-        fits = {shape: self._may_fit(job) for shape, job in job_of_shape.items()}
-        return jobs[np.array([fits[shape] for shape in shapes], dtype=np.bool_)]
+        """Drop most of the jobs that do not fit the free capacity, and all such single pods."""
+        return jobs if self._parts.force or not len(jobs) else self._parts.free_now.with_room(jobs)
 
     def _blocks(self, job: int) -> bool:
         """Return whether later jobs must wait for a job that does not fit. They need not if waiting cannot help it."""
@@ -236,22 +223,7 @@ class SchedulingPass:
         return count
 
     def _may_fit(self, job: int) -> bool:
-        """Return False only if the capacity surely does not suffice. The placement policy has the last word."""
-        parts = self._parts
-        waiting = self._waiting[job]
-        if parts.force:
-            return True
-        shape = parts.model.shape(job)
-        if shape in self._unfit_shapes:
-            return False
-        if shape in self._fitting_shapes:
-            return True
-        is_covered = all(map(le, parts.tracker.least[job].tolist(), self._free.total.tolist()))
-        if is_covered and (parts.model.fits(self._free, job, waiting) or not parts.model.is_exact(waiting)):
-            self._fitting_shapes.add(shape)
-            return True
-        self._unfit_shapes.add(shape)
-        return False
+        return self._parts.force or self._parts.free_now.may_fit(job)
 
     def _start_batch(self, jobs: Ints) -> int:
         """Start the leading jobs that are single pods, up to the first that fails. Return how many started."""
@@ -273,14 +245,6 @@ class SchedulingPass:
     def _bind(self, pods: Ints, nodes: Ints) -> None:
         self._parts.bind(pods, nodes)
         self._shapes_without_spare.clear()
-        self._fitting_shapes.clear()
-        vars(self).pop("_free", None)
-
-    def _forget_capacity(self) -> None:
-        """Discard what is known about the free capacity. A subclass calls this after it has stopped pods."""
-        self._unfit_shapes.clear()
-        self._fitting_shapes.clear()
-        vars(self).pop("_free", None)
 
     def _place(self, job: int, nodes: Mask | None = None) -> PlacedPods | None:
         """Return the pods that the policy places on these nodes, by default any, and where; None if too few."""
@@ -388,9 +352,9 @@ class SchedulingPass:
         parts = self._parts
         model = parts.model
         waiting = self._waiting[head]
-        future = model.free()
+        future = self._free.copy()
         # If the capacity suffices already, then something else keeps the head waiting.
-        is_exact = model.is_exact(waiting) and not model.fits(future, head, waiting)
+        is_exact = model.is_exact(waiting) and not parts.free_now.fits(head)
         shadow_ns = kernels.capacity.shadow_time(
             future,
             model.needs,

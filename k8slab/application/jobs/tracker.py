@@ -43,6 +43,7 @@ class JobTracker:
     waiting    : job -> its pending pods, for the jobs that have enough of them to start
     least      : int64[J, R]  for each waiting job, a lower bound on the total request of the pods that it needs
     is_extra   : bool[J]      see `WaitingJob`
+    shape      : int64[J]      set by `CapacityModel.shape`, and -1 once the job's pods have changed
     running    : pod row -> the time at which the pod is expected to end
     used       : int64[T, R]  the requests of each tenant's running pods
     held       : the jobs that are kept out of `waiting`, although their pods are pending
@@ -61,6 +62,7 @@ class JobTracker:
         self.new_rows: list[Ints] = []
         self.least = np.zeros((table.count, len(state.schema)), dtype=np.int64)
         self.is_extra = np.zeros(table.count, dtype=np.bool_)
+        self.shape = np.full(table.count, -1)
         self.used = np.zeros((len(table.tenants), len(state.schema)), dtype=np.int64)
         bound = np.flatnonzero(state.pod_node >= 0)
         pending = state.pending_rows()
@@ -79,8 +81,10 @@ class JobTracker:
             jobs = [job for job in jobs if job >= 0]
         if change.event_type in ("POD_ADDED", "UNBOUND"):
             self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
-            self.least = with_room(self.least, table.count)
-            self.is_extra = with_room(self.is_extra, table.count)
+            if len(self.shape) < table.count:
+                self.least = with_room(self.least, table.count)
+                self.is_extra = with_room(self.is_extra, table.count)
+                self.shape = with_room(self.shape, table.count, -1)
             self.used = with_room(self.used, len(table.tenants))
         is_loss = _is_loss(change)
         for pod, job in zip(pods.tolist(), jobs, strict=True):
@@ -155,6 +159,7 @@ class JobTracker:
         state = self._state
         pods = self._table.pods_of(job)
         self.waiting.pop(job, None)
+        self.shape[job] = -1
         if len(pods) == 1 and self._table.min_count.item(job) == 1:  # most jobs, and NumPy is slow for one pod
             pod = pods.item(0)
             if is_waiting(state, pod):

@@ -33,6 +33,10 @@ class FreeCapacity(NamedTuple):
     gpus: Ints
     total: Ints
 
+    def copy(self) -> FreeCapacity:
+        """Return a free capacity that shares no array with this one. Not available in kernels."""
+        return FreeCapacity(self.resources.copy(), self.gpus.copy(), self.total.copy())
+
 
 class PodNeeds(NamedTuple):
     """What each pod needs, and scratch space for trial packings.

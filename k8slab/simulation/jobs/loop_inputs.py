@@ -18,7 +18,7 @@ from k8slab.domain.columns import NEVER
 from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import PluginError
 from k8slab.kernels.jobs import loop_state
-from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, RunningPods
+from k8slab.kernels.jobs.capacity import Domains, RunningPods
 from k8slab.kernels.jobs.chooser import Chooser
 from k8slab.kernels.jobs.loop_state import Conditions, Loop, LoopJobs, LoopState, Placing
 from k8slab.kernels.runtime.fast_forward_columns import EventBuffer
@@ -175,7 +175,7 @@ class LoopInputs:
             state=self._new_state(conditions, bound),
             needs=model.needs,
             free=free,
-            future=FreeCapacity(*map(np.copy, free)),
+            future=free.copy(),
             drained=model.drained(),
             nodes=all_nodes,
             domains=Domains(nodes=np.concatenate([domains.nodes for domains in by_key]), bounds=np.concatenate(bounds)),

@@ -1,0 +1,90 @@
+"""The free capacity at present, and the waiting jobs that fit it."""
+
+from __future__ import annotations
+
+from operator import le
+from typing import TYPE_CHECKING, Final
+
+import numpy as np
+
+from k8slab import kernels
+from k8slab.application.jobs.capacity import CapacityModel
+from k8slab.application.jobs.tracker import JobTracker
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import with_room
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
+
+if TYPE_CHECKING:
+    from k8slab.kernels.jobs.capacity import FreeCapacity
+
+_POD_ADDED: Final = EVENT_TYPES.index("POD_ADDED")
+_BOUND: Final = EVENT_TYPES.index("BOUND")
+
+
+class FreeNow:
+    """Follows the journal, and keeps the result of each shape's test for as long as it holds.
+
+    An arrival changes nothing. A binding only takes capacity away, so a shape that did not fit still does not.
+    """
+
+    def __init__(self, state: ClusterStatePort, tracker: JobTracker, model: CapacityModel) -> None:
+        self._state = state
+        self._tracker = tracker
+        self._model = model
+        self._version = state.version
+        self._free: FreeCapacity | None = None
+        # By shape.
+        self._lacks_room = np.zeros(0, dtype=np.bool_)
+        self._fitting: set[int] = set()
+
+    @property
+    def capacity(self) -> FreeCapacity:
+        """The free capacity. The caller must not change it."""
+        if self._version != self._state.version:
+            self._read_journal()
+        if self._free is None:
+            self._free = self._model.free()
+        return self._free
+
+    def may_fit(self, job: int) -> bool:
+        """Return False only if the capacity surely does not suffice. The placement policy has the last word."""
+        model = self._model
+        free = self.capacity
+        shape = model.shape(job)
+        if shape in self._fitting:
+            return True
+        self._lacks_room = with_room(self._lacks_room, shape + 1)
+        if self._lacks_room[shape]:
+            return False
+        waiting = self._tracker.waiting[job]
+        is_covered = all(map(le, self._tracker.least[job].tolist(), free.total.tolist()))
+        if is_covered and (not model.is_exact(waiting) or model.fits(free, job, waiting)):
+            self._fitting.add(shape)
+            return True
+        self._lacks_room[shape] = True
+        return False
+
+    def fits(self, job: int) -> bool:
+        """Return whether first fit places enough of a waiting job's pods."""
+        waiting = self._tracker.waiting[job]
+        return self.may_fit(job) and (self._model.is_exact(waiting) or self._model.fits(self.capacity, job, waiting))
+
+    def with_room(self, jobs: Ints) -> Ints:
+        """Drop the waiting jobs that fail `may_fit`. A gang can remain until that has tested its shape."""
+        model = self._model
+        free = self.capacity
+        waiting = model.waiting_jobs(jobs)
+        self._lacks_room = with_room(self._lacks_room, model.shape_count)
+        has_room = np.zeros(model.shape_count, dtype=np.bool_)
+        kept = jobs.copy()
+        return kept[: kernels.turns.keep_with_room(free, model.needs, waiting, kept, self._lacks_room, has_room)]
+
+    def _read_journal(self) -> None:
+        event_types = set(self._state.record(self._version).event_type.tolist())
+        event_types.discard(_POD_ADDED)
+        self._version = self._state.version
+        if event_types:
+            self._free = None
+            self._fitting.clear()
+        if event_types - {_BOUND}:
+            self._lacks_room.fill(False)
