@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 from operator import mul, sub
+from typing import Final
 
 import numpy as np
 import numpy.typing as npt
@@ -29,6 +30,9 @@ from k8slab.domain.devices import (
 from k8slab.domain.resources import ResourceSchema
 from k8slab.errors import InputError, NotEnoughCapacity
 from k8slab.state.tables import Grid
+
+# For up to this many pods, lists are faster than arrays.
+_FEW_PODS: Final = 32
 
 
 class DeviceLedger:
@@ -120,6 +124,9 @@ class DeviceLedger:
         """
         if not self._any:
             return None
+        is_default = explicit is None and slicings is None
+        if is_default and 0 < len(nodes) <= _FEW_PODS and (few := self._choose_for_few(nodes, requests)) is not None:
+            return few
         requested = device_requests(self._names, requests)
         if not requested.any() or not self._capacity.width:
             return None
@@ -155,6 +162,23 @@ class DeviceLedger:
             used[index] += held.amounts[row]
             slots[index] |= held.slots[row]
         return held
+
+    def _choose_for_few(self, nodes: Ints, requests: Ints) -> DeviceAllocations | None:
+        """Return `choose` by the default rule, in plain Python. Return None unless each pod fits its milli-GPU."""
+        free: dict[int, list[int]] = {}
+        amounts = []
+        for node, request in zip(nodes.tolist(), requests.tolist(), strict=True):
+            capacity = self._capacity.view[node].tolist()
+            if node not in free:
+                free[node] = list(map(sub, capacity, self._used.view[node].tolist()))
+            milli = sum(map(mul, request, _milli_units(self._names)))
+            units = _best_fit(free[node], capacity, milli) if milli and capacity else None
+            if units is None:
+                return None
+            free[node] = list(map(sub, free[node], units))
+            amounts.append(units)
+        held = np.array(amounts, dtype=np.int64)
+        return DeviceAllocations(held, np.zeros(held.shape, dtype=np.int64))
 
     def _check_explicit(self, nodes: Ints, requested: Ints, amounts: Ints, force: bool) -> Ints:
         width = self._capacity.width

@@ -26,7 +26,7 @@ import numpy as np
 from k8slab import kernels
 from k8slab.application.jobs.candidates import Candidates
 from k8slab.application.jobs.progress import JobProgress
-from k8slab.application.jobs.queued_job import OrderInputs, order_keys
+from k8slab.application.jobs.queued_job import OrderInputs
 from k8slab.application.jobs.scheduling_pass import QueueParts, SchedulingPass
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, with_room
@@ -93,7 +93,7 @@ class PreemptivePass(SchedulingPass):
     def _sorted(self, jobs: Ints) -> Ints:
         """Sort jobs by the queue's order, and record the keys and positions, which the order can read next time."""
         jobs = self._parts.table.by_submission(jobs)
-        keys = order_keys(self._parts.queue.order, self._inputs, jobs)
+        keys = self._parts.order_keys(self._parts.queue.order, self._inputs, jobs)
         self._progress.last_key[jobs] = keys[0]
         jobs = jobs[np.lexsort(keys[::-1])]
         self._progress.position[jobs] = np.arange(len(jobs))
@@ -206,7 +206,7 @@ class PreemptivePass(SchedulingPass):
         queue = self._parts.queue
         if queue.timer is None:
             return NEVER
-        delay_s = float(order_keys(queue.timer, self._inputs, jobs).min())
+        delay_s = float(self._parts.order_keys(queue.timer, self._inputs, jobs).min())
         if delay_s <= 0:
             raise PluginError(f"queue {queue.name}: timer returned {delay_s:g}; expected more than 0")
         return _time_after(self._inputs.now_ns, delay_s)

@@ -12,8 +12,8 @@ import numpy as np
 from k8slab import kernels
 from k8slab.application.jobs.capacity import CapacityModel
 from k8slab.application.jobs.free_now import FreeNow
-from k8slab.application.jobs.queue_policy import QueuePolicy, submit_time
-from k8slab.application.jobs.queued_job import OrderInputs, sort_positions
+from k8slab.application.jobs.queue_policy import Order, QueuePolicy, submit_time
+from k8slab.application.jobs.queued_job import OrderInputs, order_keys, sort_positions
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.topology import TopologyPlacer
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
@@ -57,6 +57,7 @@ class QueueParts:
     force    : the policy does not check capacity
     attempts : the number of pods given to the placer so far
     topology : chooses the nodes in place of the placer, if the queue has a topology
+    order_keys : evaluates the order and the timer of a preemptive queue
     """
 
     state: ClusterStatePort
@@ -71,6 +72,7 @@ class QueueParts:
     force: bool
     attempts: int = 0
     topology: TopologyPlacer | None = None
+    order_keys: Callable[[Order, OrderInputs, Ints], Floats] = order_keys
 
     def expected_ends(self, inputs: OrderInputs) -> Ints:
         """Return int64[n]: when each pod of `tracker.running` is expected to end."""

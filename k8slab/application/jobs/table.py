@@ -44,6 +44,9 @@ class JobTable:
     A controller can add pods to its gang later. `members` then holds only the first ones, and `pods_of` all.
     """
 
+    # The number of changes so far.
+    revision = 0
+
     def __init__(self, resources: Sequence[str]) -> None:
         self.resources = tuple(resources)
         self.milli_gpus = milli_units(self.resources)
@@ -136,6 +139,7 @@ class JobTable:
     def set_pods(self, job: int, pods: PodColumns) -> None:
         """Make these the pods of a job. Its other pods count as replaced."""
         self._joined[job] = pods.rows[np.lexsort(-_size_keys(pods))]
+        self.revision += 1
         self.size[job] = len(pods)
         self.total[job] = pods.requests.sum(axis=0)
         self.total_gpus[job] = self.total[job] @ self.milli_gpus
@@ -189,6 +193,7 @@ class JobTable:
         self._append(self.member_count, members=pods.rows[order])
         self.job_of = with_room(self.job_of, int(pods.rows.max()) + 1, -1)
         self.job_of[pods.rows] = job + self.count
+        self.revision += 1
         self.count += len(size)
         self.member_count += len(pods)
 

@@ -8,6 +8,7 @@ together exceeded a kernel's budget. K8SLAB_INTERPRET=0 compiles every kernel.
 
 Only the kernels in `INTERPRETED` qualify, because Python and Numba differ without an error in some operations: sorting
 ties, array sums, transcendental NumPy functions, float32, sums and `~` of booleans, and shifts of narrow integers.
+If the module of a kernel has a function with its name and the suffix `_in_numpy`, that function runs in its place.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from contextlib import contextmanager
 from ctypes import CFUNCTYPE
 from functools import cache, partial
 from types import FunctionType
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import numpy as np
 
@@ -203,6 +204,8 @@ def _in_python(function: Function) -> Function:
     if function.__name__ in _EQUIVALENTS:
         return _EQUIVALENTS[function.__name__]
     names = dict(function.__globals__)
+    if (in_numpy := names.get(f"{function.__name__}_in_numpy")) is not None:
+        return cast(Function, in_numpy)
     for name in function.__code__.co_names:
         if hasattr(names.get(name), "py_func"):
             names[name] = partial(_call_kernel, names[name].py_func)

@@ -15,6 +15,11 @@ from k8slab.kernels.arrays import Floats, Ints
 # The caller of `evaluate` fills the registers of INPUT. The operations from ADD on have the names of NumPy's.
 INPUT, CONSTANT, COLUMN, WHERE, ADD, SUBTRACT, MULTIPLY, DIVIDE, FLOOR_DIVIDE, MINIMUM, MAXIMUM = range(11)
 LESS, LESS_EQUAL, EQUAL, FLOOR, ABSOLUTE, SQRT = range(11, 17)
+OPERATIONS = (
+    "add", "subtract", "multiply", "divide", "floor_divide", "minimum", "maximum", "less", "less_equal", "equal",
+    "floor", "absolute", "sqrt",
+)  # fmt: skip
+_UFUNCS = {operation: getattr(np, name) for operation, name in enumerate(OPERATIONS, start=ADD)}
 # Whether a job's results stay the same while it waits. With BY_POSITION they do, except that the last is its position.
 CHANGING, CONSTANT_RESULTS, BY_POSITION = range(3)
 
@@ -94,3 +99,18 @@ def evaluate(program: Program, jobs: Ints) -> bool:
         for i in range(count):
             invalid += 1 if np.isnan(registers[at, i]) else 0
     return invalid == 0
+
+
+def evaluate_in_numpy(program: Program, jobs: Ints) -> bool:
+    """Like `evaluate`. It replaces that kernel until it is compiled."""
+    registers = program.registers[:, : len(jobs)]
+    for at, (operation, first, second, third) in enumerate(program.code.tolist()):
+        if operation == COLUMN:
+            registers[at] = program.columns[first, jobs]
+        elif operation == WHERE:
+            registers[at] = np.where(registers[first], registers[second], registers[third])
+        elif operation >= FLOOR:
+            registers[at] = _UFUNCS[operation](registers[first])
+        elif operation >= ADD:
+            registers[at] = _UFUNCS[operation](registers[first], registers[second])
+    return not np.isnan(registers[program.results]).any()

@@ -14,6 +14,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
+from k8slab.kernels.jobs.accounts import Accounts, run_program
 from k8slab.kernels.jobs.backlog import (
     OTHERS,
     SHAPES,
@@ -29,7 +30,7 @@ from k8slab.kernels.jobs.backlog import (
     take_out,
 )
 from k8slab.kernels.jobs.capacity import NEVER, add_pod, covers, fits_any
-from k8slab.kernels.jobs.expressions import CHANGING, CONSTANT_RESULTS, INPUT, Program, evaluate
+from k8slab.kernels.jobs.expressions import CHANGING, CONSTANT_RESULTS, Program
 from k8slab.kernels.jobs.loop_state import (
     ARRIVED,
     ATTEMPTS,
@@ -53,9 +54,6 @@ from k8slab.kernels.jobs.loop_state import (
 )
 from k8slab.kernels.runtime.fast_forward_columns import ADDED, BOUND, ENDED
 
-# The attributes of `QueuedJob` that change, in the order of their numbers as inputs of a program.
-INPUTS = ("running", "wait_s", "attained_s", "attained_gpu_s", "position", "last_key", "done_s", "remaining_s")
-IS_RUNNING, WAIT_S, ATTAINED_S, ATTAINED_GPU_S, POSITION, LAST_KEY, DONE_S, REMAINING_S = range(8)
 # An entry of `Queue.victims` for a job that may keep running after all.
 SPARED = -1
 # The entry of `LoopState.counts` that holds the time of the queue's timer. This loop has no heap of heads.
@@ -104,6 +102,7 @@ class Queue(NamedTuple):
     During `advance`, it holds only those that are not in the backlog.
 
     order, timer    : the queue's functions; `timer` has no results if there is none
+    accounts        : the columns of `Work` that these functions read
     within_capacity : int64[J]  1 if the job fits when the cluster, taken as one pool, is emptied and filled in order
     victims         : int64[J]  the result of `_select_victims`
     pods            : int64[P]  scratch for the pods that finish
@@ -113,6 +112,7 @@ class Queue(NamedTuple):
 
     order: Program
     timer: Program
+    accounts: Accounts
     backlog: Backlog
     within_capacity: Ints
     victims: Ints
@@ -124,42 +124,6 @@ class Queue(NamedTuple):
 @inlined_kernel
 def _is_running(work: Work, job: int) -> bool:
     return bool(work.since_ns[job] < NEVER)
-
-
-@inlined_kernel
-def _read(work: Work, number: int, job: int, now_ns: int) -> float:
-    """Return one of the INPUTS of a job."""
-    if number == IS_RUNNING:
-        return 1.0 if _is_running(work, job) else 0.0
-    if number == WAIT_S:
-        return float((now_ns - work.submit_ns[job]) / 1e9)
-    if number == POSITION:
-        return float(work.position[job]) if work.position[job] < NEVER else np.inf
-    if number == LAST_KEY:
-        return float(work.last_key[job])
-    held_ns = now_ns - work.since_ns[job] if _is_running(work, job) else 0
-    if number == ATTAINED_S:
-        return float((work.attained_ns[job] + held_ns) / 1e9)
-    if number == ATTAINED_GPU_S:
-        return float(work.attained_gpu_s[job] + held_ns / 1e9 * work.gpus[job])
-    ran_ns = max(now_ns - max(work.since_ns[job], work.resume_ns[job]), 0)
-    done_ns = float(work.done_ns[job] + np.rint(ran_ns * min(work.speed[job], float(NEVER))))
-    done_ns = min(done_ns, float(work.duration_ns[job]))
-    if number == DONE_S:
-        return done_ns / 1e9
-    return float((work.duration_ns[job] - done_ns) / 1e9 if work.duration_ns[job] < NEVER else np.inf)
-
-
-@no_refcount_kernel
-def _run(program: Program, work: Work, jobs: Ints, now_ns: int) -> bool:
-    """Evaluate the order or the timer for some jobs. Return False if a result is NaN."""
-    for at in range(program.code.shape[0]):
-        if program.code[at, 0] == INPUT:
-            number = program.code[at, 1]
-            out = program.registers[at]
-            for i in range(jobs.shape[0]):
-                out[i] = _read(work, number, jobs[i], now_ns)
-    return bool(evaluate(program, jobs))
 
 
 @no_refcount_kernel
@@ -485,7 +449,7 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
             state.queue[counts[QUEUED]] = job
             counts[QUEUED] += 1
     jobs = state.queue[: counts[QUEUED]]
-    if not _run(queue.order, work, jobs, now_ns):
+    if not run_program(queue.order, queue.accounts, jobs, now_ns):
         return False
     _sort(queue.order, queue.backlog, work, jobs)
     safe = _count_safe(queue.backlog, work, jobs)
@@ -494,7 +458,7 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
     for pod in arriving[first_arrival : counts[ARRIVED]]:
         if not _is_running(work, loop.jobs.job_of[pod]):
             record_delay(state, pod, now_ns)
-    is_valid = _run(queue.timer, work, state.queue[: counts[QUEUED]], now_ns)
+    is_valid = run_program(queue.timer, queue.accounts, state.queue[: counts[QUEUED]], now_ns)
     delay_s = _end_pass(loop, queue, work)
     if 0 < delay_s < NEVER / 1e9:
         delay_ns = max(int(np.rint(delay_s * 1e9)), 1)

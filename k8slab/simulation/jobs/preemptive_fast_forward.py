@@ -29,6 +29,7 @@ from k8slab.kernels.runtime.fast_forward_columns import ADDED
 from k8slab.kernels.scheduling.score_index import rescore
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, LoopInputs, zeros
+from k8slab.simulation.jobs.recorded_keys import accounts_of
 from k8slab.simulation.jobs.recording import record
 from k8slab.simulation.runtime.world import World
 
@@ -150,11 +151,12 @@ class PreemptiveFastForwarder:
         loop.state.queue[: len(jobs)] = jobs[np.argsort(progress.position[jobs])]
         loop.state.counts[loop_state.QUEUED] = len(jobs)
         loop.state.arrived[:] = np.bincount(table.job_of[pending], minlength=table.count)
+        work = self._new_work()
         return _Loaded(
             loop=loop,
             placing=inputs.new_placing(view, loop.running),
-            queue=self._new_queue(shapes=len(loop.jobs.shape_bit)),
-            work=self._new_work(),
+            queue=self._new_queue(work, shapes=len(loop.jobs.shape_bit)),
+            work=work,
             set_speed=CFUNCTYPE(None, c_int64)(partial(self._set_speed, loop.running.node)),
         )
 
@@ -200,7 +202,7 @@ class PreemptiveFastForwarder:
             has_speeds=progress.speeds is not None,
         )
 
-    def _new_queue(self, shapes: int) -> Queue:
+    def _new_queue(self, work: Work, shapes: int) -> Queue:
         state = self._world.state
         jobs = self._scheduler.parts.table.count
         empty_backlog = backlog.Backlog(
@@ -218,6 +220,8 @@ class PreemptiveFastForwarder:
         return Queue(
             order=self._order,
             timer=self._timer,
+            # The loop does not update the GPUs in the progress.
+            accounts=accounts_of(self._scheduler.parts.table, self._progress)._replace(gpus=work.gpus),
             backlog=empty_backlog,
             within_capacity=zeros(jobs),
             victims=zeros(jobs),

@@ -41,6 +41,9 @@ def build_progress(world: World, checkpoints: Checkpoints | None, speeds: Sequen
         world.parts.allocator = Allocator(parts, inputs, scheduler, own.notices, sets_speeds=own.shares_state)
         scheduler.plan = world.parts.allocator.run
     elif parts.queue.preemption is not None:
+        from k8slab.simulation.jobs.recorded_keys import RecordedKeys
+
+        parts.order_keys = RecordedKeys(parts.table, progress)
         scheduler.plan = partial(_preemptive_pass, scheduler, progress)
     if speeds:
         progress.speeds = JobSpeeds(speeds, inputs)

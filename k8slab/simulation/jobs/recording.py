@@ -14,13 +14,9 @@ from numpy.lib.mixins import NDArrayOperatorsMixin
 from k8slab.application.jobs.queued_job import OrderInputs, QueuedJob
 from k8slab.application.jobs.table import JobTable
 from k8slab.kernels.jobs import expressions
+from k8slab.kernels.jobs.accounts import INPUTS
 from k8slab.kernels.jobs.expressions import Program
-from k8slab.kernels.jobs.preemptive_loop import INPUTS
 
-_NATIVE: Final = (
-    "add", "subtract", "multiply", "divide", "floor_divide", "minimum", "maximum", "less", "less_equal", "equal",
-    "floor", "absolute", "sqrt",
-)  # fmt: skip
 _DERIVED: Final[dict[str, Callable[..., Any]]] = {
     "greater": lambda a, b: np.less(b, a),
     "greater_equal": lambda a, b: np.less_equal(b, a),
@@ -126,7 +122,7 @@ class _Symbol(NDArrayOperatorsMixin):
     def __array_ufunc__(self, ufunc: np.ufunc, method: str, *operands: Any, **options: Any) -> Any:
         are_bools = all(map(_is_bool, operands))
         name = _LOGICAL.get(ufunc.__name__, ufunc.__name__) if are_bools else ufunc.__name__
-        if method != "__call__" or options or name not in (*_NATIVE, *_DERIVED):
+        if method != "__call__" or options or name not in (*expressions.OPERATIONS, *_DERIVED):
             return NotImplemented
         if name in _DERIVED:
             return _DERIVED[name](*operands)

@@ -1,0 +1,95 @@
+"""Evaluate a recorded order or timer on the current progress of jobs. `QueuedJob` is the equivalent in NumPy."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints
+from k8slab.kernels.jobs.capacity import NEVER
+from k8slab.kernels.jobs.expressions import INPUT, Program, evaluate
+
+# The attributes of `QueuedJob` that change, in the order of their numbers as inputs of a program.
+INPUTS = ("running", "wait_s", "attained_s", "attained_gpu_s", "position", "last_key", "done_s", "remaining_s")
+IS_RUNNING, WAIT_S, ATTAINED_S, ATTAINED_GPU_S, POSITION, LAST_KEY, DONE_S, REMAINING_S = range(8)
+
+
+class Accounts(NamedTuple):
+    """The columns of `JobProgress` and `JobTable` from which the INPUTS are computed. Each has shape [J]."""
+
+    done_ns: Ints
+    attained_ns: Ints
+    attained_gpu_s: Floats
+    since_ns: Ints
+    resume_ns: Ints
+    speed: Floats
+    position: Ints
+    last_key: Floats
+    submit_ns: Ints
+    duration_ns: Ints
+    gpus: Floats
+
+
+@inlined_kernel
+def _read(accounts: Accounts, number: int, job: int, now_ns: int) -> float:
+    """Return one of the INPUTS of a job."""
+    is_running = accounts.since_ns[job] < NEVER
+    if number == IS_RUNNING:
+        return 1.0 if is_running else 0.0
+    if number == WAIT_S:
+        return float((now_ns - accounts.submit_ns[job]) / 1e9)
+    if number == POSITION:
+        return float(accounts.position[job]) if accounts.position[job] < NEVER else np.inf
+    if number == LAST_KEY:
+        return float(accounts.last_key[job])
+    held_ns = now_ns - accounts.since_ns[job] if is_running else 0
+    if number == ATTAINED_S:
+        return float((accounts.attained_ns[job] + held_ns) / 1e9)
+    if number == ATTAINED_GPU_S:
+        return float(accounts.attained_gpu_s[job] + held_ns / 1e9 * accounts.gpus[job])
+    ran_ns = max(now_ns - max(accounts.since_ns[job], accounts.resume_ns[job]), 0)
+    done_ns = float(accounts.done_ns[job] + np.rint(ran_ns * min(accounts.speed[job], float(NEVER))))
+    done_ns = min(done_ns, float(accounts.duration_ns[job]))
+    if number == DONE_S:
+        return done_ns / 1e9
+    return float((accounts.duration_ns[job] - done_ns) / 1e9 if accounts.duration_ns[job] < NEVER else np.inf)
+
+
+@inlined_kernel
+def _load_inputs(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:
+    for at in range(program.code.shape[0]):
+        if program.code[at, 0] == INPUT:
+            number = program.code[at, 1]
+            out = program.registers[at]
+            for i in range(jobs.shape[0]):
+                out[i] = _read(accounts, number, jobs[i], now_ns)
+
+
+def _load_inputs_in_numpy(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:
+    rows = Accounts(*(column[jobs] for column in accounts))
+    is_running = rows.since_ns < NEVER
+    held_ns = np.where(is_running, now_ns - rows.since_ns, 0)
+    ran_ns = np.maximum(now_ns - np.maximum(rows.since_ns, rows.resume_ns), 0)
+    done_ns = np.minimum(rows.done_ns + np.rint(ran_ns * np.minimum(rows.speed, float(NEVER))), rows.duration_ns)
+    values = {
+        IS_RUNNING: is_running,
+        WAIT_S: (now_ns - rows.submit_ns) / 1e9,
+        ATTAINED_S: (rows.attained_ns + held_ns) / 1e9,
+        ATTAINED_GPU_S: rows.attained_gpu_s + held_ns / 1e9 * rows.gpus,
+        POSITION: np.where(rows.position < NEVER, rows.position, np.inf),
+        LAST_KEY: rows.last_key,
+        DONE_S: done_ns / 1e9,
+        REMAINING_S: np.where(rows.duration_ns < NEVER, (rows.duration_ns - done_ns) / 1e9, np.inf),
+    }
+    for at, (operation, number, _, _) in enumerate(program.code.tolist()):
+        if operation == INPUT:
+            program.registers[at, : len(jobs)] = values[number]
+
+
+@no_refcount_kernel
+def run_program(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> bool:
+    """Evaluate a queue's order or timer for some jobs. Return False if a result is NaN."""
+    _load_inputs(program, accounts, jobs, now_ns)
+    return bool(evaluate(program, jobs))
