@@ -30,16 +30,17 @@ class BoundRows:
         self._recent = np.array(bound, dtype=np.int64)
         self._count = len(self._recent)
         self._known = 0
-        # Lookup results by node since the last mutation. Removing a node repeats the same lookup several times.
+        # Lookup results by node, until the node gets a pod. Draining and removing a node repeats its lookup many times.
         self._answered: dict[int, list[int]] = {}
 
     def sync(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
         """Add the pods that the journal shows as bound since the last call."""
-        if self._known == len(journal):
+        known, self._known = self._known, len(journal)
+        if known == self._known or not len(recent := journal.pods_of("BOUND", known)):
             return
-        self._answered.clear()
-        recent = journal.pods_of("BOUND", self._known)
-        self._known = len(journal)
+        if self._answered:
+            for node in self._answered.keys() & pod_node[recent].tolist():
+                del self._answered[node]
         stop = self._count + len(recent)
         if stop > len(self._recent):
             rows = np.concatenate([self.all(), recent])
@@ -62,4 +63,5 @@ class BoundRows:
             first, stop = self._nodes.searchsorted((node_row, node_row + 1)).tolist()
             rows = np.concatenate([self._rows[first:stop], self._recent[: self._count]])
             self._answered[node_row] = sorted(set(rows[pod_node[rows] == node_row].tolist()))
-        return np.array(self._answered[node_row], dtype=np.int64)
+        rows = np.array(self._answered[node_row], dtype=np.int64)
+        return rows[pod_node[rows] == node_row]

@@ -195,10 +195,12 @@ class StateQueries(StateColumns):
             Pod rows, ascending.
         """
         with self.lock:
-            nodes = self._check_node_rows(node_row)
-            if len(nodes) == 1:
-                self._bound.sync(self.journal, self.pod_node)
-                return self._bound.on_node(nodes.item(), self.pod_node)
+            if (node := self._only_node(node_row)) < 0:
+                node = self._only_node(self._check_node_rows(node_row))
+            if node >= 0:
+                pod_node = self.pod_node
+                self._bound.sync(self.journal, pod_node)
+                return self._bound.on_node(node, pod_node)
             rows = self.ever_bound()
             return np.unique(rows[np.isin(self.pod_node[rows], node_row)])
 
