@@ -7,7 +7,7 @@ a new node of a group copies its template's column. Other results are memoized b
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -108,11 +108,15 @@ class FeasibilityCache:
             return np.ones(state.node_count, dtype=np.bool_)
         return gpu_feasible(self._policy, state.node_columns(), state.pod_columns(rows))
 
-    def apply_events(self, record: Record) -> None:
-        """Apply journal events, which can change the labels and taints of nodes and the classes of pods."""
+    def apply_events(self, record: Record, closed: Collection[int] = ()) -> None:
+        """Apply journal events, which can change the labels and taints of nodes and the classes of pods.
+
+        closed : nodes that will never take a pod again. Their results are not updated
+        """
         event_types = record.event_type.tobytes()
         if _NODE_UPDATED in event_types:
             self._stale.update(record.node[record.event_type == _NODE_UPDATED].tolist())
+            self._stale.difference_update(closed)
         if _POD_UPDATED in event_types:
             self._classify(record.pod[(record.event_type == _POD_UPDATED) & (record.pod < self._pod_count)])
 

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 _BOUND: Final = EVENT_TYPES.index("BOUND")
 _FREES: Final = np.isin(EVENT_TYPES, ("UNBOUND", "FINISHED", "POD_REMOVED"))
+_MOVING_EVENTS: Final = frozenset((_BOUND, *np.flatnonzero(_FREES).tolist()))
 
 
 class PodsByNode:
@@ -33,6 +34,7 @@ class PodsByNode:
         self._initial_events = [
             (np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))
         ]
+        self._no_free: Ints = np.empty((0, 0), dtype=np.int64)
 
     @cached_property
     def lists(self) -> PodsByNodeIndex:
@@ -45,18 +47,13 @@ class PodsByNode:
         if nodes > len(self.lists.first) or len(request) > len(self.lists.node):
             rows = nodes, nodes, len(request), len(request), len(request)
             self.lists = kernels.cluster_snapshot.PodsByNodeIndex(*map(with_room, self.lists, rows, [-1] * 5))
-        free = np.empty((nodes, 0), dtype=np.int64) if free is None else free
-        for events in (*self._initial_events, record[:3]):
-            kernels.cluster_snapshot.apply_pod_events(*events, _BOUND, _FREES, request, self.lists, free)
-        self._initial_events.clear()
-
-    def pods_of(self, node: int) -> list[int]:
-        """Return the pods on one node."""
-        rows, pod = [], self.lists.first.item(node)
-        while pod >= 0:
-            rows.append(pod)
-            pod = self.lists.after.item(pod)
-        return rows
+            self._no_free = np.empty((len(self.lists.first), 0), dtype=np.int64)
+        free = self._no_free if free is None else free
+        apply = kernels.cluster_snapshot.apply_pod_events
+        if self._initial_events:
+            apply(*self._initial_events.pop(), _BOUND, _FREES, request, self.lists, free)
+        if not _MOVING_EVENTS.isdisjoint(record.event_type.tobytes()):
+            apply(*record[:3], _BOUND, _FREES, request, self.lists, free)
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the pods on these nodes, grouped by node, and each pod's index into `nodes`. Both are int64[n]."""

@@ -124,18 +124,35 @@ def record_pod_events(
 
 
 @kernel
-def split_by_time(nodes: Ints, settled_ns: Ints, nominated_until_ns: Ints, now_ns: int) -> tuple[Ints, int]:
-    """Return the nodes for which both times have come, and the earliest time at which another one follows, or NEVER.
+def settled_nodes(
+    nodes: Ints,
+    alive: Mask,
+    excluded: Mask,
+    pool: Ints,
+    delay_ns: Ints,
+    last_event_ns: Ints,
+    nominated_until_ns: Ints,
+    now_ns: int,
+) -> tuple[Ints, int]:
+    """Return those of `nodes` that may be disrupted now, and the earliest time at which another one follows, or NEVER.
 
-    settled_ns         : int64[n]     for each of `nodes`
-    nominated_until_ns : int64[>= N]  by node row
+    Such a node is alive, in a pool and not excluded. Its nomination has ended, and its pool's delay has passed since
+    its last pod event.
+
+    pool     : int64[N]  -1 for a node in no pool
+    delay_ns : int64[K]  may be NEVER
+    last_event_ns, nominated_until_ns : int64[>= N]
     """
     due = np.empty(nodes.shape[0], dtype=np.int64)
     count, next_ns = 0, NEVER
-    for index in range(nodes.shape[0]):
-        not_before_ns = max(settled_ns[index], nominated_until_ns[nodes[index]])
+    for node in nodes:
+        if not alive[node] or excluded[node] or pool[node] < 0:
+            continue
+        if delay_ns[pool[node]] >= NEVER - max(last_event_ns[node], 0):
+            continue
+        not_before_ns = max(last_event_ns[node] + delay_ns[pool[node]], nominated_until_ns[node])
         if not_before_ns <= now_ns:
-            due[count] = nodes[index]
+            due[count] = node
             count += 1
         else:
             next_ns = min(next_ns, not_before_ns)

@@ -14,6 +14,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
+from k8slab.kernels.node_autoscaling.disruption import Codes32
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
     CLAIM_LIMIT,
     DELETE,
@@ -301,10 +302,46 @@ def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_opti
 
 
 @kernel
+def released_limits(remaining: Ints, closed: Ints, rows: Ints, option_of: Codes32, pool: Ints, taken: Ints) -> Ints:
+    """Return the remaining limits, int64[K, R], if the nodes at the positions `closed` of `rows` do not count.
+
+    option_of, pool, taken : as in `node_claims_inputs.remaining_limits`
+    """
+    released = remaining.copy()
+    for position in closed:
+        option = option_of[rows[position]]
+        if option >= 0:
+            for r in range(released.shape[1]):
+                released[pool[option], r] += taken[option, r]
+    return released
+
+
+@kernel
 def schedule_without(
-    closed: Ints, queue: Ints, strict: bool, pods: ClaimPods, nodes: ClaimNodes, options: LaunchOptions, max_claims: int
+    closed: Ints,
+    queue: Ints,
+    strict: bool,
+    pods: ClaimPods,
+    nodes: ClaimNodes,
+    options: LaunchOptions,
+    max_claims: int,
+    option_of: Codes32,
+    taken: Ints,
 ) -> tuple[int, Ints, Mask]:
-    """Call `schedule` without the nodes at the positions `closed`. Return its result, targets and options."""
+    """Call `schedule` without the nodes at the positions `closed`. Return its result, targets and options.
+
+    The nodes do not count against their pools' limits either; see `released_limits`.
+    """
+    options = LaunchOptions(
+        options.on_option,
+        options.available,
+        options.capacity,
+        options.pool,
+        options.price,
+        released_limits(options.remaining, closed, nodes.row, option_of, options.pool, taken),
+        options.label,
+        options.min_values,
+    )
     was_open = nodes.is_open.copy()
     for node in closed:
         nodes.is_open[node] = False

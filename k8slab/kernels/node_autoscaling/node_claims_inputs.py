@@ -99,15 +99,3 @@ def remaining_limits(
             for r in range(remaining.shape[1]):
                 remaining[pool[option], r] -= sizes[option] * taken[option, r]
     return remaining
-
-
-@kernel
-def released_limits(remaining: Ints, closed: Ints, rows: Ints, option_of: Codes32, pool: Ints, taken: Ints) -> Ints:
-    """Return the result of `remaining_limits` if the nodes at the positions `closed` of `rows` do not count."""
-    released = remaining.copy()
-    for position in closed:
-        option = option_of[rows[position]]
-        if option >= 0:
-            for r in range(released.shape[1]):
-                released[pool[option], r] += taken[option, r]
-    return released

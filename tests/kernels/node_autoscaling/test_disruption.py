@@ -9,7 +9,7 @@ import pytest
 
 from k8slab.application.node_autoscaling import running_pods
 from k8slab.domain.columns import NEVER
-from k8slab.kernels.node_autoscaling import disruption, node_claims_inputs
+from k8slab.kernels.node_autoscaling import disruption, node_claims, node_claims_inputs
 
 NODES, PODS, EVENTS, OPTIONS, POOLS, RESOURCES = 9, 30, 8, 4, 2, 3
 
@@ -78,11 +78,15 @@ def test_last_event_of_a_node_ignores_other_types_and_pods_that_stay(cluster, ra
     assert last_ns.tolist() == expected.tolist()
 
 
-def test_nodes_are_split_by_the_later_of_their_times(random):
-    nodes, now_ns = random.permutation(NODES)[:5], int(random.integers(2, 6))
-    settled_ns, nominated_ns = random.integers(0, 6, 5), random.integers(0, 6, NODES)
-    due, next_ns = disruption.split_by_time(nodes, settled_ns, nominated_ns, now_ns)
-    later_ns = np.maximum(settled_ns, nominated_ns[nodes])
+def test_nodes_settle_after_their_delay_and_their_nomination(cluster, random):
+    nodes, now_ns = random.permutation(NODES)[:8], int(random.integers(2, 6))
+    pool, delay_ns = random.integers(-1, 3, NODES), np.array([0, 2, NEVER])
+    last_ns, nominated_ns = random.integers(-2, 5, NODES), random.integers(0, 6, NODES)
+    due, next_ns = disruption.settled_nodes(
+        nodes, cluster.alive, cluster.marked, pool, delay_ns, last_ns, nominated_ns, now_ns
+    )
+    nodes = nodes[(cluster.alive & ~cluster.marked & np.isin(pool, (0, 1)))[nodes]]
+    later_ns = np.maximum(last_ns[nodes] + delay_ns[pool[nodes]], nominated_ns[nodes])
     assert due.tolist() == nodes[later_ns <= now_ns].tolist()
     assert next_ns == later_ns[later_ns > now_ns].min(initial=NEVER)
 
@@ -130,6 +134,6 @@ def test_limits_count_upcoming_and_unmarked_nodes_unless_released(cluster, rando
 
     left = node_claims_inputs.remaining_limits(limits, option_of, cluster.alive, cluster.marked, upcoming, pool, taken)
     rows = random.permutation(np.flatnonzero(counted))
-    released = node_claims_inputs.released_limits(left, np.arange(len(rows[:2])), rows, option_of, pool, taken)
+    released = node_claims.released_limits(left, np.arange(len(rows[:2])), rows, option_of, pool, taken)
     assert left.tolist() == expected(rows)
     assert released.tolist() == expected(rows[2:])

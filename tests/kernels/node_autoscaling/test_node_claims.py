@@ -213,11 +213,23 @@ def test_schedule_without_nodes_matches_reference_and_opens_them_again(problem, 
     closed = random.sample(range(problem.ready), random.randint(0, problem.ready))
     pods, nodes, options = arrays(problem)
     queue = np.arange(len(problem.pod_class))
+    option_of = [random.randrange(-1, len(problem.pool)) for _ in problem.free]
     found, target, left = node_claims.schedule_without(
-        np.array(closed, dtype=np.int64), queue, strict, pods, nodes, options, 2
+        np.array(closed, dtype=np.int64),
+        queue,
+        strict,
+        pods,
+        nodes,
+        options,
+        2,
+        np.array(option_of, dtype=np.int32),
+        options.capacity,
     )
     assert nodes.is_open.tolist() == list(problem.is_open)
     without = replace(problem, is_open=[is_open and node not in closed for node, is_open in enumerate(problem.is_open)])
+    for node in closed:
+        if option_of[node] >= 0:
+            without = release_pool_limit(without, option_of[node])
     expected = simulate_scheduling(without, queue.tolist(), strict=strict, max_claims=2)
     if isinstance(expected, str):
         assert found == FAILED[expected]

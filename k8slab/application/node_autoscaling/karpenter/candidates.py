@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import chain
 from typing import NamedTuple
@@ -11,7 +11,7 @@ import numpy as np
 
 from k8slab import kernels
 from k8slab.application.disruption.budgets import DisruptionBudgets
-from k8slab.application.node_autoscaling.karpenter.pods import BLOCKED_BY, DisruptionClassifier
+from k8slab.application.node_autoscaling.karpenter.pods import BLOCKED_BY, DisruptionClassifier, NodeDisruptionCosts
 from k8slab.application.node_autoscaling.karpenter.pools import WHEN_EMPTY, Offerings, PoolConfig
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
@@ -19,8 +19,8 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
-from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, NodeBudget, allowed_disruptions
-from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
+from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, allowed_disruptions
+from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 
 # Pod events that restart a node's consolidate_after timer.
 _POD_EVENTS = np.isin(EVENT_TYPES, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
@@ -87,13 +87,16 @@ class CandidateFinder:
         self._offerings = offerings
         self._marked = marked
         self._starts = starts
+        self._version = state.version
         self._last_event_ns: Ints = np.zeros(state.node_count, dtype=np.int64)
         self._nominated_until_ns: Ints = self._last_event_ns.copy()
         self._joined_ns: Ints = self._last_event_ns.copy()
-        # Each node's pool, or -1 for an unmanaged node.
-        self._pool: Ints = np.zeros(0, dtype=np.int64)
+        # Each node's group and pool, or -1 for an unmanaged node.
+        self._group: Ints = np.zeros(0, dtype=np.int64)
+        self._pool = self._group
         self._pool_of_group = np.append(offerings.pool, -1)
-        self._activity: dict[NodeBudget, tuple[bool, int]] = {}
+        self._active: list[tuple[ActiveBudget, ...]] = []
+        self._active_until_ns = 0
         self._consolidate_after_ns = np.array([pool.consolidate_after_ns for pool in pools], dtype=np.int64)
         self._has_delays = bool(self._consolidate_after_ns.any())
         self._consolidates = np.array([pool.consolidation != WHEN_EMPTY for pool in pools], dtype=np.bool_)
@@ -112,9 +115,12 @@ class CandidateFinder:
                 if (row := self._state.node_row(name)) >= 0:
                     times_ns[row] = -age_ns
 
-    def apply_events(self, record: Record) -> None:
-        """Record the times of pod events and node additions."""
-        self._grow()
+    def _read_journal(self) -> None:
+        """Record the times of new pod events and node additions."""
+        if (version := self._state.version) == self._version:
+            return
+        record = self._state.record(self._version)
+        self._version = version
         if _NODE_ADDED in record.event_type.tobytes():
             joined = record.event_type == _NODE_ADDED
             self._last_event_ns[record.node[joined]] = self._joined_ns[record.node[joined]] = record.at_ns[joined]
@@ -130,8 +136,9 @@ class CandidateFinder:
     def _grow(self) -> None:
         count = self._state.node_count
         if count > len(self._pool):
-            groups = self._provider.group_of()[len(self._pool) :]
-            self._pool = np.concatenate([self._pool, self._pool_of_group[groups]])
+            self._group = self._provider.group_of().astype(np.int64)
+            self._pool = self._pool_of_group[self._group]
+        if count > len(self._joined_ns):
             self._last_event_ns, self._nominated_until_ns, self._joined_ns = (
                 with_room(column, count) for column in (self._last_event_ns, self._nominated_until_ns, self._joined_ns)
             )
@@ -149,85 +156,90 @@ class CandidateFinder:
         For the nodes examined, this sets `blocked`, and sets `next_change_ns` to the earliest time at which the result
         can change without any event.
         """
-        self._cached_counts, self.blocked = None, {}
-        self._allowed.clear()
+        self._cached_counts, self.blocked, self._allowed = None, {}, {}
+        self._grow()
+        self._read_journal()
+        alive = self._state.node_alive
         # As upstream, cordoned and unready nodes can be candidates.
-        eligible = self._managed() & ~self._marked()
-        self._block_by_label(eligible)
-        nodes = eligible.nonzero()[0] if among is None else among[eligible[among]]
-        nodes, next_ns = kernels.disruption.split_by_time(
-            nodes, self._settled_ns(nodes), self._nominated_until_ns, now_ns
+        excluded = self._block_by_label(self._marked())
+        nodes, next_ns = kernels.disruption.settled_nodes(
+            alive.nonzero()[0] if among is None else among,
+            alive,
+            excluded,
+            self._pool,
+            self._consolidate_after_ns,
+            self._last_event_ns,
+            self._nominated_until_ns,
+            now_ns,
         )
         self.next_change_ns = min(next_ns, self._pods.next_protection_end_ns)
-        self._block_by_evictions(eligible, nodes, now_ns)
-        return self._as_candidates(nodes[eligible[nodes]] if self.blocked else nodes)
+        costs = self._pods.node_costs()
+        return self._as_candidates(self._without(nodes, self._block_by_evictions(nodes, costs, now_ns)), costs)
 
     def find_drifted(self, now_ns: int) -> Candidates:
         """Return the drifted nodes that may be replaced now, by row. This adds to the results of the last `find`.
 
         `consolidate_after` does not delay drift.
         """
-        eligible = self._managed() & ~self._marked() & self._offerings.drifted[self._provider.group_of()]
-        self._block_by_label(eligible)
-        (nodes,) = eligible.nonzero()
+        excluded = self._block_by_label(self._marked() | ~self._offerings.drifted[self._provider.group_of()])
+        (nodes,) = (self._managed() & ~excluded).nonzero()
         nominated_until_ns = self._nominated_until_ns[nodes]
         self._expect_change(nominated_until_ns, now_ns)
         nodes = nodes[nominated_until_ns <= now_ns]
         # A termination grace period ends every drain, so pods and their budgets do not block drift in such a pool.
         waits_for_pods = np.array([pool.grace_ns == NEVER for pool in self._pools], dtype=np.bool_)
-        self._block_by_evictions(eligible, nodes[waits_for_pods[self._pool[nodes]]], now_ns)
-        return self._as_candidates(nodes[eligible[nodes]])
+        costs = self._pods.node_costs()
+        blocked = self._block_by_evictions(nodes[waits_for_pods[self._pool[nodes]]], costs, now_ns)
+        return self._as_candidates(self._without(nodes, blocked), costs)
 
     def settling(self, now_ns: int) -> Ints:
         """Return the nodes whose last pod event is less than their pool's finite `consolidate_after` ago."""
         if not self._has_delays:
             return self._pool[:0]
         (nodes,) = self._managed().nonzero()
-        settled_ns = self._settled_ns(nodes)
+        last_event_ns, delay_ns = self._last_event_ns[nodes], self._consolidate_after_ns[self._pool[nodes]]
+        settled_ns = np.where(delay_ns < NEVER - np.maximum(last_event_ns, 0), last_event_ns + delay_ns, NEVER)
         self._expect_change(settled_ns, now_ns)
         return np.asarray(nodes[(settled_ns > now_ns) & (settled_ns != NEVER)])
 
     def _expect_change(self, times_ns: Ints, now_ns: int) -> None:
         self.next_change_ns = min(self.next_change_ns, int(times_ns[times_ns > now_ns].min(initial=NEVER)))
 
-    def _settled_ns(self, nodes: Ints) -> Ints:
-        last_event_ns = self._last_event_ns[nodes]
-        if not self._has_delays:
-            return last_event_ns
-        delay_ns = self._consolidate_after_ns[self._pool[nodes]]
-        return np.where(delay_ns < NEVER - np.maximum(last_event_ns, 0), last_event_ns + delay_ns, NEVER)
-
-    def _block_by_label(self, eligible: Mask) -> None:
+    def _block_by_label(self, excluded: Mask) -> Mask:
+        """Block the other managed nodes that have do-not-disrupt, and return `excluded`, bool[N], with them."""
         do_not_disrupt = self._state.node_label(DO_NOT_DISRUPT)
-        if do_not_disrupt is not None:
-            protected = np.flatnonzero(eligible & do_not_disrupt.equals("true"))
-            self._block(eligible, protected, f"node has {DO_NOT_DISRUPT}")
+        if do_not_disrupt is None:
+            return excluded
+        protected = self._managed() & ~excluded & do_not_disrupt.equals("true")
+        self.blocked.update(dict.fromkeys(np.flatnonzero(protected).tolist(), f"node has {DO_NOT_DISRUPT}"))
+        return np.asarray(excluded | protected)
 
-    def _block_by_evictions(self, eligible: Mask, nodes: Ints, now_ns: int) -> None:
-        """Block those of these nodes that have a pod which cannot be evicted now."""
-        self._block_by_pods(eligible, nodes[self._pods.node_costs().is_blocked[nodes]])
+    def _block_by_evictions(self, nodes: Ints, costs: NodeDisruptionCosts, now_ns: int) -> dict[int, str]:
+        """Block those of these nodes that have a pod which cannot be evicted now, and return the reason of each."""
+        is_blocked = costs.is_blocked[nodes]
+        reasons = self._blocking_pods(nodes[is_blocked]) if np.count_nonzero(is_blocked) else {}
         if self._budgets.budgets:
-            self._block_by_budgets(eligible, nodes, now_ns)
+            for blocked, reason in self._blocking_budgets(nodes, now_ns):
+                for node in blocked.tolist():
+                    reasons.setdefault(node, reason)
+        self.blocked.update(reasons)
+        return reasons
 
-    def _block(self, eligible: Mask, nodes: Ints, reason: str) -> None:
-        for node in nodes.tolist():
-            if eligible[node]:
-                self.blocked[node] = reason
-                eligible[node] = False
+    @staticmethod
+    def _without(nodes: Ints, blocked: Collection[int]) -> Ints:
+        return nodes[~np.isin(nodes, list(blocked))] if blocked else nodes
 
-    def _block_by_pods(self, eligible: Mask, nodes: Ints) -> None:
-        """Block these nodes, each of which has a blocking pod. The reason names the first such pod."""
-        if not len(nodes):
-            return
+    def _blocking_pods(self, nodes: Ints) -> dict[int, str]:
+        """Return the reasons of these nodes, each of which has a blocking pod. A reason names the first such pod."""
         rows, node_index = self._pods.pods_on(nodes)
         statuses = self._pods.blocking_statuses(rows)
         (blocking,) = (statuses > STAYS).nonzero()
         first = blocking[np.diff(node_index[blocking], prepend=-1) > 0]
-        for node, row, status in zip(nodes.tolist(), rows[first].tolist(), statuses[first].tolist(), strict=True):
-            self.blocked[node] = f"{BLOCKED_BY[status]}: {self._state.pod_name(row)}"
-        eligible[nodes] = False
+        pods = zip(nodes.tolist(), rows[first].tolist(), statuses[first].tolist(), strict=True)
+        return {node: f"{BLOCKED_BY[status]}: {self._state.pod_name(row)}" for node, row, status in pods}
 
-    def _block_by_budgets(self, eligible: Mask, nodes: Ints, now_ns: int) -> None:
+    def _blocking_budgets(self, nodes: Ints, now_ns: int) -> Iterator[tuple[Ints, str]]:
+        """Yield those of these nodes on which disruption budgets prevent an eviction, with each reason."""
         rows, node_index = self._pods.pods_on(nodes)
         evicted = self._pods.statuses(rows) == MOVES
         rows, nodes = rows[evicted], nodes[node_index[evicted]]
@@ -239,21 +251,21 @@ class CandidateFinder:
             if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
                 covered = covered[state.pod_ready_ns[rows[covered]] <= now_ns]
             if len(covered):
-                self._block(eligible, np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions")
                 self._expect_change(state.pod_ready_ns[self._budgets.members(number)], now_ns)
+                yield np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions"
         budget_counts = np.bincount(np.fromiter(chain.from_iterable(pods_by_budget.values()), dtype=np.int64))
         # The eviction API rejects a pod with several budgets, whatever they allow.
         for index in np.flatnonzero(budget_counts > 1).tolist():
-            reason = f"several pdbs prevent pod evictions: {state.pod_name(int(rows[index]))}"
-            self._block(eligible, nodes[index : index + 1], reason)
+            yield nodes[index : index + 1], f"several pdbs prevent pod evictions: {state.pod_name(int(rows[index]))}"
 
-    def _as_candidates(self, nodes: Ints) -> Candidates:
-        costs, price = self._pods.node_costs(), self._offerings.price.take(self._provider.group_of()[nodes])
+    def _as_candidates(self, nodes: Ints, costs: NodeDisruptionCosts | None = None) -> Candidates:
+        costs, price = costs or self._pods.node_costs(), self._offerings.price[self._group[nodes]]
         return Candidates(nodes, self._pool[nodes], price, 1.0 + costs.cost[nodes], costs.pod_counts[nodes])
 
     def older_than(self, spans_ns: Ints, now_ns: int) -> Candidates:
         """Return the nodes that have reached their pool's maximum age and are not marked for deletion."""
         nodes = np.flatnonzero(self._managed() & ~self._marked())
+        self._read_journal()
         return self._as_candidates(nodes[now_ns - self._joined_ns[nodes] >= spans_ns[self._pool[nodes]]])
 
     def among(self, rows: Sequence[int]) -> Candidates:
@@ -285,29 +297,25 @@ class CandidateFinder:
         """
         if reason not in self._allowed:
             nodes, disrupted = self._cached_counts = self._cached_counts or self._count()
-            limits = [
-                allowed_disruptions(reason, self._active(pool, now_ns), count)
-                for pool, count in zip(self._pools, nodes, strict=True)
-            ]
-            self._allowed[reason] = {number: max(0, limit - disrupted[number]) for number, limit in enumerate(limits)}
+            allowed = self._allowed[reason] = {}
+            for number, budgets in enumerate(self._active_budgets(now_ns)):
+                allowed[number] = max(0, allowed_disruptions(reason, budgets, nodes[number]) - disrupted[number])
         return self._allowed[reason]
 
     def _count(self) -> tuple[list[int], list[int]]:
-        self._grow()
         state = self._state
         nodes, disrupted = kernels.disruption.count_by_pool(
             self._pool, state.node_alive, self._marked(), state.node_state, _IS_UNREADY, len(self._pools)
         ).tolist()
         return nodes, disrupted
 
-    def _active(self, pool: PoolConfig, now_ns: int) -> list[ActiveBudget]:
-        budgets = []
-        for budget in pool.budgets:
-            active, until_ns = self._activity.get(budget, (False, 0))
-            if until_ns <= now_ns:
-                active, until = budget.active_until(self._starts + timedelta(microseconds=now_ns // 1000))
-                until_ns = NEVER if until is None else (until - self._starts) // timedelta(microseconds=1) * 1000
-                self._activity[budget] = (active, until_ns)
-            self.next_change_ns = min(self.next_change_ns, until_ns)
-            budgets.append(ActiveBudget(budget, active))
-        return budgets
+    def _active_budgets(self, now_ns: int) -> list[tuple[ActiveBudget, ...]]:
+        """Return the budgets of each pool, and lower `next_change_ns` to the next change in their schedules."""
+        if self._active_until_ns <= now_ns:
+            now = self._starts + timedelta(microseconds=now_ns // 1000)
+            activity = {budget: budget.active_until(now) for pool in self._pools for budget in pool.budgets}
+            self._active = [tuple(ActiveBudget(one, activity[one][0]) for one in pool.budgets) for pool in self._pools]
+            ends = [until - self._starts for _, until in activity.values() if until is not None]
+            self._active_until_ns = min(ends) // timedelta(microseconds=1) * 1000 if ends else NEVER
+        self.next_change_ns = min(self.next_change_ns, self._active_until_ns)
+        return self._active

@@ -152,6 +152,7 @@ class Karpenter:
         self._provider = provider
         self._unschedulable = unschedulable
         self._pools = tuple(pools)
+        self._max_ages_ns = [pool.expire_after_ns for pool in pools]
         self._unsupported = SCANS.unsupported([config, *pools, *provider.groups])
         self._pods = pods
         self._budgets = budgets
@@ -196,6 +197,7 @@ class Karpenter:
         # Whether nodes marked for deletion had pods to reschedule at the last batch.
         self._has_draining_pods = False
         self._loop = _DisruptionState(config.poll_ns)
+        self._set_timer()
         self._version = state.version
         self._groups = provider.groups
         self._interrupted: list[int] = []
@@ -211,17 +213,17 @@ class Karpenter:
     # -- controller interface -----------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        self._check_pending()
+        if (rows := self._unschedulable()) is not self._known_pending:
+            self._read_pending(rows)
         replacing = self._loop.replacing
         if self._has_new_pods or self._interrupted or (replacing and any(each.is_settled for each in replacing)):
             return now_ns
-        closes_ns, terminates_ns = self._window.closes_ns, self._termination.next_ns(now_ns)
-        return min(
-            self._loop.next_ns,
-            self._next_retry_ns(),
-            NEVER if closes_ns is None else closes_ns,
-            NEVER if terminates_ns is None else terminates_ns,
-        )
+        return min(self._timer_ns, self._termination.next_ns(now_ns))
+
+    def _set_timer(self) -> None:
+        """Find the time of the next scan, retry or end of a batch. The calendar asks far more often than it changes."""
+        closes_ns = self._window.closes_ns
+        self._timer_ns = min(self._loop.next_ns, self._next_retry_ns(), NEVER if closes_ns is None else closes_ns)
 
     def _next_retry_ns(self) -> int:
         """Return when to open a batch even if no new pod arrives.
@@ -258,7 +260,7 @@ class Karpenter:
         self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
         ends = (
             self._loop.next_ns,
-            self._termination.next_ns(now_ns) or NEVER,
+            self._termination.next_ns(now_ns),
             self._provider.next_failure_ns(config.registration_ns),
             self._next_retry_ns() if self._has_draining_pods else NEVER,
         )
@@ -272,14 +274,12 @@ class Karpenter:
             self._window.trigger(opened_ns)
             self._window.trigger(last_ns)
         self._known_pending = self._unschedulable()
+        self._set_timer()
 
     def run_once(self, now_ns: int) -> None:
-        if self._version != self._state.version:
-            record = self._state.record(self._version)
-            self._version = self._state.version
-            self._feasibility.apply_events(record)
-            self._node_index.feasibility_version = self._version
-            self._finder.apply_events(record)
+        if (version := self._state.version) != self._version:
+            self._feasibility.apply_events(self._state.record(self._version), self._termination.nodes)
+            self._version = self._node_index.feasibility_version = version
         self._read_prices()
         self._pods.end_protections(now_ns)
         if self._interrupted:
@@ -287,7 +287,8 @@ class Karpenter:
             nodes = [node for node in interrupted if not self._termination.is_terminating(node)]
             self._recorder.interrupted(self._pods.reschedulable_pods(np.array(nodes, dtype=np.int64))[0])
             self._force_removal(self._finder.among(nodes), "interruption", "SpotInterrupted", now_ns)
-        self._check_pending()
+        if (rows := self._unschedulable()) is not self._known_pending:
+            self._read_pending(rows)
         if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)
         self._proceed(now_ns)
@@ -300,6 +301,7 @@ class Karpenter:
             self._provisioner.provision(unschedulable, draining, now_ns)
         if self._loop.next_ns <= now_ns:
             self._disrupt(now_ns)
+        self._set_timer()
 
     def _read_prices(self) -> None:
         if self._groups is not self._provider.groups:
@@ -307,11 +309,11 @@ class Karpenter:
             self._offerings.price[:] = [group.price_per_hour for group in self._groups]
             self._loop.until_ns = 0
 
-    def _check_pending(self) -> None:
-        rows = self._unschedulable()
-        if rows is not self._known_pending:
-            self._has_new_pods = self._has_new_pods or not {*self._known_pending.tolist()}.issuperset(rows.tolist())
-            self._known_pending = rows
+    def _read_pending(self, rows: Ints) -> None:
+        known, self._known_pending = self._known_pending, rows
+        if rows.tobytes() != known.tobytes():
+            self._has_new_pods = self._has_new_pods or not {*known.tolist()}.issuperset(rows.tolist())
+            self._set_timer()
 
     def _trigger(self, now_ns: int) -> None:
         self._window.trigger(now_ns)
@@ -332,7 +334,9 @@ class Karpenter:
     def _proceed(self, now_ns: int) -> None:
         for group in self._launcher.abandon_timed_out(now_ns):
             self._recorder.timed_out(group, now_ns)
-        for replacement in [replacement for replacement in self._loop.replacing if replacement.is_settled]:
+        for replacement in self._loop.replacing.copy():
+            if not replacement.is_settled:
+                continue
             self._loop.replacing.remove(replacement)
             if replacement.has_joined:
                 self._start_draining(replacement.command, now_ns)
@@ -388,11 +392,10 @@ class Karpenter:
         usable = self._launcher.usable(now_ns)
         candidates = self._disruption.find_candidates(now_ns)
         first, loop.method = loop.method, 0
-        for number in range(first, len(METHODS)):
-            command = self._disruption.propose(METHODS[number], candidates, usable, now_ns)
-            if command is not None:
-                loop.method = number
-                return command
+        command = self._disruption.propose(METHODS[first:], candidates, usable, now_ns)
+        if command is not None:
+            loop.method = METHODS.index(command.method)
+            return command
         self._recorder.kept(candidates, now_ns)
         if not first:
             loop.no_op_key = key
@@ -442,10 +445,9 @@ class Karpenter:
 
     def _expire(self, now_ns: int) -> None:
         """Drain expired nodes immediately, regardless of the node pools' disruption budgets."""
-        spans = [pool.expire_after_ns for pool in self._pools]
-        if min(spans) == NEVER:
+        if min(self._max_ages_ns) == NEVER:
             return
-        expired = self._finder.older_than(np.array(spans, dtype=np.int64), now_ns)
+        expired = self._finder.older_than(np.array(self._max_ages_ns, dtype=np.int64), now_ns)
         self._force_removal(expired, "expiration", "Expired", now_ns)
 
     def _keep_replicas(self, now_ns: int) -> None:

@@ -5,11 +5,9 @@ The methods are tried in this order, and produce one command at a time.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 
@@ -22,6 +20,7 @@ from k8slab.application.node_autoscaling.karpenter.simulation import (
     SimulationInput,
     SimulationResult,
     SingleNodeSearch,
+    pods_with_roles,
 )
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
@@ -37,12 +36,10 @@ from k8slab.domain.node_autoscaling.karpenter.consolidation import (
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import ConsolidationMove, approves, balanced_score
 from k8slab.domain.node_autoscaling.karpenter.scans import FruitlessSearches
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
-    DRAINING,
     MOVING,
     MULTIPLE_CLAIMS,
     NEEDS_UPCOMING,
     NO_CAPACITY,
-    PENDING,
     TOO_EXPENSIVE,
 )
 
@@ -73,7 +70,7 @@ _KEEP_REASONS: Final = {
 }
 # With more candidates, building an input for all of them costs more than the multi-node search saves by sharing it.
 _MAX_SHARED_CANDIDATES: Final = 300
-_ROLES: Final = np.array([PENDING, DRAINING, MOVING], dtype=np.int8)
+_NO_CANDIDATE: Final = np.array([-1])
 _BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 _NEEDS_SETTLING: Final = "its pods would need a node whose consolidateAfter has not passed"
 _NO_REPLACEMENT: Final = "it has drifted, but a pod would find no node or would need one that is still booting"
@@ -82,8 +79,7 @@ _TOO_FEW_VALUES: Final = "the cheaper instance types do not meet the pool's minV
 _AT_NODE_LIMIT: Final = "the pool's limit on nodes allows no replacement"
 
 
-@dataclass(frozen=True, eq=False)
-class DisruptionCommand:
+class DisruptionCommand(NamedTuple):
     """A disruption command: the nodes to delete, and their replacements.
 
     savings      : reduction of the hourly price if the cheapest options are launched
@@ -97,7 +93,7 @@ class DisruptionCommand:
     savings: float
     cost: float
     replacements: tuple[Mask, ...] = ()
-    destinations: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    destinations: Ints = np.zeros(0, dtype=np.int64)
 
     @property
     def reason(self) -> str:
@@ -131,6 +127,7 @@ class DisruptionPlanner:
         self._pools = pools
         self._offerings = offerings
         self._has_drift = bool(offerings.drifted.any())
+        self._has_balanced_pool = any(pool.consolidation == BALANCED for pool in pools)
         self._unplaced = unplaced
         self._spot_to_spot = spot_to_spot
         self._reasons = reasons
@@ -160,42 +157,55 @@ class DisruptionPlanner:
         self._cached_unplaced = self._cached_input = None
         return self._finder.find(now_ns, among)
 
-    def propose(self, method: Method, candidates: Candidates, usable: Mask, now_ns: int) -> DisruptionCommand | None:
-        """Return the command that a method proposes for these candidates, or None."""
-        if method == Method.DRIFT:
-            return self._drift(usable, now_ns)
-        if method == Method.EMPTINESS:
-            return self._emptiness(candidates, now_ns)
+    def propose(
+        self, methods: Sequence[Method], candidates: Candidates, usable: Mask, now_ns: int
+    ) -> DisruptionCommand | None:
+        """Return the first command that one of these methods proposes for the candidates, or None."""
+        if EMPTINESS in methods and (command := self._emptiness(candidates, now_ns)):
+            return command
+        if DRIFT in methods and (command := self._drift(usable, now_ns)):
+            return command
         nodes = self._finder.consolidatable(candidates)
-        if not len(nodes.rows):
+        if SINGLE not in methods or not len(nodes.rows):
             return None
-        allowed = self._finder.allowed(METHOD_REASONS[method], now_ns)
-        in_turn = nodes.take(interleave_pools(nodes.pool)) if len(self._pools) > 1 else nodes
-        is_open = np.array([allowed[number] > 0 for number in range(len(self._pools))])[in_turn.pool]
-        if method == Method.SINGLE_NODE:
-            chosen = self._within_budget(in_turn, is_open)
-        else:
-            chosen = self._within_budget(nodes, within_budgets(nodes.pool, allowed))
-        if not len(chosen.rows):
+        allowed = self._finder.allowed(METHOD_REASONS[SINGLE], now_ns)
+        singles = nodes.take(interleave_pools(nodes.pool)) if len(self._pools) > 1 else nodes
+        without_budget = singles.rows[:0]
+        if not all(allowed.values()):
+            is_open = np.array([*allowed.values()], dtype=np.bool_)[singles.pool]
+            singles, without_budget = singles.where(is_open), singles.rows[~is_open]
+        if MULTI in methods and len((chosen := self._within_budgets(nodes, allowed)).rows):
+            command = self._multi_node(chosen, singles, usable)
+            if self._is_accepted(MULTI, command, has_tried_all=chosen is nodes):
+                return command
+        self._reasons.record(without_budget, _BUDGET_EXHAUSTED)
+        if not len(singles.rows):
             return None
-        if method == Method.MULTI_NODE:
-            command = self._multi_node(chosen, in_turn.where(is_open), usable)
-        else:
-            command = self._single_node(chosen, usable)
-        if command is not None and method in self.fruitless.methods:
+        command = self._single_node(singles, usable)
+        return command if self._is_accepted(SINGLE, command, has_tried_all=not len(without_budget)) else None
+
+    def _is_accepted(self, method: Method, command: DisruptionCommand | None, *, has_tried_all: bool) -> bool:
+        """Return whether a search has found a command that may be used now. Note it if the search is fruitless."""
+        if command is None:
+            if has_tried_all:
+                self.fruitless.methods.add(method)
+            return False
+        if method in self.fruitless.methods:
             # Upstream skips this search. Here it runs, so that each node that is kept has a current reason.
             self._reasons.record(command.nodes.rows, _AWAITS_SEARCH)
-            return None
-        if command is None and len(chosen.rows) == len(nodes.rows):
-            self.fruitless.methods.add(method)
-        return command
+            return False
+        return True
 
-    def _within_budget(self, candidates: Candidates, is_allowed: Mask) -> Candidates:
-        """Return the candidates that the budgets allow, and record the reason for the others."""
-        chosen = candidates.where(is_allowed)
-        if len(chosen.rows) < len(candidates.rows):
-            self._reasons.record(candidates.rows[~is_allowed], _BUDGET_EXHAUSTED)
-        return chosen
+    def _within_budgets(self, candidates: Candidates, allowed: Mapping[int, int]) -> Candidates:
+        """Return the first candidates of each pool that its budgets allow, and record the reason for the others."""
+        if len(candidates.rows) <= min(allowed.values()):
+            return candidates
+        if len(allowed) == 1:
+            self._reasons.record(candidates.rows[allowed[0] :], _BUDGET_EXHAUSTED)
+            return candidates.take(slice(allowed[0]))
+        is_allowed = within_budgets(candidates.pool, allowed)
+        self._reasons.record(candidates.rows[~is_allowed], _BUDGET_EXHAUSTED)
+        return candidates.where(is_allowed)
 
     def validate(self, command: DisruptionCommand, usable: Mask, now_ns: int) -> DisruptionCommand | None:
         """Return the command if it is still valid, or None. An emptiness command may lose some nodes."""
@@ -206,17 +216,18 @@ class DisruptionPlanner:
         if np.count_nonzero(nodes.pod_counts) < len(command.nodes.rows):  # A node is blocked or empty now.
             return None
         allowed = self._finder.allowed(command.reason, now_ns)
-        if any(count > allowed[pool] for pool, count in Counter(nodes.pool.tolist()).items()):
+        pools = nodes.pool.tolist()
+        if any(pools.count(pool) > limit for pool, limit in allowed.items()):
             return None
-        inputs, node_index = self._consolidation_input(nodes, usable)
-        result = self._simulator.simulate_removal(inputs, nodes.rows, np.arange(len(node_index)))
+        inputs, _ = self._consolidation_input(nodes, usable)
+        result = self._simulator.simulate_removal(inputs, nodes.rows)
         if result is None or len(result.claims) != len(command.replacements) or self._uses_settling_node(result):
             return None
         # As upstream, only the instance types are compared, so the pods may now need another zone.
         machine = self._offerings.machine
         if result.claims and not np.isin(machine[command.replacements[0]], machine[result.claims[0].options]).all():
             return None
-        return replace(command, nodes=nodes)
+        return command._replace(nodes=nodes)
 
     # -- emptiness --------------------------------------------------------------------------------
 
@@ -225,7 +236,7 @@ class DisruptionPlanner:
             return None
         empty = candidates.where(candidates.empty)
         allowed = self._finder.allowed(METHOD_REASONS[Method.EMPTINESS], now_ns)
-        nodes = self._within_budget(empty, within_budgets(empty.pool, allowed))
+        nodes = self._within_budgets(empty, allowed)
         if not len(nodes.rows):
             return None
         return DisruptionCommand(Method.EMPTINESS, nodes, float(nodes.price.sum()), float(nodes.cost.sum()))
@@ -255,14 +266,13 @@ class DisruptionPlanner:
         return None
 
     def _replace_for_pods(self, node: Candidates, usable: Mask) -> DisruptionCommand | None:
-        inputs, node_index = self._build_input(node, usable)
-        pods = np.arange(len(node_index))
-        result = self._simulator.simulate_removal(inputs, node.rows, pods, max_claims=max(len(pods), 1))
+        inputs, _ = self._build_input(node, usable)
+        result = self._simulator.simulate_removal(inputs, node.rows, max_claims=max(len(inputs.rows), 1))
         if result is None:
             self._record_reason(node, _NO_REPLACEMENT)
             return None
         command = self._drift_command(node, tuple(claim.options for claim in result.claims))
-        return replace(command, destinations=result.destinations)
+        return command._replace(destinations=result.destinations)
 
     def _replace_static(self, node: Candidates, pool: int) -> DisruptionCommand | None:
         """Return the command for a node of a static pool, which gets one replacement whatever its pods are."""
@@ -284,10 +294,9 @@ class DisruptionPlanner:
         """
         pending, draining = self._cached_unplaced = self._cached_unplaced or self._unplaced(self._scan_ns)
         moving, node_index = self._pods.reschedulable_pods(candidates.rows)
-        counts = (len(pending), len(draining), len(moving))
-        role = _ROLES.repeat(counts)
-        inputs = self._simulator.build_input(np.concatenate([pending, draining, moving]), role, usable)
-        return inputs, np.concatenate([np.full(counts[0] + counts[1], -1), node_index])
+        rows, role = pods_with_roles(pending, draining, moving)
+        unplaced = _NO_CANDIDATE.repeat(len(rows) - len(moving))
+        return self._simulator.build_input(rows, role, usable), np.concatenate([unplaced, node_index])
 
     def _consolidation_input(self, candidates: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
         """Build the input as `_build_input` does. As upstream, `consolidate_after` also applies to destinations."""
@@ -307,36 +316,28 @@ class DisruptionPlanner:
         return self._cached_input
 
     def _multi_node(self, candidates: Candidates, singles: Candidates, usable: Mask) -> DisruptionCommand | None:
-        candidates = candidates.take(slice(MAX_CONSOLIDATION_NODES))
-        count = len(candidates.rows)
+        count = min(len(candidates.rows), MAX_CONSOLIDATION_NODES)
         if count < 2:
             return None
         if len(singles.rows) > _MAX_SHARED_CANDIDATES:
-            inputs, position = self._consolidation_input(candidates, usable)
+            inputs, position = self._consolidation_input(candidates.take(slice(count)), usable)
         elif len(self._pools) == 1:  # The candidates are the first of `singles`.
             inputs, position = self._scan_input(singles, usable)
         else:
             inputs, node_index = self._scan_input(singles, usable)
             of_node = np.full(singles.rows.max() + 1, count)
-            of_node[candidates.rows] = np.arange(count)
+            of_node[candidates.rows[:count]] = np.arange(count)
             position = np.where(node_index < 0, -1, of_node[singles.rows[node_index]])
 
         def attempt(length: int) -> DisruptionCommand | None:
-            (pods,) = (position < length).nonzero()
-            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], pods)
+            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], position < length)
             return None if result is None else self._command(Method.MULTI_NODE, candidates.take(slice(length)), result)
 
         return largest_prefix(count, attempt)
 
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
         inputs, node_index = self._scan_input(candidates, usable)
-        search = SingleNodeSearch.create(
-            inputs,
-            candidates.rows,
-            candidates.price,
-            self._provider.group_of()[candidates.rows].astype(np.int64),
-            node_index,
-        )
+        search = SingleNodeSearch.create(inputs, candidates.rows, candidates.price, node_index)
         begin, count = 0, len(candidates.rows)
         command = None
         while command is None and begin < count:
@@ -344,16 +345,16 @@ class DisruptionPlanner:
             if begin < count:
                 command = self._try_candidate(candidates, inputs, node_index, begin)
                 begin += 1
-        (kept,) = (search.outcome >= min(_KEEP_REASONS)).nonzero()
-        self._reasons.record(candidates.rows[kept], self._reason_ids.take(search.outcome[kept]))
+        if command is None or SINGLE in self.fruitless.methods:  # Otherwise the scan reports no reasons.
+            (kept,) = (search.outcome >= min(_KEEP_REASONS)).nonzero()
+            self._reasons.record(candidates.rows[kept], self._reason_ids.take(search.outcome[kept]))
         return command
 
     def _try_candidate(
         self, candidates: Candidates, inputs: SimulationInput, node_index: Ints, index: int
     ) -> DisruptionCommand | None:
         nodes = candidates.take(slice(index, index + 1))
-        (pods,) = ((node_index == index) | (node_index < 0)).nonzero()
-        result = self._simulator.simulate_removal(inputs, nodes.rows, pods)
+        result = self._simulator.simulate_removal(inputs, nodes.rows, (node_index == index) | (node_index < 0))
         return None if result is None else self._command(Method.SINGLE_NODE, nodes, result)
 
     def _command(self, method: Method, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
@@ -369,7 +370,7 @@ class DisruptionPlanner:
                 return None
             replacements = (options,)
             price = float(self._offerings.price[options].min())
-        if not self._is_balanced(nodes, price):
+        if self._has_balanced_pool and not self._is_balanced(nodes, price):
             return None
         savings = float(nodes.price.sum()) - price
         return DisruptionCommand(method, nodes, savings, float(nodes.cost.sum()), replacements, result.destinations)

@@ -94,19 +94,14 @@ class DisruptionClassifier(DrainClassifier):
             self._costs_version = None
 
     def _follow_journal(self) -> None:
-        if self._index_version != self._state.version or self._costs_version is None:
+        if (version := self._state.version) != self._index_version or self._costs_version is None:
             self._by_node.apply_events(self._state.record(self._index_version))
-            self._index_version = self._state.version
+            self._index_version = version
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Apply new journal events, and return the result of `PodsByNode.pods_on`."""
         self._follow_journal()
         return self._by_node.pods_on(nodes)
-
-    def pods_of(self, node: int) -> list[int]:
-        """Apply new journal events, and return the pods on one node."""
-        self._follow_journal()
-        return self._by_node.pods_of(node)
 
     def reschedulable_pods(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the result of `pods_on` for only the pods that need another node if theirs is removed."""
@@ -119,10 +114,11 @@ class DisruptionClassifier(DrainClassifier):
 
     def node_costs(self) -> NodeDisruptionCosts:
         """Return the current per-node totals. Only nodes with new events are recomputed."""
-        state, count = self._state, self._state.node_count
+        state = self._state
         if self._costs_version == state.version:
             return self._node_costs
         self._follow_journal()
+        count = state.node_count
         if self._costs_version is None:
             pods, nodes = np.full(count, -1), np.arange(count)
         else:
@@ -143,7 +139,7 @@ class DisruptionClassifier(DrainClassifier):
             self._cost,
             *self._node_costs,
         )
-        self._costs_version = state.version
+        self._costs_version = self._index_version
         return self._node_costs
 
     def blocking_statuses(self, rows: Ints) -> DrainStatuses:

@@ -10,14 +10,11 @@ from k8slab.application.node_autoscaling.karpenter.candidates import CandidateFi
 from k8slab.application.node_autoscaling.karpenter.launching import Launcher
 from k8slab.application.node_autoscaling.karpenter.pools import Offerings
 from k8slab.application.node_autoscaling.karpenter.reporting import DecisionRecorder
-from k8slab.application.node_autoscaling.karpenter.simulation import UNPLACED, SchedulingSimulator
+from k8slab.application.node_autoscaling.karpenter.simulation import UNPLACED, SchedulingSimulator, pods_with_roles
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.kernels.node_autoscaling.node_claims_columns import (
-    DRAINING,
-    PENDING,
-)
+from k8slab.kernels.node_autoscaling.node_claims_columns import PENDING
 
 _NO_MATCH = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "unavailable"
@@ -82,9 +79,7 @@ class Provisioner:
             self._recorder.launched(option, 0, "the pool has fewer nodes than its replicas", now_ns)
 
     def _plan(self, pending: Ints, draining: Ints, usable: Mask, now_ns: int) -> None:
-        role = np.array([PENDING, DRAINING], dtype=np.int8).repeat((len(pending), len(draining)))
-        inputs = self._simulator.build_input(np.concatenate([pending, draining]), role, usable)
-        result = self._simulator.place(inputs)
+        result = self._simulator.place(self._simulator.build_input(*pods_with_roles(pending, draining), usable))
         self._nominated_nodes = result.destinations
         for claim in result.claims:
             option, launched, rejected = self._launcher.launch(claim.options, now_ns)
@@ -95,9 +90,9 @@ class Provisioner:
                 reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
                 self._recorder.launched(option, len(claim.pods), reason, now_ns)
                 self._recorder.check_for_loop(option, claim.pods, now_ns)
-        (unplaced,) = (result.node == UNPLACED).nonzero()
-        if len(unplaced):
-            self._report_unschedulable(result.pods[unplaced[result.role[unplaced] == PENDING]], usable, now_ns)
+        if UNPLACED in result.node.tolist():
+            unplaced = result.pods[(result.node == UNPLACED) & (result.role == PENDING)]
+            self._report_unschedulable(unplaced, usable, now_ns)
 
     def _report_unschedulable(self, pods: Ints, usable: Mask, now_ns: int) -> None:
         classes = self._simulator.class_of(pods)

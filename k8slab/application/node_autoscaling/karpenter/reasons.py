@@ -13,7 +13,7 @@ class KeepReasons:
     def __init__(self) -> None:
         self._texts = [""]
         self._ids = {"": 0}
-        self._recorded: list[tuple[Ints, Ints]] = []
+        self._recorded: list[tuple[Ints, str | Ints]] = []
         self._reported: Ints = np.zeros(0, dtype=np.int64)
 
     def intern(self, text: str) -> int:
@@ -29,18 +29,17 @@ class KeepReasons:
 
     def record(self, rows: Ints, reason: str | Ints) -> None:
         """Record why these nodes are kept. `reason` is one text for all of them, or their IDs, int64[n]."""
-        if len(rows):
-            ids = np.full(len(rows), self.intern(reason)) if isinstance(reason, str) else reason
-            self._recorded.append((rows, ids))
+        self._recorded.append((rows, reason))
 
     def take_changed(self) -> tuple[Ints, list[str]]:
         """Return the nodes whose reason changed, in recording order, with the reasons. Mark them as reported."""
         if not self._recorded:
             return np.zeros(0, dtype=np.int64), []
-        rows, ids = (np.concatenate(column) for column in zip(*self._recorded, strict=True))
+        rows = np.concatenate([nodes for nodes, _ in self._recorded])
         self._grow(int(rows.max(initial=-1)) + 1)
         last = np.zeros(len(self._reported), dtype=np.int64)
-        last[rows] = ids
+        for nodes, reason in self._recorded:
+            last[nodes] = self.intern(reason) if isinstance(reason, str) else reason
         changed = rows[last[rows] != self._reported[rows]]
         changed = np.array([*dict.fromkeys(changed.tolist())], dtype=np.int64)
         self._reported[changed] = last[changed]

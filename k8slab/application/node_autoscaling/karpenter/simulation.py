@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -21,7 +21,9 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
     DELETE,
+    DRAINING,
     MOVING,
+    PENDING,
     REPLACE,
     UNTRIED,
     ClaimNodes,
@@ -33,20 +35,25 @@ from k8slab.policies.policy import Policy
 Roles = npt.NDArray[np.int8]
 # Targets of a pod that is not placed on an existing node.
 UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
+_OTHER_TARGETS = np.array([ON_UPCOMING, ON_CLAIM, UNPLACED])
 _NO_NODES: Ints = np.zeros(0, dtype=np.int64)
 _READY = NODE_STATES.index(NodeState.READY)
+_ROLES = np.array([PENDING, DRAINING, MOVING], dtype=np.int8)
 
 
-@dataclass(frozen=True, eq=False)
-class NodeClaim:
+def pods_with_roles(pending: Ints, draining: Ints, moving: Ints = _NO_NODES) -> tuple[Ints, Roles]:
+    """Return these pod rows in one array, and the role of each."""
+    return np.concatenate([pending, draining, moving]), _ROLES.repeat((len(pending), len(draining), len(moving)))
+
+
+class NodeClaim(NamedTuple):
     """A node to launch, with its launch options, bool[G], and the rows of its pods, int64[n]."""
 
     options: Mask
     pods: Ints
 
 
-@dataclass(frozen=True, eq=False)
-class SimulationResult:
+class SimulationResult(NamedTuple):
     """The result of a scheduling simulation.
 
     pods   : int64[P]  pod rows in scheduling order
@@ -66,19 +73,22 @@ class SimulationResult:
         return self.node[self.node >= 0]
 
 
-@dataclass(frozen=True, eq=False)
-class SimulationInput:
+class SimulationInput(NamedTuple):
     """The pods, nodes and launch options at one time, as kernel arguments. Valid until the next is built.
 
     rows       : int64[P]  pod rows
+    order      : int64[P]  indices of the pods in scheduling order
     position   : int64[N]  index of each node row in `nodes`
+    option_of  : int32[N]  launch option of each node row, or -1
     relational : whether any pod has inter-pod constraints or preferences
     """
 
     rows: Ints
+    order: Ints
     pods: ClaimPods
     nodes: ClaimNodes
     position: Ints
+    option_of: Codes32
     options: LaunchOptions
     relational: bool
 
@@ -86,7 +96,7 @@ class SimulationInput:
         """Return the input with only these of its pods."""
         role, pod_class, request, sort_key = self.pods
         pods = ClaimPods(role[indices], pod_class[indices], request, sort_key[indices])
-        return replace(self, rows=self.rows[indices], pods=pods)
+        return self._replace(rows=self.rows[indices], order=pods.sort_key.argsort(), pods=pods)
 
     def allowed(self, pod_class: int) -> Mask:
         """Return which nodes pass the static filters for a pod class, bool[M]."""
@@ -122,8 +132,9 @@ class SchedulingSimulator:
         self._feasibility = feasibility
         self._offerings = offerings
         self._groups = provider.groups
+        self._all_options = np.arange(len(self._groups))
         self._marked = marked
-        self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, LaunchOptions] | None = None
+        self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, Codes32, LaunchOptions] | None = None
         self._last_run: tuple[ClaimPods, object, tuple[int, Ints, Mask]] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
@@ -150,36 +161,39 @@ class SchedulingSimulator:
     def build_input(self, pods: Ints, role: Roles, usable: Mask) -> SimulationInput:
         """Build the input for scheduling these pods now. `usable`, bool[G], marks the available options."""
         feasibility, node_index = self._feasibility, self._node_index
-        classes = feasibility.class_of(pods)
+        classes, request = feasibility.class_of(pods), feasibility.request
+        groups, upcoming, marked = self._provider.groups, self._provider.upcoming(), self._marked()
+        if groups is not self._groups:  # A DaemonSet has changed.
+            self._groups, self._cached_nodes = groups, None
+            self._offerings.available[:] = [group.template.available for group in groups]
         # A disruption scan builds several inputs from the same nodes.
         key = (
             self._state.version,
             node_index.feasibility_version,
-            len(feasibility.request),
-            self._provider.groups,
-            self._provider.upcoming().tobytes(),
+            request.shape,
+            upcoming.tobytes(),
             usable.tobytes(),
-            self._marked().tobytes(),
+            marked.tobytes(),
         )
         if self._cached_nodes is None or self._cached_nodes[0] != key:
-            self._cached_nodes = key, *self._build_nodes(usable)
-        _, nodes, options = self._cached_nodes
-        pod_arrays = ClaimPods(role, classes, feasibility.request, self._class_keys().take(classes) + pods)
+            self._cached_nodes = key, *self._build_nodes(usable, upcoming, marked)
+        _, nodes, option_of, options = self._cached_nodes
+        sort_key = self._class_keys(request).take(classes) + pods
+        pod_arrays = ClaimPods(role, classes, request, sort_key)
         relational = feasibility.any_relational(classes)
         kernels.node_claims.advance_starts(pod_arrays, nodes)
-        return SimulationInput(pods, pod_arrays, nodes, node_index.position, options, relational)
+        return SimulationInput(
+            pods, sort_key.argsort(), pod_arrays, nodes, node_index.position, option_of, options, relational
+        )
 
-    def _build_nodes(self, usable: Mask) -> tuple[ClaimNodes, LaunchOptions]:
-        """Return the parts of the input that do not depend on the pods."""
+    def _build_nodes(self, usable: Mask, counts: Ints, marked: Mask) -> tuple[ClaimNodes, Codes32, LaunchOptions]:
+        """Return the parts of the input that do not depend on the pods, given the upcoming nodes, int64[G]."""
         state, feasibility, node_index = self._state, self._feasibility, self._node_index
-        if self._groups is not self._provider.groups:  # A DaemonSet has changed.
-            self._groups = self._provider.groups
-            self._offerings.available[:] = [group.template.available for group in self._groups]
-        upcoming = np.arange(len(self._groups)).repeat(self._provider.upcoming())
+        upcoming, option_of = self._all_options.repeat(counts), self._provider.group_of()
         node_index.sync(len(upcoming))
         existing, available = node_index.by_name, self._offerings.available
         rows, is_open = kernels.node_claims_inputs.list_nodes(
-            existing, state.node_alive, state.node_state, _READY, self._marked(), upcoming, available, node_index.free
+            existing, state.node_alive, state.node_state, _READY, marked, upcoming, available, node_index.free
         )
         nodes = ClaimNodes(
             rows,
@@ -191,24 +205,21 @@ class SchedulingSimulator:
             feasibility.on_template,
             node_index.start,
         )
-        return nodes, self._launch_options(feasibility.on_template & usable, self._remaining())
-
-    def _launch_options(self, on_option: Mask, remaining: Ints) -> LaunchOptions:
         offerings = self._offerings
-        return LaunchOptions(
-            on_option,
+        options = LaunchOptions(
+            feasibility.on_template & usable,
             offerings.available,
             offerings.capacity,
             offerings.pool,
             offerings.price,
-            remaining,
+            self._remaining_with(option_of, counts, marked),
             offerings.label,
             offerings.min_values,
         )
+        return nodes, option_of, options
 
-    def _class_keys(self) -> Ints:
+    def _class_keys(self, request: Ints) -> Ints:
         """Return each class's sort key, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
-        request = self.request
         if len(self._class_key) < len(request):
             _, rank = np.unique(-request[:, self._sort_resources], axis=0, return_inverse=True)
             self._class_key = rank.reshape(-1).astype(np.int64) << 40
@@ -216,17 +227,13 @@ class SchedulingSimulator:
 
     def _remaining(self) -> Ints:
         """Return the unused limits of each pool, int64[K, R]. Upcoming nodes count, and marked nodes do not."""
+        return self._remaining_with(self._provider.group_of(), self._provider.upcoming(), self._marked())
+
+    def _remaining_with(self, option_of: Codes32, upcoming: Ints, marked: Mask) -> Ints:
         if not self._is_limited:
             return self._limits
-        provider = self._provider
         remaining: Ints = kernels.node_claims_inputs.remaining_limits(
-            self._limits,
-            provider.group_of(),
-            self._state.node_alive,
-            self._marked(),
-            provider.upcoming(),
-            self._offerings.pool,
-            self._taken,
+            self._limits, option_of, self._state.node_alive, marked, upcoming, self._offerings.pool, self._taken
         )
         return remaining
 
@@ -246,32 +253,23 @@ class SchedulingSimulator:
         nodes = int(self._node_index.sizes()[self._offerings.pool == pool].sum())
         return bool(nodes < self._limits[pool, self._state.schema.index(PODS)])
 
-    def _options_without(self, inputs: SimulationInput, closed: Ints) -> LaunchOptions:
-        """Return the launch options if the nodes at these positions do not count against their pools' limits."""
-        options = inputs.options
-        if not self._is_limited or not len(closed):
-            return options
-        remaining = kernels.node_claims_inputs.released_limits(
-            options.remaining, closed, inputs.nodes.row, self._provider.group_of(), options.pool, self._taken
-        )
-        return self._launch_options(options.on_option, remaining)
-
     # -- simulations ---------------------------------------------------------------------------
 
     def place(self, inputs: SimulationInput) -> SimulationResult:
         """Simulate provisioning for all pods. Pods that do not fit stay unplaced."""
-        result = self._run(inputs, np.arange(len(inputs.rows)), _NO_NODES, strict=False, max_claims=len(inputs.rows))
+        result = self._run(inputs, inputs.order, _NO_NODES, strict=False, max_claims=len(inputs.rows))
         assert result is not None
         return result
 
     def simulate_removal(
-        self, inputs: SimulationInput, nodes: Ints, pods: Ints, max_claims: int = 1
+        self, inputs: SimulationInput, nodes: Ints, pods: Mask | None = None, max_claims: int = 1
     ) -> SimulationResult | None:
         """Simulate removing `nodes`, with at most `max_claims` replacements. Return None if the pods do not fit.
 
-        pods : int64[n]  indices into the input's pods: the pods of `nodes`, and those that every simulation includes
+        pods : bool[P]  the pods of `nodes`, and those that every simulation includes. By default, all of the input
         """
-        return self._run(inputs, pods, inputs.position[nodes], strict=True, max_claims=max_claims)
+        queue = inputs.order if pods is None else inputs.order[pods[inputs.order]]
+        return self._run(inputs, queue, inputs.position[nodes], strict=True, max_claims=max_claims)
 
     def without_destinations(self, inputs: SimulationInput, nodes: Ints) -> SimulationInput:
         """Return a copy of the input in which these nodes are closed, except those that unplaced pods need."""
@@ -280,21 +278,28 @@ class SchedulingSimulator:
             nodes = np.setdiff1d(nodes, self.place(inputs.take(unplaced)).destinations)
         is_open = inputs.nodes.is_open.copy()
         is_open[inputs.position[nodes]] = False
-        return replace(inputs, nodes=inputs.nodes._replace(is_open=is_open))
+        return inputs._replace(nodes=inputs.nodes._replace(is_open=is_open))
 
     def _run(
-        self, inputs: SimulationInput, pods: Ints, closed: Ints, *, strict: bool, max_claims: int
+        self, inputs: SimulationInput, queue: Ints, closed: Ints, *, strict: bool, max_claims: int
     ) -> SimulationResult | None:
-        queue = pods[inputs.pods.sort_key[pods].argsort()]
         if inputs.relational and self._feasibility.any_relational(inputs.pods.pod_class[queue]):
             claims, target, claim_options = self._run_relational(
                 inputs, queue, closed, strict=strict, max_claims=max_claims
             )
-            return None if claims < 0 else self._build_result(inputs, queue, target, claim_options)
-        claims, target, claim_options = kernels.node_claims.schedule_without(
-            closed, queue, strict, inputs.pods, inputs.nodes, self._options_without(inputs, closed), max_claims
-        )
-        return None if claims < 0 else self._build_result(inputs, queue, target, claim_options[:claims])
+        else:
+            claims, target, claim_options = kernels.node_claims.schedule_without(
+                closed,
+                queue,
+                strict,
+                inputs.pods,
+                inputs.nodes,
+                inputs.options,
+                max_claims,
+                inputs.option_of,
+                self._taken,
+            )
+        return None if claims < 0 else _build_result(inputs, queue, target, claim_options[:claims])
 
     def _run_relational(
         self, inputs: SimulationInput, queue: Ints, closed: Ints, *, strict: bool, max_claims: int
@@ -302,23 +307,16 @@ class SchedulingSimulator:
         # The candidate that a single-node search finds is simulated again for its command.
         key = (queue.tobytes(), closed.tobytes(), strict, max_claims, inputs.nodes.is_open.tobytes())
         if self._last_run is None or self._last_run[0] is not inputs.pods or self._last_run[1] != key:
-            released = replace(inputs, options=self._options_without(inputs, closed))
+            options = inputs.options
+            remaining = kernels.node_claims.released_limits(
+                options.remaining, closed, inputs.nodes.row, inputs.option_of, options.pool, self._taken
+            )
+            released = inputs._replace(options=options._replace(remaining=remaining))
             result = self._relational.run(
                 released, queue, self._marked(), closed.tolist(), strict=strict, max_claims=max_claims
             )
             self._last_run = inputs.pods, key, result
         return self._last_run[2]
-
-    def _build_result(
-        self, inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask
-    ) -> SimulationResult:
-        targets, count = target[queue], len(inputs.nodes.row)
-        # Targets number the existing nodes, the upcoming ones and the claims. That of an unplaced pod is -1.
-        others = [ON_UPCOMING] * (count - inputs.nodes.ready) + [ON_CLAIM] * len(claim_options) + [UNPLACED]
-        node = np.concatenate([inputs.nodes.row[: inputs.nodes.ready], others])[targets]
-        pods = inputs.rows[queue]
-        claims = [NodeClaim(claim_options[k].copy(), pods[targets == count + k]) for k in range(len(claim_options))]
-        return SimulationResult(pods, inputs.pods.role[queue], node, tuple(claims))
 
     def find_consolidatable(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
         """Return the first consolidatable candidate from `begin` on, or the number of candidates.
@@ -365,8 +363,17 @@ class SchedulingSimulator:
         return int(kernels.node_claims.candidate_outcome(claims, options, inputs.options.price, search.price[n]))
 
 
-@dataclass(frozen=True, eq=False)
-class SingleNodeSearch:
+def _build_result(inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask) -> SimulationResult:
+    targets, count = target[queue], len(inputs.nodes.row)
+    # Targets number the existing nodes, the upcoming ones and the claims. That of an unplaced pod is -1.
+    others = _OTHER_TARGETS.repeat((count - inputs.nodes.ready, len(claim_options), 1))
+    node = np.concatenate([inputs.nodes.row[: inputs.nodes.ready], others])[targets]
+    pods = inputs.rows[queue]
+    claims = [NodeClaim(options.copy(), pods[targets == k]) for k, options in enumerate(claim_options, count)]
+    return SimulationResult(pods, inputs.pods.role[queue], node, tuple(claims))
+
+
+class SingleNodeSearch(NamedTuple):
     """The arrays of a single-node consolidation search. The `node_claims` kernel documents them."""
 
     nodes: Ints
@@ -381,22 +388,22 @@ class SingleNodeSearch:
 
     @classmethod
     def create(
-        cls, inputs: SimulationInput, node_rows: Ints, price: npt.NDArray[np.float64], option: Ints, node_index: Ints
+        cls, inputs: SimulationInput, node_rows: Ints, price: npt.NDArray[np.float64], node_index: Ints
     ) -> SingleNodeSearch:
         """Build the arrays for these candidates.
 
         node_index : int64[P]  each pod's candidate, in ascending order; -1 for pods that every simulation includes
         """
-        head = np.bincount(node_index + 1, minlength=len(node_rows) + 1).cumsum()
-        base = int(head[0])
+        head = node_index.searchsorted(np.arange(len(node_rows) + 1))
+        base = head.item(0)
         return cls(
             inputs.position[node_rows],
             price,
-            option,
+            inputs.option_of[node_rows].astype(np.int64),
             head - base,
             np.arange(base, len(node_index)),
             inputs.pods.sort_key[:base].argsort(),
             np.zeros(len(node_rows), dtype=np.int8),
-            np.full(len(node_index), -1, dtype=np.int64),
+            np.empty(len(node_index), dtype=np.int64),
             np.zeros((2, len(inputs.options.pool)), dtype=np.bool_),
         )

@@ -5,6 +5,7 @@ A drain has no timeout unless the pool has a termination grace period.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,6 +16,7 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
+from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Taint
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
@@ -54,7 +56,7 @@ class NodeTerminator:
         self._pods = pods
         self._is_marked: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
         self._terminating: dict[int, _TerminatingNode] = {}
-        self._next_ns: int | None = None
+        self._next_ns = NEVER
         self._version = state.version
         self._pod_resource = state.schema.index(PODS)
 
@@ -81,6 +83,11 @@ class NodeTerminator:
             taints = tuple(taint for taint in self._state.node_taints(node) if taint != TAINT)
             self._state.update_node(node, taints=taints)
 
+    @property
+    def nodes(self) -> Collection[int]:
+        """The nodes that are being drained and terminated."""
+        return self._terminating.keys()
+
     def is_terminating(self, node: int) -> bool:
         """Return whether a node is being drained and terminated."""
         return node in self._terminating
@@ -97,17 +104,17 @@ class NodeTerminator:
         """The nodes whose polls are skipped. `next_ns` must be called when one of their pods ends."""
         return [entry.node for entry in self._terminating.values() if entry.skipped_ns != NEVER]
 
-    def next_ns(self, now_ns: int) -> int | None:
-        """Return the time of the next poll. A node that only waits for its pods to end is polled after a change."""
-        if self._version != self._state.version:
-            self._version = self._state.version
+    def next_ns(self, now_ns: int) -> int:
+        """Return the time of the next poll, or NEVER. A node that only waits for its pods is polled after a change."""
+        if self._terminating and (version := self._state.version) != self._version:
+            self._version = version
             for entry in self._terminating.values():
                 if entry.skipped_ns != NEVER and entry.condition != self._condition(entry.node):
                     entry.next_ns = min(
                         entry.next_ns, max(entry.skipped_ns, now_ns + (entry.skipped_ns - now_ns) % POLL_NS)
                     )
                     entry.skipped_ns = NEVER
-                    self._next_ns = min(entry.next_ns, self._next_ns or NEVER)
+                    self._next_ns = min(entry.next_ns, self._next_ns)
         return self._next_ns
 
     def _condition(self, node: int) -> tuple[int, ...]:
@@ -116,25 +123,21 @@ class NodeTerminator:
 
     def proceed(self, now_ns: int) -> list[tuple[int, str]]:
         """Advance the terminations that are due. Return the removed nodes with their disruption reasons."""
-        if self._next_ns is None or self._next_ns > now_ns:
+        if self._next_ns > now_ns:
             return []
         due = [entry for entry in self._terminating.values() if entry.next_ns <= now_ns]
         removed = [entry for entry in due if self._advance(entry, now_ns)]
         for entry in removed:
             del self._terminating[entry.node]
             self._is_marked[entry.node] = False
-        self._next_ns = min((entry.next_ns for entry in self._terminating.values()), default=None)
+        self._next_ns = min([entry.next_ns for entry in self._terminating.values()], default=NEVER)
         return [(entry.node, entry.reason) for entry in removed]
 
     def _advance(self, entry: _TerminatingNode, now_ns: int) -> bool:
         state = self._state
         if not state.node_alive[entry.node]:
             return True
-        rows, statuses = sorted(self._pods.pods_of(entry.node)), self._pods.all_statuses()
-        terminating = {row for row in rows if is_terminating(state, row)}
-        to_evict = {statuses.item(row) for row in rows if row not in terminating} - {STAYS}
-        # Terminating pods delay the removal. DaemonSet pods are deleted with the node.
-        remaining = np.array([row for row in rows if row in terminating or statuses.item(row) != STAYS], dtype=np.int64)
+        remaining, to_evict = self._remaining_pods(entry.node)
         entry.evicted_ns = NEVER if to_evict else min(entry.evicted_ns, now_ns)
         overdue_ns = now_ns - entry.evicted_ns - STUCK_NS
         if not len(remaining) or (overdue_ns > 0 and overdue_ns > self._evictor.grace_periods_ns(remaining).max()):
@@ -148,6 +151,18 @@ class NodeTerminator:
             self._evictor.drain(entry.node, entry.reason, now_ns, owner=_CORDON_OWNER)
         self._plan_next_poll(entry, now_ns)
         return False
+
+    def _remaining_pods(self, node: int) -> tuple[Ints, set[int]]:
+        """Return the pods that delay a node's removal, and the statuses of those that are not yet terminating."""
+        remaining, to_evict = [], set()
+        statuses = self._pods.all_statuses()
+        for row in self._state.pods_on(node).tolist():
+            if is_terminating(self._state, row):
+                remaining.append(row)
+            elif (status := statuses.item(row)) != STAYS:  # DaemonSet pods are deleted with the node.
+                remaining.append(row)
+                to_evict.add(status)
+        return np.array(remaining, dtype=np.int64), to_evict
 
     def _plan_next_poll(self, entry: _TerminatingNode, now_ns: int) -> None:
         entry.next_ns = now_ns + POLL_NS
