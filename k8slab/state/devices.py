@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cache
+from functools import cache, lru_cache
 from operator import mul, sub
 from typing import Final
 
@@ -33,6 +33,12 @@ from k8slab.state.tables import Grid
 
 # For up to this many pods, lists are faster than arrays.
 _FEW_PODS: Final = 32
+
+
+@lru_cache(maxsize=256)
+def _capacity_of_one(names: tuple[str, ...], allocatable: tuple[int, ...]) -> Ints:
+    """Return `device_capacity` for one node. Autoscalers add the nodes of a few types one by one."""
+    return device_capacity(names, np.array(allocatable, dtype=np.int64)[:, None])
 
 
 class DeviceLedger:
@@ -75,7 +81,10 @@ class DeviceLedger:
             grid.extend(allocatable.shape[1])
         if not self._any:
             return
-        capacity = device_capacity(self._names, allocatable)
+        if allocatable.shape[1] == 1:
+            capacity = _capacity_of_one(self._names, tuple(allocatable[:, 0].tolist()))
+        else:
+            capacity = device_capacity(self._names, allocatable)
         self._widen(capacity.shape[1])
         if capacity.shape[1]:
             self._capacity.view[-len(capacity) :, : capacity.shape[1]] = capacity

@@ -78,7 +78,7 @@ class NodeMutations(StateQueries):
             codes = None if states is None else as_codes(states, count, len(NODE_STATES), "node states")
             check_lengths(count, {"taints": taints, "images": images, **(labels or {})})
             check_unique_names("node", names, self._node_names, self.node_alive)
-            rows = np.arange(self.node_count, self.node_count + count)
+            rows = np.arange(first := self.node_count, first + count)
             self._node_names.extend(names)
             self._node_alive.extend(count, there)
             self._node_state.extend(count, codes)
@@ -90,13 +90,17 @@ class NodeMutations(StateQueries):
             self._node_images.extend(count, images)
             self._devices.add_nodes(amounts)
             if there:
-                self._log("NODE_ADDED", node_rows=rows.copy())
+                self._log("NODE_ADDED", node_rows=rows)
             return rows
 
     def _check_node_alive(self, node_row: int) -> None:
         """Raise StateConflict unless the node exists. A valid integer needs no array operation."""
-        if not (type(node_row) is int and 0 <= node_row < self.node_count and self.node_alive[node_row]):
+        alive = self._node_alive.view
+        if not (type(node_row) is int and 0 <= node_row < len(alive) and alive[node_row]):
             self._alive_nodes(node_row)
+
+    def _log_node(self, event_type: str, node_row: int, value: int = 0) -> None:
+        self.journal.append_one(self._now(), event_type, -1, node_row, value)
 
     def remove_node(self, node_row: int) -> None:
         """Remove a node.
@@ -119,7 +123,7 @@ class NodeMutations(StateQueries):
                     f"cannot remove node {self.node_name(node_row)!r}: it holds {counted(bound_count, 'pod')}"
                 )
             self.node_alive[node_row] = False
-            self._log("NODE_REMOVED", node_rows=node_row)
+            self._log_node("NODE_REMOVED", node_row)
 
     def set_node_state(self, node_row: int, code: int) -> None:
         """Set a node's state to ready, not_ready, unknown or cordoned.
@@ -141,7 +145,7 @@ class NodeMutations(StateQueries):
             assert 0 <= code < len(NODE_STATES), f"node state {code} is not one of 0..{len(NODE_STATES) - 1}"
             if self.node_state[node_row] != code:
                 self.node_state[node_row] = code
-                self._log("NODE_STATE", node_rows=node_row, value=code)
+                self._log_node("NODE_STATE", node_row, code)
 
     def update_node(
         self,
@@ -189,7 +193,7 @@ class NodeMutations(StateQueries):
                 self._node_labels.set(node_row, labels)
             if images is not None:
                 self._node_images.set(node_row, images or None)
-            self._log("NODE_UPDATED", node_rows=node_row)
+            self._log_node("NODE_UPDATED", node_row)
 
     def set_foreign(self, node_row: int, foreign: npt.ArrayLike) -> None:
         """Set the usage of a node that is not attributed to any pod in this state.
@@ -213,4 +217,4 @@ class NodeMutations(StateQueries):
             amounts = as_amounts(foreign, (len(self.schema),), "unattributed usage")
             self.requested[:, node_row] += amounts - self.foreign[:, node_row]
             self.foreign[:, node_row] = amounts
-            self._log("NODE_UPDATED", node_rows=node_row)
+            self._log_node("NODE_UPDATED", node_row)

@@ -229,8 +229,9 @@ class LabelTable:
 
     def extend(self, count: int, labels: Mapping[str, Codes[str]] | None) -> None:
         labels = labels or {}
-        for key in labels:
-            self._column(key)
+        if not labels.keys() <= self._columns.keys():
+            for key in labels:
+                self._column(key)
         for key, column in self._columns.items():
             column.extend(count, labels.get(key))
         self._length += count

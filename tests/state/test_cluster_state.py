@@ -195,6 +195,29 @@ def test_pod_lifecycle_updates_phase_and_requested():
     state.check()
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_repeated_lookups_of_a_node_follow_bindings(seed):
+    random, state = np.random.default_rng(seed), state_of(nodes=3, pods=5)
+    for pod, node, asks in random.integers(0, (5, 3, 3), (300, 3)).tolist():
+        if state.pod_node[pod] >= 0:
+            state.unbind(pod)
+        else:
+            state.bind(pod, node)
+        if not asks:
+            assert state.pods_on(node).tolist() == np.flatnonzero(state.pod_node == node).tolist()
+
+
+def test_nodes_added_one_by_one_get_the_devices_of_a_batch():
+    schema = ResourceSchema(("cpu", "memory", "pods", "nvidia.com/gpu"))
+    allocatable = np.stack([schema.vector({"nvidia.com/gpu": count}) for count in (2, 0, 4, 2)], axis=1)
+    together, singly = ClusterState(schema), ClusterState(schema)
+    together.add_nodes(list("abcd"), allocatable)
+    for node, name in enumerate("abcd"):
+        singly.add_nodes([name], allocatable[:, [node]])
+    assert np.count_nonzero(singly.node_devices.capacity) == 8
+    assert singly.node_devices.capacity.tolist() == together.node_devices.capacity.tolist()
+
+
 def test_many_pods_on_one_node_are_charged_together():
     state = state_of(nodes=2, pods=5)
     state.bind(np.arange(5), np.zeros(5, dtype=np.int64))
