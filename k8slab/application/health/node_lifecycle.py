@@ -13,7 +13,7 @@ from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Taints
+from k8slab.domain.columns import NEVER, Codes, Taints
 from k8slab.domain.health.node_lifecycle.eviction_queue import EvictionQueue, QueueMemory
 from k8slab.domain.health.node_lifecycle.node_taints import (
     UNSCHEDULABLE,
@@ -50,6 +50,7 @@ _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
 _ADDED, _REMOVED, _UPDATED, _BOUND = (
     EVENT_TYPES.index(event_type) for event_type in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
 )
+_SETS_TAINTS: Final = np.isin(EVENT_TYPES, ("NODE_ADDED", "NODE_UPDATED"))
 
 
 @dataclass(frozen=True)
@@ -128,6 +129,8 @@ class NodeLifecycleController:
         self._zone_of = np.zeros(0, dtype=np.int64)
         self._counts_in_zone = np.zeros(0, dtype=np.bool_)
         self._queues: dict[str, EvictionQueue] = {}
+        # Those of the queues that hold a node.
+        self._busy_queues: list[EvictionQueue] = []
         self._changed: set[int] = set()
         self._pass_ns: int | None = None
         # Node row -> its NoExecute taints, if it has any, as of the last state version read.
@@ -206,6 +209,7 @@ class NodeLifecycleController:
         self._states, self._queues = dict(memory.zone_states), {}
         for zone, queue in memory.queues.items():
             self._queue(zone).restore(queue)
+        self._find_busy_queues()
 
     def timers(self) -> dict[int, EvictionTimer]:
         """Return the running timers of the pods that are still on their tainted node, by row, in order."""
@@ -238,14 +242,16 @@ class NodeLifecycleController:
             or (self._state.version != self._checked_version and self._has_relevant_changes())
         ):
             return now_ns
-        times = [] if self._pass_ns is None else [self._pass_ns]
+        next_ns = NEVER if self._pass_ns is None else self._pass_ns
         if self._due:
-            times.append(self._due[0].at_ns)
-        for queue in self._queues.values():
-            token_ns = queue.next_ns(now_ns)
-            if token_ns is not None:
-                times.append(-(-token_ns // TAINT_PERIOD_NS) * TAINT_PERIOD_NS)
-        return min(times) if times else None
+            next_ns = min(next_ns, self._due[0].at_ns)
+        for queue in self._busy_queues:
+            if (token_ns := queue.next_ns(now_ns)) is not None:
+                next_ns = min(next_ns, -(-token_ns // TAINT_PERIOD_NS) * TAINT_PERIOD_NS)
+        return None if next_ns == NEVER else next_ns
+
+    def _find_busy_queues(self) -> None:
+        self._busy_queues = [queue for queue in self._queues.values() if list(queue)]
 
     def run_once(self, now_ns: int) -> None:
         for row in sorted(self._changed):
@@ -264,6 +270,7 @@ class NodeLifecycleController:
             self._run_pass(now_ns)
         for zone in sorted(self._queues):
             self._queues[zone].process_due(lambda name: self._taint_no_execute(int(name), now_ns), now_ns)
+        self._find_busy_queues()
         self._fire(now_ns)
         self._seen = self._state.version
 
@@ -431,11 +438,9 @@ class NodeLifecycleController:
         event_types = record.event_type.tobytes()
         found: set[int] = set()
         if _ADDED in event_types or _UPDATED in event_types:
-            found.update(
-                row
-                for row in {*record.node[(record.event_type == _ADDED) | (record.event_type == _UPDATED)].tolist()}
-                if self._state.node_alive[row] and _no_execute(self._taints(row)) != self._evicting.get(row, ())
-            )
+            for row in {*record.node[_SETS_TAINTS[record.event_type]].tolist()}:
+                if _no_execute(self._taints(row)) != self._evicting.get(row, ()) and self._state.node_alive[row]:
+                    found.add(row)
         if self._evicting and not self._evicting.keys().isdisjoint(record.node.tolist()):
             found.update(self._evicting.keys() & record.node[record.event_type == _BOUND].tolist())
         return sorted(found)
@@ -509,4 +514,4 @@ class NodeLifecycleController:
 
 
 def _no_execute(taints: Taints) -> Taints:
-    return tuple(taint for taint in taints if taint.effect == "NoExecute")
+    return tuple([taint for taint in taints if taint.effect == "NoExecute"])
