@@ -61,9 +61,11 @@ class _Interval(NamedTuple):
 class _Placements:
     """When the pods of one job were bound, in ascending order, and the net change in its bound pods at each time."""
 
-    def __init__(self) -> None:
-        self.bound_ns: list[int] = []
-        self.changes: Counter[int] = Counter()
+    def __init__(self, bindings: list[tuple[int, int]]) -> None:
+        self.bound_ns = [at_ns for at_ns, sign in bindings if sign > 0]
+        self.changes: dict[int, int] = defaultdict(int)
+        for at_ns, sign in bindings:
+            self.changes[at_ns] += sign
 
     def intervals(self, admission: Event, end_ns: int) -> list[_Interval]:
         """Return the states of the job from an admission to its next event. The first is NO_ROOM, but may be empty."""
@@ -101,6 +103,7 @@ class KueueOutcomes:
         self._input_notices = controller.notices
         self._arrivals = {job: at_ns for job, at_ns in controller.arrival_ns.items() if at_ns <= run.until_ns}
         self._jobs = run.frames.job_outcomes
+        self._known_intervals: dict[int, list[_Interval]] = {}
 
     @cached_property
     def names(self) -> list[str]:
@@ -111,45 +114,51 @@ class KueueOutcomes:
     def _past(self) -> PastScheduler:
         return PastScheduler(self._kueue)
 
-    def _placements(self) -> dict[int, _Placements]:
-        placements: dict[int, _Placements] = defaultdict(_Placements)
+    @cached_property
+    def _bindings(self) -> dict[int, list[tuple[int, int]]]:
+        """By job, the times at which one of its pods was bound, with 1, or left its node, with -1, in order."""
+        bindings = defaultdict(list)
         times, _, pods, signs = self._run.history.bindings()
         rows = np.column_stack([self._jobs.table.jobs_of(pods), times, signs])
         for job, at_ns, sign in rows[np.argsort(times)].tolist():
-            if sign > 0:
-                placements[job].bound_ns.append(at_ns)
-            placements[job].changes[at_ns] += sign
-        return placements
+            bindings[job].append((at_ns, sign))
+        return bindings
 
     @cached_property
-    def _intervals(self) -> dict[int, list[_Interval]]:
-        """The consecutive states of each job that has arrived."""
-        placements = self._placements()
-        until_ns = self._run.until_ns
+    def _events(self) -> dict[int, list[Event]]:
+        """The events that begin a state, for each job that has arrived."""
         events_of: dict[int, list[Event]] = {job: [] for job in self._arrivals}
         for event in self._log:
             if event.kind in _STATES:
                 events_of[event.workload.number].append(event)
-        intervals: dict[int, list[_Interval]] = {}
-        for job, events in events_of.items():
-            if not events:
-                intervals[job] = [_Interval(self._arrivals[job], until_ns, _State.PENDING, None)]
-                continue
-            intervals[job] = []
-            ends_ns = [*(later.time_ns for later in events[1:]), until_ns]
-            for event, end_ns in zip(events, ends_ns, strict=True):
-                if event.kind is EventKind.ADMIT:
-                    intervals[job] += placements[job].intervals(event, end_ns)
-                else:
-                    intervals[job].append(_Interval(event.time_ns, end_ns, _STATES[event.kind], event))
-        return intervals
+        return events_of
+
+    def _intervals(self, job: int) -> list[_Interval]:
+        """Return the consecutive states of a job that has arrived."""
+        if job not in self._known_intervals:
+            self._known_intervals[job] = list(self._find_intervals(job))
+        return self._known_intervals[job]
+
+    def _find_intervals(self, job: int) -> Iterator[_Interval]:
+        events, until_ns = self._events[job], self._run.until_ns
+        if not events:
+            yield _Interval(self._arrivals[job], until_ns, _State.PENDING, None)
+            return
+        placements = _Placements(self._bindings[job])
+        ends_ns = [*(later.time_ns for later in events[1:]), until_ns]
+        for event, end_ns in zip(events, ends_ns, strict=True):
+            if event.kind is EventKind.ADMIT:
+                yield from placements.intervals(event, end_ns)
+            else:
+                yield _Interval(event.time_ns, end_ns, _STATES[event.kind], event)
 
     @cached_property
     def jobs(self) -> pd.DataFrame:
         """One row per job that arrived in a LocalQueue."""
         by_reason = Counter((event.workload.number, event.reason) for event in self._log if event.reason)
         rows = []
-        for job, intervals in self._intervals.items():
+        for job in self._arrivals:
+            intervals = self._intervals(job)
             local_queue, priority = self._queues[job]
             admissions = [item.cause for item in intervals if item.cause and item.state is _State.NO_ROOM]
             row = {
@@ -213,7 +222,8 @@ class KueueOutcomes:
         return _frame(rows, KUEUE["run_kueue_usage"])
 
     def _interval_at(self, job: int, at_ns: int) -> _Interval | None:
-        return next((item for item in reversed(self._intervals.get(job, ())) if item.start_ns <= at_ns), None)
+        intervals = self._intervals(job) if job in self._arrivals else []
+        return next((item for item in reversed(intervals) if item.start_ns <= at_ns), None)
 
     def is_pending(self, job: int, at_ns: int) -> bool:
         """Return whether a job waits for quota after the events of a time."""
@@ -230,7 +240,7 @@ class KueueOutcomes:
 
     def describe(self, job: int, at_ns: int | None) -> str:
         """Like `explain`, for one job of the table."""
-        intervals = self._intervals[job]
+        intervals = self._intervals(job)
         waits = [item for item in intervals if item.state in (_State.PENDING, _State.NO_ROOM)]
         if at_ns is None:
             longest = max(waits, key=lambda item: item.length_ns)
@@ -255,7 +265,7 @@ class KueueOutcomes:
         return f"{subject} has quota in flavor {flavors} {span}, but the nodes of the flavor have no room for its pods."
 
     def _check_exists(self, job: int, at_ns: int) -> None:
-        arrival_ns = self._intervals[job][0].start_ns
+        arrival_ns = self._intervals(job)[0].start_ns
         if arrival_ns <= at_ns <= self._run.until_ns:
             return
         span = f"{format_duration(arrival_ns)} to {format_duration(self._run.until_ns)}"
@@ -269,8 +279,11 @@ class KueueOutcomes:
             return f"is deactivated {span}, {timed_out}, and it had reached backoffLimitCount."
         if cause.reason in TIMEOUT_REASONS:
             return f"waits to be requeued {span}. Kueue evicted it {timed_out}."
-        self._past.seek(at_ns)
-        reason = why_pending(self._past.scheduler, self._past.workloads[cause.workload.number], self.names)
+        if self._kueue.nodes is None and at_ns >= self._kueue.log[-1].time_ns:
+            reason = why_pending(self._kueue, cause.workload, self.names)  # The log need not be replayed to its end.
+        else:
+            self._past.seek(at_ns)
+            reason = why_pending(self._past.scheduler, self._past.workloads[cause.workload.number], self.names)
         after = {EventKind.EVICT: " after a preemption", EventKind.REQUEUE: " after a timeout"}.get(cause.kind, "")
         if cause.reason == NODE_FAILURES:
             after = " after the loss of a node"
@@ -288,7 +301,8 @@ class KueueOutcomes:
         return notices
 
     def _left_in(self, state: _State, code: str, text: str) -> Iterator[Notice]:
-        jobs = [job for job, intervals in self._intervals.items() if intervals[-1].state is state]
+        unfinished = [job for job, log in self._events.items() if not log or log[-1].kind is not EventKind.FINISH]
+        jobs = [job for job in unfinished if self._intervals(job)[-1].state is state]
         if jobs:
             yield Notice(code, f"{text.format(counted(len(jobs), 'job'))} {self.describe(jobs[0], None)}", len(jobs))
 

@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.application.kueue.node_watcher import NodeWatcher
+from k8slab.application.kueue.node_watcher import NODE_EVENTS, NodeWatcher
 from k8slab.application.kueue.pod_sets import JobShape, PodKind, Template, shape_of, why_split
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
@@ -24,6 +24,8 @@ from k8slab.domain.ports.state import is_terminating
 from k8slab.errors import InputError
 
 _POD_EVENTS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
+# Python 3.11 reads a member from its enum ten times as slowly as from the module.
+_ADMIT, _EVICT, _FINISH = EventKind.ADMIT, EventKind.EVICT, EventKind.FINISH
 
 
 # Whether a pod has arrived or else ended, the pod, and its job.
@@ -48,9 +50,9 @@ def net_effect(events: Iterable[Event]) -> tuple[list[int], dict[int, Flavors]]:
     admitted = {}
     for event in events:
         job = event.workload.number
-        if event.kind is EventKind.ADMIT:
+        if event.kind is _ADMIT:
             admitted[job] = event.flavors or {}
-        elif event.kind is EventKind.EVICT:
+        elif event.kind is _EVICT:
             if job in admitted:
                 del admitted[job]
             else:
@@ -109,7 +111,7 @@ class KueueController:
     def next_timer_ns(self) -> int | None:
         """When Kueue acts next, unless a pod arrives or ends before."""
         eviction_ns = self.kueue.next_ns
-        pods_ready_ns = self.pods_ready_ns
+        pods_ready_ns = self._timers.next_ns if self._timers else None
         if eviction_ns is None or pods_ready_ns is None:
             return pods_ready_ns if eviction_ns is None else eviction_ns
         return min(eviction_ns, pods_ready_ns)
@@ -123,20 +125,29 @@ class KueueController:
 
     def run_once(self, now_ns: int) -> None:
         changes, changed_jobs = self._read_journal()
-        self.decide(changes, now_ns)
-        events = self.kueue.log[self.applied :]
-        self.applied = len(self.kueue.log)
+        if changes or self._watcher or ((timer_ns := self.next_timer_ns) is not None and timer_ns <= now_ns):
+            self.decide(changes, now_ns)
+        if events := self.kueue.log[self.applied :]:
+            self.applied += len(events)
+            self._apply(events, now_ns)
+        if self._timers:
+            for job in changed_jobs:
+                if job in self._workloads:
+                    self._timers.set_ready(self._workloads[job], self._is_ready(job), now_ns)
+        self._seen = self._state.version
+
+    def _apply(self, events: list[Event], now_ns: int) -> None:
+        """Hold, stop and release the jobs of new log entries."""
         # More pods of a finished job may arrive.
-        self._scheduler.set_held([event.workload.number for event in events if event.kind is EventKind.FINISH], True)
+        if finished := [event.workload.number for event in events if event.kind is _FINISH]:
+            self._scheduler.set_held(finished, True)
         evicted, admitted = net_effect(events)
         for job in evicted:
             self._stop(job, now_ns)
-        if self.edits_pods and admitted:
-            self._edit_pods(admitted)
-        self._scheduler.set_held(admitted, False)
-        for job in changed_jobs & self._workloads.keys():
-            self.set_ready(job, self._is_ready(job), now_ns)
-        self.skip_journal()
+        if admitted:
+            if self.edits_pods:
+                self._edit_pods(admitted)
+            self._scheduler.set_held(admitted, False)
 
     def skip_journal(self) -> None:
         """Mark the journal as read."""
@@ -217,9 +228,9 @@ class KueueController:
 
     def _is_ready(self, job: int) -> bool:
         """Return whether a job has started, and none of its pods on nodes has failed. A gang starts as a whole."""
-        state = self._state
-        bound = [pod for pod in self._live_pods[job] if state.pod_node[pod] >= 0]
-        return bool(bound) and all(state.pod_ready_ns[pod] < NEVER for pod in bound)
+        pod_node, ready_ns = self._state.pod_node, self._state.pod_ready_ns
+        times_ns = [ready_ns.item(pod) for pod in self._live_pods[job] if pod_node.item(pod) >= 0]
+        return bool(times_ns) and NEVER not in times_ns
 
     def _track_pods(self, changes: Iterable[PodChange], now_ns: int) -> list[int]:
         """Finish the workloads whose last pod has ended, and return the jobs whose first pod has arrived."""
@@ -260,6 +271,8 @@ class KueueController:
         changes = []
         changed_jobs = set()
         for change in self._state.changes(self._seen):
+            if change.event_type in NODE_EVENTS:
+                continue
             jobs = self._table.jobs_of(change.pod_rows).tolist()
             changed_jobs.update(jobs)
             if change.event_type in _POD_EVENTS:

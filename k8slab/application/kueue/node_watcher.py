@@ -16,7 +16,7 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort
 
 _READY: Final = NODE_STATES.index(NodeState.READY)
-_NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
+NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
 
 
 class NodeWatcher:
@@ -34,7 +34,7 @@ class NodeWatcher:
         changes = self._state.changes(self._seen)
         self._seen = self._state.version
         unclaimed = self._unclaimed(placed)
-        if not any(change.event_type in _NODE_EVENTS for change in changes):
+        if not any(change.event_type in NODE_EVENTS for change in changes):
             return self.usage.set_unclaimed(unclaimed)
         self.usage.set_nodes(self._nodes(), unclaimed)
         self._has_unusable_nodes = True

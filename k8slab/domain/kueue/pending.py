@@ -111,12 +111,12 @@ def leading_failures(queue: Queue, shapes: list[Shape], is_fair: bool) -> int:
     """
     available: dict[int, int] = {}
     for count, shape in enumerate(shapes):
-        if not _lacks_quota(shape[0].workload, available, is_fair):
+        if not lacks_quota(shape[0].workload, available, is_fair):
             return count
     return len(shapes)
 
 
-def _lacks_quota(workload: Workload, available: dict[int, int], is_fair: bool) -> bool:
+def lacks_quota(workload: Workload, available: dict[int, int], is_fair: bool) -> bool:
     """Return whether one of a workload's resource groups fits no flavor. `available` caches the amounts by slot."""
     for options in workload.demand.usages:
         for usage in options:

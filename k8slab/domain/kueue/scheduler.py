@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from k8slab.domain.kueue.config import ANY, KueueConfig
 from k8slab.domain.kueue.flavors import FIT, NO_CANDIDATES, PREEMPT, Assignment, assign, demand_of
 from k8slab.domain.kueue.nodes import Misfit, NodeUsage, Placement
-from k8slab.domain.kueue.pending import PendingWorkloads, leading_failures
+from k8slab.domain.kueue.pending import PendingWorkloads, lacks_quota, leading_failures
 from k8slab.domain.kueue.preemption import remove_usage, restore_usage
 from k8slab.domain.kueue.quota import Flavors, Node, PodSet, Usage, Workload, build_queues
 
@@ -196,6 +196,11 @@ class KueueScheduler:
         entries = []
         viable = 0
         for head in heads:
+            if len(heads) > 1 and self._fails_without_effect(head):
+                head.resume = ()
+                if not head.queue.config.is_strict:
+                    self.pending[head.queue].park(head)
+                continue
             entry = self._nominate(head)
             entries.append(entry)
             if self.nodes is not None:
@@ -211,6 +216,12 @@ class KueueScheduler:
                 self.admit(entry.workload, entry.usage, entry.flavors, now_ns, entry.placement)
             else:
                 self._preempt(entry, now_ns)
+
+    def _fails_without_effect(self, head: Workload) -> bool:
+        """Return whether a head surely fails, and neither reserves quota nor changes the order of the other heads."""
+        if head.queue.config.reclaim != ANY or self.config.fair_strategies or self.nodes is not None:
+            return False
+        return lacks_quota(head, {}, is_fair=False)
 
     def _record_misfit(self, entry: Assignment, now_ns: int) -> None:
         misfit = entry.misfit or Misfit("", "")

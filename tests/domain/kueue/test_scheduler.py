@@ -6,6 +6,7 @@ import pytest
 
 from k8slab.domain.kueue import flavors, scheduler
 from k8slab.domain.kueue.config import FAIR_STRATEGIES, ClusterQueue, Cohort, Flavor, KueueConfig, Quota, ResourceGroup
+from k8slab.domain.kueue.explanation import PastScheduler, why_pending
 from k8slab.domain.kueue.quota import PodSet, Workload
 from tests.reference import naive_kueue_victims
 
@@ -37,7 +38,7 @@ def random_config(random):
     return KueueConfig({"x": Flavor(), "y": Flavor()}, cohorts, queues, {}, {}, pick(STRATEGIES))
 
 
-def decisions(seed):
+def random_run(seed):
     random = Random(seed)
     pick = random.choice
     config = random_config(random)
@@ -56,6 +57,11 @@ def decisions(seed):
         unfinished.append(Workload(now, kueue.queues[pick("abcd")], pick([0, 0, 1, 2]), now, pod_sets))
         kueue.submit(unfinished[-1], now)
         kueue.run(now)
+    return kueue, unfinished
+
+
+def decisions(seed):
+    kueue, _ = random_run(seed)
     return [(event.time_ns, event.kind, event.workload.number, event.flavors, event.reason) for event in kueue.log]
 
 
@@ -64,6 +70,20 @@ def decisions(seed):
 def test_bounds_and_skipped_heads_change_no_decision(seed, monkeypatch):
     fast = decisions(seed)
     monkeypatch.setattr(scheduler, "leading_failures", lambda *_: 0)
+    monkeypatch.setattr(scheduler, "lacks_quota", lambda *_, **__: False)
     monkeypatch.setattr(flavors, "find_victims", naive_kueue_victims.find_victims)
     assert fast == decisions(seed)
     assert any(kind == "admit" for _, kind, *_ in fast)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_final_state_explains_waits_as_the_replayed_log_does(seed):
+    kueue, unfinished = random_run(seed)
+    past, names = PastScheduler(kueue), [str(number) for number in range(70)]
+    past.seek(70)
+    pending = [workload for workload in unfinished if workload.usage is None]
+    assert pending
+    for workload in pending:
+        assert why_pending(kueue, workload, names) == why_pending(
+            past.scheduler, past.workloads[workload.number], names
+        )
