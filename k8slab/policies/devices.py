@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 import numpy as np
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 from k8slab.kernels.scheduling import gpu as kernels
-from k8slab.kernels.scheduling.gpu import GpuNodes, GpuScratch, LargestNode
+from k8slab.kernels.scheduling.gpu import GpuNodes, GpuScratch, LargestNode, PodShapes, TypicalPods
 from k8slab.policies.gpu_allocation import GpuAllocation
 from k8slab.policies.gpu_shapes import (
     Shape,
@@ -26,12 +27,13 @@ from k8slab.policies.gpu_shapes import (
     to_kernel_shapes,
 )
 from k8slab.policies.plugins.gpu_fit import model_of_nodes
+from k8slab.policies.ties import draw01
 
 if TYPE_CHECKING:
     from k8slab.policies.plugins.gpu import GpuDevices
     from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
 
-_RULES: Final = {"fullest": kernels.BEST_FIT, "fragmented": kernels.FGD, "random": kernels.RANDOM}
+RULES: Final = {"fullest": kernels.BEST_FIT, "fragmented": kernels.FGD, "random": kernels.RANDOM}
 # A salt that makes the random choice of a device independent of the choice of a node for the same seed and pod.
 _DEVICE_SALT: Final = 0x6465766963650000
 _SEEN_COUNTS: Final[WeakKeyDictionary[PodColumns, list[tuple[Shape, int]]]] = WeakKeyDictionary()
@@ -42,6 +44,53 @@ def count_seen(pods: PodColumns | None) -> list[tuple[Shape, int]]:
     if pods is not None and pods not in _SEEN_COUNTS:
         _SEEN_COUNTS[pods] = list(Counter(pod_shapes(pods)).items())
     return [] if pods is None else _SEEN_COUNTS[pods]
+
+
+def configured_counts(plugin: GpuDevices) -> list[tuple[Shape, int]]:
+    """Return the shapes of the policy's own target workload with their counts; [] if it has none."""
+    return [((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical or ()]
+
+
+def target_workload(counts: list[tuple[Shape, int]], models: Sequence[str]) -> TypicalPods:
+    """Return the most frequent of these shapes, as the kernels take them."""
+    return build_typical(most_frequent(counts), sum(pods for _, pods in counts), models)
+
+
+def largest_node(columns: NodeColumns, devices: Ints, plugin: GpuDevices) -> LargestNode:
+    """Return the size that normalizes scores, given each node's number of GPUs. Raises InputError for a larger node."""
+    limits = []
+    for amounts, configured, unit in (
+        (columns.allocatable[columns.schema.index(CPU)], plugin.largest_cpu_milli, "mCPU"),
+        (devices * MILLI_PER_GPU, plugin.largest_gpus and plugin.largest_gpus * MILLI_PER_GPU, "milli-GPU"),
+    ):
+        maximum = int(amounts.max(initial=1))
+        if configured is not None and configured < maximum:
+            name = columns.names[int(np.argmax(amounts))]
+            raise InputError(f"node {name!r} has {maximum:,} {unit}; the policy's largest node has only {configured:,}")
+        limits.append(maximum if configured is None else configured)
+    return LargestNode(*limits)
+
+
+def choose_device(
+    rule: int,
+    nodes: GpuNodes,
+    node: int,
+    shapes: PodShapes,
+    shape: int,
+    typical: TypicalPods,
+    scratch: GpuScratch,
+    seed: int,
+    pod_row: int,
+) -> int:
+    """Return the device for a pod that fits a node, or -1 for the default rule. `seed` and `pod_row` key a draw."""
+    request = shapes.milli.item(shape)
+    if rule == kernels.BEST_FIT or not 0 < request < MILLI_PER_GPU:
+        return -1
+    if rule == kernels.RANDOM:
+        enough = np.flatnonzero(nodes.milli[node] >= request)
+        return int(enough[int(draw01(seed ^ _DEVICE_SALT, pod_row) * len(enough))])
+    before = kernels.fragment_exactly(nodes, node, typical)
+    return int(kernels.fgd(nodes, node, before, shapes, shape, typical, scratch)[1])
 
 
 class DeviceTable(GpuAllocation):
@@ -72,23 +121,20 @@ class DeviceTable(GpuAllocation):
         self._model_names = (*models.values, "")  # nodes without a model label get the empty model name
         self.shape_names = tuple(index)
         self.shapes = to_kernel_shapes(self.shape_names, self._model_names)
-        configured = plugin.typical and [
-            ((cpu, milli, gpus, spec), pods) for cpu, milli, gpus, spec, pods in plugin.typical
-        ]
-        self._rule = _RULES[plugin.choice]
-        self._given_counts = configured or count_seen(columns.pods_seen())
+        self._rule = RULES[plugin.choice]
+        self._given_counts = configured_counts(plugin) or count_seen(columns.pods_seen())
         self.typical = self._target(self._given_counts or count_pods_by_shape(self.shape_names, self.incoming_shapes))
         if self._rule == kernels.FGD and not self.typical.total:
             self._rule = kernels.BEST_FIT  # fragmentation is undefined without a target workload
         self.nodes = self._idle_nodes(models)
-        self.largest = self._largest(plugin)
+        self.largest = largest_node(columns, self.nodes.devices, plugin)
         self.nodes.cpu[:] = columns.allocatable[self._cpu] - columns.requested[self._cpu]
         self._scratch = kernels.scratch_for(self.nodes, self.shapes, 0)
         self._stale = set(range(len(columns)))
         super().__init__(snapshot)
 
     def _target(self, counts: list[tuple[Shape, int]]) -> kernels.TypicalPods:
-        return build_typical(most_frequent(counts), sum(pods for _, pods in counts), self._model_names)
+        return target_workload(counts, self._model_names)
 
     def _resource_names(self) -> tuple[str, ...]:
         # Fragmentation is defined for milli-GPU only.
@@ -104,26 +150,6 @@ class DeviceTable(GpuAllocation):
         model = np.where(models.codes < 0, len(models.values), models.codes).astype(np.int64)
         cpu, memory = (np.zeros(len(columns), dtype=np.int64) for _ in range(2))
         return kernels.idle_nodes(cpu, memory, devices, model, max(maximum, 1))
-
-    def _largest(self, plugin: GpuDevices) -> LargestNode:
-        columns = self._snapshot.nodes
-        limits = []
-        for amounts, configured, unit in (
-            (columns.allocatable[self._cpu], plugin.largest_cpu_milli, "mCPU"),
-            (
-                self.nodes.devices * MILLI_PER_GPU,
-                plugin.largest_gpus and plugin.largest_gpus * MILLI_PER_GPU,
-                "milli-GPU",
-            ),
-        ):
-            maximum = int(amounts.max(initial=1))
-            if configured is not None and configured < maximum:
-                name = columns.names[int(np.argmax(amounts))]
-                raise InputError(
-                    f"node {name!r} has {maximum:,} {unit}; the policy's largest node has only {configured:,}"
-                )
-            limits.append(max(maximum, 1) if configured is None else configured)
-        return LargestNode(*limits)
 
     def _load_bound(self) -> None:
         # The kernels read the same array. They know only whole devices, so no node is left untracked.
@@ -210,15 +236,16 @@ class DeviceTable(GpuAllocation):
         return super()._can_return(pod_set, pod, node) and bool(is_free)
 
     def _choose(self, pod_set: PodSet, pod: int, node: int) -> tuple[Ints, Ints]:
-        from k8slab.policies.ties import draw01
-
         free, request = self.free[node], int(self.pods[pod_set].request[pod])
-        enough = np.flatnonzero(free >= request)
-        if self._rule == kernels.BEST_FIT or node in self.slicing or not 0 < request < MILLI_PER_GPU or not len(enough):
+        if node in self.slicing or request > free.max():
             return super()._choose(pod_set, pod, node)
-        if self._rule == kernels.RANDOM:
-            device = enough[int(draw01(self._snapshot.seed ^ _DEVICE_SALT, int(pod_set.pods.rows[pod])) * len(enough))]
-        else:
-            scratch, shape = self.scratch, int(self._shape_of[pod_set][pod])
-            _, device = kernels.fgd(self.nodes, node, scratch.before[node], self.shapes, shape, self.typical, scratch)
+        shape, seed, pod_row = self._shape_of[pod_set].item(pod), self._snapshot.seed, pod_set.pods.rows.item(pod)
+        device = self._device_for(node, shape, seed, pod_row) if 0 < request < MILLI_PER_GPU else -1
+        if device < 0:
+            return super()._choose(pod_set, pod, node)
         return np.where(np.arange(len(free)) == device, request, 0), np.zeros_like(free)
+
+    def _device_for(self, node: int, shape: int, seed: int, pod_row: int) -> int:
+        return choose_device(
+            self._rule, self.nodes, node, self.shapes, shape, self.typical, self._scratch, seed, pod_row
+        )

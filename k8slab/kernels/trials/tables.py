@@ -197,6 +197,16 @@ def read_usage(tables: Tables, nodes: Ints, requested: Ints) -> None:
             pod = tables.bound.after[pod]
 
 
+@no_refcount_kernel
+def read_devices(gpus: Gpus, nodes: Ints, capacity: Ints, used: Ints) -> None:
+    """Set the free units of these nodes from the capacity of all, int64[W, D], and their usage, int64[n, <= D]."""
+    for i in range(nodes.shape[0]):
+        free = gpus.free[nodes[i]]
+        for device in range(free.shape[0]):
+            free[device] = capacity[nodes[i], device] - (used[i, device] if device < used.shape[1] else 0)
+        gpus.limit[nodes[i]] = request_limit(free, gpus.size[nodes[i]])
+
+
 # -- changes that can be undone ----------------------------------------------------------
 # The caller makes room in the log.
 
@@ -254,6 +264,16 @@ def log_placed(tables: Tables, classes: Ints, nodes: Ints) -> None:
     """Log the pods that `place_by_scan` has charged. A pod without a node gets an entry that does nothing."""
     for i in range(classes.shape[0]):
         _append(tables.log, classes[i], nodes[i], 1)
+
+
+@no_refcount_kernel
+def move_share(gpus: Gpus, entry: int, node: int, device: int) -> None:
+    """Move the share of a GPU that the pod of an entry holds to another device of its node."""
+    _charge_devices(gpus, entry, node, -1)
+    share = gpus.held[entry].sum()
+    gpus.held[entry] = 0
+    gpus.held[entry, device] = share
+    _charge_devices(gpus, entry, node, 1)
 
 
 @no_refcount_kernel

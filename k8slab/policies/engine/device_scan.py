@@ -117,6 +117,11 @@ def cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:
     size, milli = free_devices(nodes)[1], milli_units(nodes.schema.names) @ nodes.allocatable
     if not np.isin(size, (0, MILLI_PER_GPU)).all() or (milli % MILLI_PER_GPU).any():
         return "it scores GPU devices, and a node has a partial one"
+    return lacks_gpu_kernel(scores)
+
+
+def lacks_gpu_kernel(scores: DeviceScores) -> str:
+    """Return the reason why the kernels do not implement these GPU scores, or ""."""
     for score, weight in scores:
         if type(score) not in plugins.GPU_SCORES or weight != int(weight):
             return f"score {score.name!r} has no kernel for weight {weight}"
@@ -124,10 +129,15 @@ def cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:
 
 
 def split_device_plugins(policy: Policy, nodes: NodeColumns) -> tuple[Policy, plugins.GpuDevices | None, DeviceScores]:
+    """Return `without_device_plugins`, or the policy as it is if these nodes can have no GPUs."""
+    return without_device_plugins(policy) if milli_units(nodes.schema.names).any() else (policy, None, ())
+
+
+def without_device_plugins(policy: Policy) -> tuple[Policy, plugins.GpuDevices | None, DeviceScores]:
     """Separate GpuDevices and the GPU scores from a policy, which gets the plain GPU filters instead."""
     tracking = [item for item in policy.filters if isinstance(item, plugins.GpuDeviceFit)]
     device_filter = tracking[0] if len(tracking) == 1 else None
-    if type(device_filter) is not plugins.GpuDevices or not milli_units(nodes.schema.names).any():
+    if type(device_filter) is not plugins.GpuDevices:
         return policy, None, ()
     others = [item for item in policy.filters if item is not device_filter]
     device_scores = [(item, weight) for item, weight in policy.scores if isinstance(item, plugins.GpuScore)]

@@ -12,11 +12,10 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.devices import MILLI_PER_GPU, default_allocation
 from k8slab.kernels.scheduling import gpu
 from k8slab.kernels.scheduling.gpu_rescoring import add_scores
-from k8slab.policies.devices import _DEVICE_SALT, DeviceTable, count_seen
+from k8slab.policies.devices import DeviceTable, count_seen
 from k8slab.policies.gpu_shapes import count_pods_by_shape
 from k8slab.policies.plugins.gpu import GpuDevices, GpuScore
 from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
-from k8slab.policies.ties import draw01
 
 _CACHED_SHAPES: Final = 64
 
@@ -86,14 +85,9 @@ class ScoredDevices(DeviceTable):
     def allocation(self, pod: int, node: int, seed: int, pod_row: int) -> Ints:
         """Return the units, int64[D], that a pod of the snapshot gets. `seed` and `pod_row` key a random choice."""
         free, request = self.nodes.milli[node], self.incoming.request.item(pod)
-        if self._rule == gpu.BEST_FIT or not 0 < request < MILLI_PER_GPU:
+        device = self._device_for(node, self.incoming_shapes.item(pod), seed, pod_row)
+        if device < 0:
             return default_allocation(free, request)
-        if self._rule == gpu.RANDOM:
-            enough = np.flatnonzero(free >= request)
-            device = enough[int(draw01(seed ^ _DEVICE_SALT, pod_row) * len(enough))]
-        else:
-            before, shape = gpu.fragment_exactly(self.nodes, node, self.typical), self.incoming_shapes.item(pod)
-            _, device = gpu.fgd(self.nodes, node, before, self.shapes, shape, self.typical, self._scratch)
         units: Ints = np.zeros_like(free)
         units[device] = request
         return units

@@ -21,6 +21,10 @@ if TYPE_CHECKING:
     from k8slab.policies.policy import Policy
 
 
+class PluginFailed(Exception):
+    """A per-node plugin failed in a kernel. The NumPy path can tell for which pod and node."""
+
+
 def node_plugins_of(policy: Policy) -> list[NodePlugin]:
     """Return the per-node plugins of all profiles of a policy, filters first."""
     items = [item for profile in policy.profiles for item in profile.filters]
@@ -49,11 +53,11 @@ def without_node_plugins(policy: Policy) -> Policy:
     return policy if unchanged else replace(policy, filters=filters, scores=scores)
 
 
-def omitted_score(policy: Policy, problem: EncodedProblem) -> float:
+def omitted_score(policy: Policy, problem: EncodedProblem | None) -> float:
     """Return the constant by which the kernels' sum of scores is lower than that of the stepwise path."""
     # The kernels count only the penalty for taints, not the score of a node without any.
     untainted = [weight * score.highest for score, weight in policy.scores if type(score) is plugins.TaintToleration]
-    return float(sum(untainted) + problem.bonus_offset)
+    return float(sum(untainted) + (0.0 if problem is None else problem.bonus_offset))
 
 
 class PluginEncoder:
@@ -66,8 +70,8 @@ class PluginEncoder:
         self.layout = Layout([item.source for item in self._plugins], snapshot)
         check_devices(self.layout, snapshot)
 
-    def encode(self, problem: EncodedProblem, pods: Ints | slice = slice(None)) -> NodePlugins:
-        """Return the kernel's arrays for all nodes and some pods."""
+    def encode(self, problem: EncodedProblem | None, pods: Ints | slice = slice(None)) -> NodePlugins:
+        """Return the kernel's arrays for all nodes and some pods. Without a problem, amounts have the unit 1."""
         from k8slab.kernels.scheduling.node_plugins import NodePlugins
 
         layout, nodes, devices = self.layout, self._snapshot.nodes, self._snapshot.devices
@@ -86,7 +90,7 @@ class PluginEncoder:
             nodes=layout.node_values(nodes),
             gpus=np.zeros((len(nodes), devices.free.shape[1] if layout.reads_gpus and devices is not None else 0)),
             pods=pod_values,
-            units=problem.units[:, 0].astype(np.float64),
+            units=np.ones(len(nodes.schema)) if problem is None else problem.units[:, 0].astype(np.float64),
             offset=omitted_score(self._policy, problem),
             scanned=False,
             part=part,

@@ -172,7 +172,7 @@ class Placer:
 
     def _place_on_state(self, nodes: NodeColumns, pods: PodColumns) -> Decisions:
         scans = self._scan_cache()
-        decisions = scans.place(nodes, pods, self._search_start)
+        decisions = scans.place(nodes, pods, self._search_start, stored=True)
         if decisions is not None:
             return decisions
         decisions = place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)

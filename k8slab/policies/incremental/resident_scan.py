@@ -1,4 +1,4 @@
-"""The compiled scan on a cluster state, for what `policies.resident` lacks: GPU scores, per-node plugins and sampling.
+"""The compiled scan on a cluster state, for the policies and callers that `policies.resident` does not support.
 
 The tables are built from a snapshot whose pods to schedule are one sample of each pod class. Before each decision,
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A

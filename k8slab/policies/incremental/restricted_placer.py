@@ -12,7 +12,7 @@ from k8slab.policies.results import Decisions
 
 
 class RestrictedPlacer(Placer):
-    """A placer that evaluates each batch on a snapshot in which only some nodes can be chosen."""
+    """A placer that decides as if only some of the nodes existed."""
 
     _mask: Mask
 
@@ -21,10 +21,15 @@ class RestrictedPlacer(Placer):
         self._mask = nodes
         return self.place(pod_rows)
 
-    def _nodes(self) -> NodeColumns:
-        nodes = super()._nodes()
-        return replace(nodes, alive=nodes.alive & self._mask)
-
     def _place_on_state(self, nodes: NodeColumns, pods: PodColumns) -> Decisions:
-        # The resident scan follows the state, and would ignore the mask.
-        return place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
+        start = self._search_start
+        decisions = self._scan_cache().place(nodes, pods, start, stored=True, within=self._mask)
+        return decisions or place(
+            self._policy, self._masked(nodes), pods, self._seed, self._ties, None, None, None, start
+        )
+
+    def _place_after_assumed(self, nodes: NodeColumns, rows: Ints) -> Decisions:
+        return super()._place_after_assumed(self._masked(nodes), rows)
+
+    def _masked(self, nodes: NodeColumns) -> NodeColumns:
+        return replace(nodes, alive=nodes.alive & self._mask)

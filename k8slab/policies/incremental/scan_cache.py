@@ -11,14 +11,14 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.engine.compiled import tie_break_args
 from k8slab.policies.engine.dispatch import SMALL_PODS
-from k8slab.policies.engine.node_plugins import node_plugins_of
+from k8slab.policies.engine.node_plugins import PluginFailed, node_plugins_of
 from k8slab.policies.incremental.pod_classes import class_label_keys, group_pods
 from k8slab.policies.incremental.resident_scan import TOO_MANY_COUNTS, ResidentScan, cannot_keep_scan
 from k8slab.policies.plugins import GpuDevices
@@ -72,7 +72,7 @@ class ScanCache:
         self._ties = ties
         self._calls = 0
         self._numpy_decisions = self._paused_until = numpy_decisions
-        self._tables = TableCache(policy, state) if waits else None
+        self._tables = TableCache(policy, state, scheduling=True) if waits else None
         if node_plugins_of(policy) or any(isinstance(item, GpuDevices) for item in policy.filters):
             # Preparing these plugins is most of a build, and a decision in NumPy prepares them too.
             self._break_even = 1
@@ -89,8 +89,20 @@ class ScanCache:
         self._label_keys: tuple[str, ...] = ()
         self._known_pods = 0
 
-    def place(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
-        """Place pods on the state, whose columns are `nodes`. Return None, and set `reason`, to decline."""
+    def place(
+        self,
+        nodes: NodeColumns,
+        pods: PodColumns,
+        search_start: int,
+        *,
+        stored: bool = False,
+        within: Mask | None = None,
+    ) -> Decisions | None:
+        """Place pods on the state, whose columns are `nodes`. Return None, and set `reason`, to decline.
+
+        stored : whether the pods' rows are those of the state
+        within : bool[N]  decide as if only these nodes existed
+        """
         self._calls += 1
         self._work += _DECISIONS_PER_SNAPSHOT + len(pods)
         if self._journal is not getattr(self._state, "journal", None):
@@ -103,8 +115,10 @@ class ScanCache:
             self.reason = SHORT
         elif self._numpy_decisions and self._work < len(pods.specs.values) // _CLASSES_PER_DECISION:
             self.reason = _MANY_SPECS
-        elif (decisions := self._decide_on_tables(nodes, pods, search_start)) is not None:
-            return decisions
+        elif (decisions := self._decide_on_tables(nodes, pods, stored, within)) is not None:
+            return replace(decisions, next_start=search_start) if search_start else decisions
+        elif within is not None:
+            self.reason = ""
         elif nodes.nominated is not None:
             self.reason = _NOMINATED
         else:
@@ -132,20 +146,25 @@ class ScanCache:
                 self._numpy_decisions = 0
             return tables is not None
 
-    def _decide_on_tables(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
+    def _decide_on_tables(
+        self, nodes: NodeColumns, pods: PodColumns, stored: bool, within: Mask | None
+    ) -> Decisions | None:
         if self._tables is None or self._calls <= self._numpy_decisions:
             return None
-        with self._tables.current(nodes, pods) as tables:
-            if tables is None:
-                return None
-            tie_break = tie_break_args(pods, self._seed, self._ties)
-            if nodes.nominated is None:
-                decisions = tables.decide(pods, tie_break)
-            else:
+        try:
+            with self._tables.current(nodes, pods) as tables:
+                if tables is None:
+                    return None
+                tie_break = tie_break_args(pods, self._seed, self._ties)
+                if nodes.nominated is None:
+                    return tables.decide(
+                        pods, tie_break, tables.classes_of(pods.rows, pods) if stored else None, within
+                    )
                 from k8slab.policies.resident.nominees import decide_with_nominees
 
-                decisions = decide_with_nominees(tables, pods, tie_break)
-        return decisions and replace(decisions, next_start=search_start)
+                return decide_with_nominees(tables, pods, tie_break) if within is None else None
+        except PluginFailed:
+            return None
 
     def _decide(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
         """Place pods with the current tables. If these have expired, discard them and return None."""

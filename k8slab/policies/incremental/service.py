@@ -38,7 +38,7 @@ _MIXED: Final = "The pods use several profiles, which cannot share a score index
 _SAMPLED: Final = "The profiles sample nodes from a shared position, which rules out the score index."
 _ASSIGNED: Final = "Kueue assigns a node to each pod, so a score index would not save time."
 _SMALL_BATCHES: Final = "Many workloads replace a few pods each, so a score index would not save time."
-_RESTRICTED: Final = "The pods must share a topology domain, and are evaluated on a snapshot of it."
+_RESTRICTED: Final = "The pods must share a topology domain, which the score index does not support for them."
 _MOVED: Final = "The pod is already on a node, and is evaluated on a snapshot without it."
 
 

@@ -115,6 +115,10 @@ class NodePlugin:
             values = {**values, **prepared[self][1]}
         return [values[name] for name in self.source.arguments]
 
+    def reads_capacity(self, snapshot: SchedulingSnapshot) -> bool:
+        """Return whether the result of `values`, which must have been called, depends on the cluster's GPUs."""
+        return self.source.prepare is not None and _PREPARED[workload_of(snapshot)][self][0] is not None
+
     def _run_prepare(self, prepare: Prepare, workload: WorkloadInputs) -> dict[str, Parameter]:
         source = self.source
         options = {item.name: self.parameters[item.name] for item in source.prepare_parameters}

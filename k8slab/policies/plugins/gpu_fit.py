@@ -77,13 +77,16 @@ def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
 
 
 def model_of_nodes(nodes: NodeColumns) -> Codes[str]:
-    """Return each node's GPU model, from the first model label that it has."""
-    models = np.full(len(nodes), None)
+    """Return each node's GPU model, from the first model label that it has. Some values may be unused."""
+    numbers: dict[str, int] = {}
+    codes = np.full(len(nodes), -1, dtype=np.int32)
+    # Reversed, so that the first label that a node has decides.
     for label in reversed(MODEL_LABELS):
-        if label in nodes.labels:
-            names = nodes.labels[label].to_array()
-            models = np.where(names.astype(np.bool_), names, models)
-    return Codes.of(models.tolist())
+        if (column := nodes.labels.get(label)) is not None:
+            by_code = [numbers.setdefault(value, len(numbers)) if value else -1 for value in column.values]
+            own = np.array([*by_code, -1], dtype=np.int32)[column.codes]
+            codes = np.where(own < 0, codes, own)
+    return Codes(codes, tuple(numbers))
 
 
 def model_codes(pods: PodColumns) -> Codes32:

@@ -22,6 +22,8 @@ from k8slab.policies.engine.compiled import (
     score_strategies,
     unsupported_field,
 )
+from k8slab.policies.engine.device_scan import lacks_gpu_kernel, without_device_plugins
+from k8slab.policies.engine.node_plugins import without_node_plugins
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.incremental.pod_classes import class_label_keys
 from k8slab.policies.policy import Policy
@@ -46,12 +48,18 @@ def has_kernels(policy: Policy) -> bool:
 
 
 class TableCache:
-    """Keeps the resident tables of a policy and a state. It loads no kernel before the first call of `current`."""
+    """Keeps the resident tables of a policy and a state. It loads no kernel before the first call of `current`.
 
-    def __init__(self, policy: Policy, state: ClusterStatePort) -> None:
+    scheduling : whether the caller runs no trials. Only then are per-node plugins and GPU scores supported
+    """
+
+    def __init__(self, policy: Policy, state: ClusterStatePort, *, scheduling: bool = False) -> None:
         self._policy = policy
         self._state = state
-        self._is_supported = has_kernels(policy) and not unsupported_field(policy)
+        built_in, _, device_scores = without_device_plugins(without_node_plugins(policy))
+        self._has_own_scores = scheduling and built_in is not policy
+        has_all_kernels = has_kernels(built_in if scheduling else policy) and not lacks_gpu_kernel(device_scores)
+        self._is_supported = has_all_kernels and not unsupported_field(policy)
         self._tables: ResidentTables | None = None
         self._label_keys: tuple[str, ...] = ()
         # What the tables were last checked against, compared by identity.
@@ -90,14 +98,20 @@ class TableCache:
         self._label_keys = tuple(sorted({*self._label_keys, *keys}))
 
     def _synced(self, nodes: NodeColumns) -> ResidentTables:
-        from k8slab.policies.resident.tables import ResidentTables
-
         # Compacting or restoring the state replaces its journal and renumbers its pods.
         journal = getattr(self._state, "journal", None)
         tables = self._tables if journal is self._journal else None
         if tables is None or tables.label_keys != self._label_keys or tables.nodes.schema != nodes.schema:
-            tables = self._tables = ResidentTables(self._policy, self._state, self._label_keys)
+            tables = self._tables = self._build()
             self._journal = journal
-        else:
-            tables.sync(nodes)
+        tables.sync(nodes)
         return tables
+
+    def _build(self) -> ResidentTables:
+        if self._has_own_scores:
+            from k8slab.policies.resident.scheduling_tables import SchedulingTables
+
+            return SchedulingTables(self._policy, self._state, self._label_keys)
+        from k8slab.policies.resident.tables import ResidentTables
+
+        return ResidentTables(self._policy, self._state, self._label_keys)

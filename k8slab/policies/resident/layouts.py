@@ -41,7 +41,7 @@ class LayoutRule(NamedTuple):
 
     def includes(self, nodes: NodeColumns) -> Mask:
         """Return the nodes, bool[N], that have a domain."""
-        included = nodes.alive & matching_nodes(self.node_rules, nodes)
+        included = nodes.alive & (self.node_rules is PLAIN or matching_nodes(self.node_rules, nodes))
         for key in self.required:
             included &= key in nodes.labels and nodes.labels[key].codes >= 0
         if self.tolerations is not None:

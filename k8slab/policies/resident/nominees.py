@@ -43,7 +43,6 @@ def decide_with_nominees(tables: ResidentTables, pods: PodColumns, tie_break: Ti
     nominees = prepare_nominees(tables, pods)
     if nominees is None:
         return None
-    random_ties, seed, pod_rows = tie_break
     chosen = np.full(len(pods), -1, dtype=np.int64)
     refusals = np.empty(len(tables.nodes), dtype=np.int64)
     feasible = np.zeros_like(tables.arrays().present)
@@ -56,9 +55,7 @@ def decide_with_nominees(tables: ResidentTables, pods: PodColumns, tie_break: Ti
             # A feasible nominated node is used even if other nodes would score higher.
             if feasible[node]:
                 feasible = np.arange(len(feasible)) == node
-        one = slice(pod, pod + 1)
-        own_tie_break = random_ties, seed, pod_rows[one]
-        chosen[one] = tables.place_by_scores(nominees.incoming_class[one], own_tie_break, among=feasible)
+        chosen[pod] = tables.place_part(nominees.incoming_class, tie_break, range(pod, pod + 1), feasible).item()
         pod = next_feasible(tables.arrays(), nominees, pod + 1, refusals)
     devices = None
     if tables.has_devices:

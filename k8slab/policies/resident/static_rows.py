@@ -1,22 +1,28 @@
-"""The results of the static plugins for the pods that are being placed. A change of a node expires them."""
+"""The results of the static plugins for the pods that are being placed, while nodes change."""
 
 from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NodeColumns, PodColumns, with_room
+from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import SPEC_LABEL
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.kernels.scheduling.scan import StaticTables
 from k8slab.policies.engine.scan import STATIC_TABLE_BYTES
 from k8slab.policies.engine.static_tables import static_tables
+from k8slab.policies.incremental.node_classes import ignores_hostnames, node_key
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
+
+# Beyond this many changed nodes, the plugins take less time than the nodes' keys.
+_MAX_KEYS: Final = 16
+# The limit on the remembered results, which grow without end if each node has a label value of its own.
+_MAX_RESULTS: Final = 4096
 
 
 def _bare_snapshot(nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
@@ -24,29 +30,40 @@ def _bare_snapshot(nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
     return SchedulingSnapshot(replace(nodes, bound=None, bound_specs=(), nominated=None), pods)
 
 
-def _with_rows(table: npt.NDArray[Any], rows: npt.NDArray[Any]) -> npt.NDArray[Any]:
-    """Return a table with more rows, which lack the spare columns."""
-    joined = np.zeros((len(table) + len(rows), table.shape[1]), dtype=table.dtype)
-    joined[: len(table)] = table
-    joined[len(table) :, : rows.shape[1]] = rows
-    return joined
-
-
 class StaticRows:
-    """A row of each static table for each constraint class in use. Without scores, only `allowed` has rows."""
+    """A row of each static table for each constraint class in use. Without scores, only `allowed` has rows.
+
+    A row is updated when it is next needed. The plugins run again unless each changed node is like an earlier one.
+    """
 
     _append_only = ("_numbers",)
 
     def __init__(self, policy: Policy, width: int) -> None:
         self._policy = policy
         self._numbers: dict[Hashable, int] = {}
-        self.clear(width)
+        # The number of changes to nodes so far, and that number after each node's last change.
+        self._changes = 0
+        self._changed_at: Ints = np.zeros(width, dtype=np.int64)
+        # By constraint class and `node_key`: a node's value in each table that has rows.
+        self._by_key: dict[tuple[int, Hashable], list[Any]] = {}
+        self._clear()
 
-    def clear(self, width: int) -> None:
+    def _clear(self) -> None:
         """Drop all rows."""
-        # The row of each constraint class, or -1.
-        self._rows: Ints = np.full(len(self._numbers), -1, dtype=np.int64)
+        # By constraint class: its row, and the number of changes that the row includes.
+        self._rows: dict[int, int] = {}
+        self._included: dict[int, int] = {}
+        width = len(self._changed_at)
         self.tables = StaticTables(np.zeros((0, width), dtype=np.bool_), *np.zeros((3, 0, width)))
+
+    def nodes_changed(self, rows: Ints) -> None:
+        """Record that nodes were added, updated or removed."""
+        self._changes += 1
+        self._changed_at[rows] = self._changes
+
+    def scores_images(self, spec: PodSpec, nodes: NodeColumns) -> bool:
+        """Return whether the static scores of a pod can depend on how many nodes have its images."""
+        return bool(self._policy.scores and (spec.images or spec.volume_images) and any(nodes.images.values))
 
     def constraint_class(self, pods: PodColumns, pod: int, requests_gpu: bool) -> int:
         """Return a number that is equal for pods with equal static results."""
@@ -55,21 +72,62 @@ class StaticRows:
         placement = spec.node_name, spec.node_selector, spec.node_required, spec.node_features
         scored = (spec.node_preferred, spec.images, spec.volume_images) if self._policy.scores else ()
         key = pods.tolerations[pod] or (), placement, scored, models, bool(spec.gates)
-        number = self._numbers.setdefault(key, len(self._numbers))
-        self._rows = with_room(self._rows, number + 1, -1)
-        return number
+        return self._numbers.setdefault(key, len(self._numbers))
 
     def rows(self, constraint_classes: Ints, pods: PodColumns, nodes: NodeColumns) -> Ints:
-        """Return the row of each pod, int64[n], and compute the missing ones. This can drop the rows of other pods."""
-        if (self._rows[constraint_classes] < 0).any():
-            if sum(table.nbytes for table in self.tables) > STATIC_TABLE_BYTES:
-                self.clear(self.tables.allowed.shape[1])
-            numbers, samples = np.unique(constraint_classes, return_index=True)
-            is_missing = self._rows[numbers] < 0
-            self._rows[numbers[is_missing]] = len(self.tables.allowed) + np.arange(np.count_nonzero(is_missing))
-            added = self.evaluate(pods.take(samples[is_missing]), nodes)
-            self.tables = StaticTables(*map(_with_rows, self.tables, added))
-        return np.asarray(self._rows[constraint_classes])
+        """Return the row of each pod, int64[n], and make these rows current. This can drop the rows of other pods."""
+        numbers = constraint_classes.tolist()
+        samples = dict(zip(numbers, range(len(numbers)), strict=True))
+        if not self._rows.keys() >= samples.keys() and sum(table.nbytes for table in self.tables) > STATIC_TABLE_BYTES:
+            self._clear()
+        if outdated := {number: pod for number, pod in samples.items() if self._included.get(number) != self._changes}:
+            self._update(outdated, pods, nodes)
+        return np.fromiter(map(self._rows.__getitem__, numbers), dtype=np.int64)
+
+    def _update(self, samples: dict[int, int], pods: PodColumns, nodes: NodeColumns) -> None:
+        """Update the rows of some constraint classes, given one of `pods` for each."""
+        keys = {number: self._keys_of_changed(number, pods.spec(pod), nodes) for number, pod in samples.items()}
+        unknown = {}
+        for number, changed in keys.items():
+            if changed and all(key in self._by_key for key in changed.values()):
+                for node, key in changed.items():
+                    for table, value in zip(self.tables, self._by_key[key], strict=False):
+                        table[self._rows[number], node] = value
+            else:
+                unknown[number] = samples[number]
+            self._included[number] = self._changes
+        if not unknown:
+            return
+        self._store([*unknown], self.evaluate(pods.take(np.array([*unknown.values()])), nodes))
+        if len(self._by_key) > _MAX_RESULTS:
+            self._by_key.clear()
+        for number in unknown:
+            for node, key in keys[number].items():
+                self._by_key[key] = [table[self._rows[number], node] for table in self.tables if len(table)]
+
+    def _keys_of_changed(self, number: int, spec: PodSpec, nodes: NodeColumns) -> dict[int, tuple[int, Hashable]]:
+        """Return the key in `_by_key` of each node that has changed since a row was updated; {} if keys do not help."""
+        if number not in self._rows or self.scores_images(spec, nodes):
+            return {}
+        (changed,) = (self._changed_at > self._included[number]).nonzero()
+        if len(changed) > _MAX_KEYS or not ignores_hostnames(self._policy, [spec]):
+            return {}
+        # No class may use a removed node, so all of these share one key.
+        return {
+            node: (number, node_key(nodes, node, False, ignore_hostname=True) if nodes.alive[node] else None)
+            for node in changed.tolist()
+        }
+
+    def _store(self, numbers: list[int], results: StaticTables) -> None:
+        """Write the rows of these constraint classes, which lack the spare columns."""
+        rows = [self._rows.setdefault(number, len(self._rows)) for number in numbers]
+        if (missing := len(self._rows) - len(self.tables.allowed)) > 0:
+            self.tables = StaticTables._make(
+                np.concatenate([table, np.zeros((missing if len(new) else 0, table.shape[1]), dtype=table.dtype)])
+                for table, new in zip(self.tables, results, strict=True)
+            )
+        for table, new in zip(self.tables, results, strict=True):
+            table[rows[: len(new)], : new.shape[1]] = new
 
     def evaluate(self, pods: PodColumns, nodes: NodeColumns) -> StaticTables:
         """Return tables with one row for each of these pods, and one column for each of these nodes."""
@@ -86,4 +144,5 @@ class StaticRows:
 
     def widen(self, extra: int) -> None:
         """Add columns for spare nodes."""
+        self._changed_at = np.pad(self._changed_at, (0, extra))
         self.tables = StaticTables._make(np.pad(table, ((0, 0), (0, extra))) for table in self.tables)

@@ -13,18 +13,19 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns, with_room
-from k8slab.domain.devices import has_device_resources, request_limits, tracked_devices
+from k8slab.domain.devices import has_device_resources, tracked_devices
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.pod_spec import HOSTNAME
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 from k8slab.kernels.scheduling import scan
 from k8slab.kernels.scheduling.gpu_fit import Gpus
+from k8slab.kernels.scheduling.inter_pod import INCREMENTS
+from k8slab.kernels.scheduling.node_plugins import NodePlugins
 from k8slab.kernels.trials import tables as kernels
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import _scoring, score_strategies
 from k8slab.policies.feasibility import tracks_devices
-from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.policy import Policy
 from k8slab.policies.resident.layouts import LayoutRule
 from k8slab.policies.resident.pod_classes import ResidentClasses
@@ -36,6 +37,7 @@ from k8slab.policies.results import Decisions
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
 _CHANGES_CLASS: Final = np.isin(EVENT_TYPES, ("POD_UPDATED", "LEAVING", "UNBOUND"))
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
+_NO_DEVICES: Final[Ints] = np.zeros((0, 0), dtype=np.int64)
 _NO_DEPARTURES: Final = _NO_ROWS, _NO_ROWS
 TieBreak = tuple[bool, np.uint64, Ints]
 
@@ -74,8 +76,8 @@ class ResidentTables:
         self._requested = self._allocatable.copy()
         self._nonzero = self._allocatable.copy()
         self._present: Mask = np.zeros(0, dtype=np.bool_)
-        no_devices = np.zeros((0, 0), dtype=np.int64)
-        self._gpus = Gpus(no_devices, _NO_ROWS, np.zeros(0), np.zeros(0), no_devices)
+        self._gpus = Gpus(_NO_DEVICES, _NO_ROWS, np.zeros(0), np.zeros(0), _NO_DEVICES)
+        self._device_capacity = _NO_DEVICES
         self._bound = PodsByNodeIndex(*np.zeros((5, 0), dtype=np.int64))
         self._log = kernels.Log(np.zeros((0, kernels.POD + 1), dtype=np.int64), np.zeros(1, dtype=np.int64), _NO_ROWS)
         # By pod row: the current class, or -1 if it is not known, and the class as which a bound pod is counted.
@@ -94,7 +96,7 @@ class ResidentTables:
         self._version = state.version
         self._make_room_for_pods()
         rows = np.arange(len(self.nodes))
-        self._follow(np.flatnonzero(state.pod_node >= 0), rows, rows)
+        self._follow(np.flatnonzero(state.pod_node >= 0), rows, rows.tolist())
 
     def arrays(self) -> kernels.Tables:
         """Return the tables as the kernels take them. Any other method of this class may replace the arrays."""
@@ -129,37 +131,52 @@ class ResidentTables:
         if nodes.objects is not self.nodes.objects:
             self._topology.forget_constraints()
         # The rows of nodes and pods that arrive later are added without an event.
-        added = np.arange(len(self.nodes), len(nodes))
+        added = range(len(self.nodes), len(nodes))
         self.nodes = nodes
         self._make_room_for_pods()
-        if self._version != state.version or len(added):
+        if self._version != state.version or added:
             record = state.record(self._version)
             self._version = state.version
             self._apply(record, added)
 
-    def _apply(self, record: Record, added: Ints) -> None:
-        changed_pods = record.pod[_CHANGES_CLASS[record.event_type]]
-        self._class_of[changed_pods] = -1
+    def _apply(self, record: Record, added: range) -> None:
+        event_types, pods = record.event_type, record.pod
+        self._class_of[pods[_CHANGES_CLASS[event_types]]] = -1
         touched = record.places(self._state.pod_node)
-        changed_nodes = np.concatenate([record.node[_IS_NODE_EVENT[record.event_type]], added])
-        self._follow(record.pod[record.pod >= 0], touched[touched >= 0], changed_nodes)
+        changed_nodes = {*record.node[_IS_NODE_EVENT[event_types]].tolist(), *added}
+        self._follow(pods[pods >= 0], touched[touched >= 0], sorted(changed_nodes))
 
-    def _follow(self, pods: Ints, touched: Ints, changed: Ints) -> None:
+    def _follow(self, pods: Ints, touched: Ints, changed: Sequence[int]) -> None:
         """Count these pods where they are. Read the usage of the `touched` nodes, and all of the `changed` ones."""
         state = self._state
-        self._make_room_for_nodes(len(self.nodes))
         pod_nodes = state.pod_node[pods].astype(np.int64)
         self._classify(pods[pod_nodes >= 0])
-        if len(changed):
-            self._read_nodes(np.unique(changed))
+        if changed:
+            self._read_nodes(np.array(changed, dtype=np.int64))
         arrays = self.arrays()
         kernels.move_pods(arrays, pods, pod_nodes, self._class_of[pods])
         kernels.read_usage(arrays, touched, state.requested.take(touched, axis=1))
-        if self.has_devices and len(touched):
-            self._set_devices(touched, *free_devices(self.nodes, touched))
+        if self.has_devices:
+            assert self.nodes.devices is not None, "the columns are not those of a state"
+            kernels.read_devices(self._gpus, touched, self._device_capacity, self.nodes.devices.used[touched])
 
     def _read_nodes(self, rows: Ints) -> None:
-        nodes = self.nodes.take(rows)
+        nodes = self.nodes
+        self._make_room_for_nodes(len(nodes))
+        alive = nodes.alive[rows]
+        if self._topology.layouts.rules:
+            self._read_domains(rows, nodes.take(rows))
+        else:
+            self._present[rows] = alive
+        allocatable = nodes.allocatable[:, rows]
+        if np.count_nonzero(self._allocatable[:, rows] != allocatable):
+            self._allocatable[:, rows] = allocatable
+            if self.has_devices:
+                self._set_devices(rows, allocatable)
+        self._check_exact(np.concatenate([allocatable, nodes.requested[:, rows]], axis=1))
+        self._static.nodes_changed(rows)
+
+    def _read_domains(self, rows: Ints, nodes: NodeColumns) -> None:
         layouts = self._topology.layouts
         kernels.set_present(self.arrays(), rows, -1)
         included = layouts.included(nodes)
@@ -170,19 +187,21 @@ class ResidentTables:
                 layouts.clear_node(row)
         self._topology.allocate()
         kernels.set_present(self.arrays(), rows[nodes.alive], 1)
-        self._allocatable[:, rows] = nodes.allocatable
-        self._check_exact(np.hstack([nodes.allocatable, nodes.requested]))
-        self._static.clear(len(self._present))
 
-    def _set_devices(self, rows: Ints, free: Ints, size: Ints) -> None:
-        gpus = self._gpus
-        if (missing := free.shape[1] - gpus.free.shape[1]) > 0:
-            padding = (0, 0), (0, missing)
+    def _set_devices(self, rows: Ints, allocatable: Ints) -> None:
+        """Give these nodes the idle devices of their amounts, int64[R, n]."""
+        capacity, size = tracked_devices(self._state.schema.names, allocatable)
+        gpus, devices = self._gpus, self.nodes.devices
+        # A pod keeps its units on a device that its node has lost.
+        width = max(capacity.shape[1], 0 if devices is None else devices.used.shape[1])
+        if width > gpus.free.shape[1]:
+            padding = (0, 0), (0, width - gpus.free.shape[1])
             self._gpus = gpus = gpus._replace(free=np.pad(gpus.free, padding), held=np.pad(gpus.held, padding))
-        gpus.free[rows] = 0
-        gpus.free[rows, : free.shape[1]] = free
+            self._device_capacity = np.pad(self._device_capacity, padding)
+        self._device_capacity[rows] = 0
+        self._device_capacity[rows, : capacity.shape[1]] = capacity
         gpus.size[rows] = size
-        gpus.limit[rows] = request_limits(free, size)
+        kernels.read_devices(gpus, rows, self._device_capacity, np.zeros((len(rows), 0), dtype=np.int64))
 
     def _check_exact(self, amounts: Ints) -> None:
         """Update `is_exact` for more amounts, int64[R, n]. A common power of two does not use up float64's digits."""
@@ -195,14 +214,14 @@ class ResidentTables:
 
     # -- pod classes -------------------------------------------------------------------------
 
-    def _classify(self, rows: Ints) -> None:
-        unknown = rows[self._class_of[rows] < 0]
-        if len(unknown):
-            self._class_of[unknown] = self.find_classes(self._state.pod_columns(unknown))
+    def _classify(self, rows: Ints, pods: PodColumns | None = None) -> None:
+        if len(unknown := rows[self._class_of[rows] < 0]):
+            pods = self._state.pod_columns(unknown) if pods is None else pods
+            self._class_of[pods.rows] = self.find_classes(pods)
 
-    def classes_of(self, rows: Ints) -> Ints:
-        """Return the classes, int64[n], of pods of the state."""
-        self._classify(rows)
+    def classes_of(self, rows: Ints, pods: PodColumns | None = None) -> Ints:
+        """Return the classes, int64[n], of pods of the state. pods : their columns, if the caller has them"""
+        self._classify(rows, pods)
         return self._class_of[rows]
 
     def find_classes(self, pods: PodColumns) -> Ints:
@@ -286,7 +305,7 @@ class ResidentTables:
         for table, values in zip(self._static.tables, results.static, strict=True):
             table[results.rows[: len(values)], row] = values[:, 0]
         if self.has_devices:
-            self._set_devices(np.array([row]), *tracked_devices(self._state.schema.names, results.columns.allocatable))
+            self._set_devices(np.array([row]), results.columns.allocatable)
         self.make_room_in_log(1)
         kernels.change_node(self.arrays(), row, 1)
         return row
@@ -339,15 +358,41 @@ class ResidentTables:
         self._allocatable[:, self.node_count : end] = 0.0
         self._static.tables.allowed[:, self.node_count : end] = False
 
-    def decide(self, pods: PodColumns, tie_break: TieBreak) -> Decisions | None:
-        """Place pods as the scheduler does, and leave the tables unchanged. Return None if `prepare` fails."""
-        classes = self.find_classes(pods)
+    def decide(
+        self, pods: PodColumns, tie_break: TieBreak, classes: Ints | None = None, within: Mask | None = None
+    ) -> Decisions | None:
+        """Place pods as the scheduler does, and leave the tables unchanged. Return None if the tables do not apply.
+
+        classes : the pods' classes, if the caller has them
+        within  : bool[N]  decide as if only these nodes existed
+        """
+        classes = self.find_classes(pods) if classes is None else classes
         if not self.prepare(classes, pods):
             return None
-        chosen = self.place_by_scores(classes, tie_break)
-        devices = self._gpus.held[: len(pods)] * (chosen >= 0)[:, None] if self.has_devices else None
+        among = None
+        if within is not None:
+            if not self.judges_nodes_alone(classes, pods):
+                return None
+            among = np.zeros_like(self._present)
+            among[: len(within)] = within
+        chosen = self.place_part(classes, tie_break, range(len(classes)), among)
+        devices = self._gpus.held[: len(classes)] * (chosen >= 0)[:, None] if self.has_devices else None
         kernels.undo(self.arrays(), 0)
         return Decisions(chosen, "scan", (), devices)
+
+    def judges_nodes_alone(self, classes: Ints, pods: PodColumns) -> bool:
+        """Return whether, for these prepared pods, removing a node has the same effect as rejecting it."""
+        start, keys = self._topology.tables().start[:INCREMENTS], self._classes.arrays.key[scan.SELECTOR_KEY, classes]
+        has_constraints = np.count_nonzero(start[:, keys + 1] - start[:, keys])
+        return not has_constraints and not any(
+            self._static.scores_images(pods.spec(pod), self.nodes) for pod in range(len(pods))
+        )
+
+    def place_part(self, classes: Ints, tie_break: TieBreak, part: range, among: Mask | None) -> Ints:
+        """Call `place_by_scores` for a range of the pods that were prepared last."""
+        random_ties, seed, pod_rows = tie_break
+        own = slice(part.start, part.stop)
+        return self.place_by_scores(classes[own], (random_ties, seed, pod_rows[own]), among=among)
 
     def place_by_scores(
         self,
@@ -357,12 +402,14 @@ class ResidentTables:
         stops: bool = False,
         bonus: Floats | None = None,
         among: Mask | None = None,
+        node_plugins: NodePlugins | None = None,
     ) -> Ints:
         """Place pods of prepared classes on the best nodes, with one entry of the log each. Return the nodes, or -1.
 
         stops : whether to stop at the first pod that does not fit
         bonus : float64[W]  added to the scores
         among : bool[W]     the nodes that may be feasible
+        node_plugins : with one column for each of these pods
         """
         count = len(classes)
         self.make_room_in_log(count)
@@ -394,7 +441,7 @@ class ResidentTables:
             tie_break,
             np.full(count, stops),
             chosen,
-            None,
+            node_plugins,
         )
         kernels.log_placed(arrays, classes, chosen)
         return chosen
@@ -414,10 +461,11 @@ class ResidentTables:
         layouts = self._topology.layouts
         layouts.slots = np.pad(layouts.slots, columns)
         self._static.widen(extra)
-        gpus = self._gpus
+        gpus, rows = self._gpus, ((0, extra), (0, 0))
         self._gpus = gpus._replace(
-            free=with_room(gpus.free, width), size=with_room(gpus.size, width), limit=with_room(gpus.limit, width)
+            free=np.pad(gpus.free, rows), size=np.pad(gpus.size, (0, extra)), limit=np.pad(gpus.limit, (0, extra))
         )
+        self._device_capacity = np.pad(self._device_capacity, rows)
         bound = self._bound
         self._bound = bound._replace(first=with_room(bound.first, width, -1), last=with_room(bound.last, width, -1))
         self._log = self._log._replace(last=with_room(self._log.last, width, -1))

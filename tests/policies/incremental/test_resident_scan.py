@@ -26,6 +26,7 @@ def test_scan_matches_a_fresh_snapshot_while_nodes_are_updated(name):
     state.estimate_workload()
     policy = k8slab.policy(name).with_score(k8slab.policies.plugins.TaintToleration(), weight=3)
     placer = Placer(policy, state)
+    placer._scan_cache()._tables = None  # as for a caller that cannot wait for kernels
     scans = []
     for step, pod in enumerate(pods[::-1][:60].tolist()):
         node = int(random.choice(np.flatnonzero(state.node_alive)))

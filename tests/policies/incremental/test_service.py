@@ -135,7 +135,9 @@ def attempts(service: PlacementService, *paths: str) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("name", POLICIES)
-def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed):
+def test_compiled_paths_equal_numpy_on_a_changing_state(name, seed, monkeypatch):
+    if not seed:
+        monkeypatch.setattr("k8slab.policies.resident.cache.has_kernels", lambda _: False)  # leaves the `ResidentScan`
     rule, cluster = POLICIES[name], RandomCluster(seed)
     state, start = cluster.state, 0
     if name == "least-stranded" or (name == "fgd" and seed):

@@ -1,0 +1,110 @@
+"""The GPU scores of the FGD study on the tables that follow a state. Only the nodes that have changed are scored again.
+
+W node rows, D devices per node, K scores.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from k8slab.kernels._numba.jit import no_refcount_kernel
+from k8slab.kernels.arrays import Floats, Ints
+from k8slab.kernels.scheduling.gpu import (
+    FGD,
+    WHOLE,
+    GpuNodes,
+    GpuScratch,
+    LargestNode,
+    PodShapes,
+    TypicalPods,
+    fits,
+    fragment_exactly,
+    score_node,
+)
+from k8slab.kernels.trials.tables import CLASS, PREVIOUS, SIGN, Tables
+
+
+class ShapeScores(NamedTuple):
+    """The scores for one pod shape.
+
+    shape   : the shape, as the only row
+    total   : float64[W]  the weighted sum of the scores; 0 where the pod does not fit
+    version : int64[W]    the version of each node that `total` reflects
+    """
+
+    shape: PodShapes
+    total: Floats
+    version: Ints
+
+
+@no_refcount_kernel
+def read_free(allocatable_cpu: Floats, requested_cpu: Floats, free: Ints, nodes: GpuNodes, version: Ints) -> None:
+    """Copy the free millicores and milli-GPU, int64[W, D], to `nodes`. Increment the version of each changed node."""
+    for i in range(version.shape[0]):
+        cpu = np.int64(allocatable_cpu[i] - requested_cpu[i])
+        has_changed = cpu != nodes.cpu[i]
+        for device in range(free.shape[1]):
+            # The scores index tables by free units, which are negative on an overcommitted device.
+            has_changed |= max(free[i, device], 0) != nodes.milli[i, device]
+        if has_changed:
+            version[i] += 1
+            nodes.cpu[i] = cpu
+            nodes.idle[i] = 0
+            nodes.whole[i] = 0
+            for device in range(free.shape[1]):
+                nodes.milli[i, device] = max(free[i, device], 0)
+                nodes.idle[i] += nodes.milli[i, device]
+                nodes.whole[i] += nodes.milli[i, device] == WHOLE
+
+
+@no_refcount_kernel
+def _add_tag(tags: Ints, milli: float, sign: int) -> None:
+    if milli > 0:
+        tags[min(int(milli) // WHOLE, tags.shape[0] - 1)] += sign
+
+
+@no_refcount_kernel
+def count_tags(tables: Tables, nodes: GpuNodes) -> None:
+    """Count the pods of each node by kind of GPU request, including those of the log."""
+    entries = tables.log.entries
+    for i in range(nodes.tags.shape[0]):
+        tags = nodes.tags[i]
+        tags[:] = 0
+        pod = tables.bound.first[i]
+        while pod >= 0:
+            _add_tag(tags, tables.gpus.request[tables.pod_class[pod]], np.int64(1))
+            pod = tables.bound.after[pod]
+        entry = tables.log.last[i]
+        while entry >= 0:
+            _add_tag(tags, tables.gpus.request[entries[entry, CLASS]], entries[entry, SIGN])
+            entry = entries[entry, PREVIOUS]
+        nodes.distinct_tags[i] = 0
+        for count in tags:
+            nodes.distinct_tags[i] += count > 0
+
+
+@no_refcount_kernel
+def rescore(
+    policies: Ints,
+    weights: Floats,
+    nodes: GpuNodes,
+    version: Ints,
+    typical: TypicalPods,
+    largest: LargestNode,
+    scratch: GpuScratch,
+    scores: ShapeScores,
+) -> None:
+    """Score the nodes whose version is not that in `scores`. policies : int64[K]; weights : float64[K]"""
+    shape, s = scores.shape, np.int64(0)
+    for i in range(version.shape[0]):
+        if scores.version[i] == version[i]:
+            continue
+        scores.version[i] = version[i]
+        scores.total[i] = 0.0
+        if fits(nodes, i, shape, s):
+            for k in range(policies.shape[0]):
+                before = fragment_exactly(nodes, i, typical) if policies[k] == FGD else 0
+                score = score_node(policies[k], nodes, i, before, shape, s, typical, largest, scratch)
+                scores.total[i] += weights[k] * max(score, 0)

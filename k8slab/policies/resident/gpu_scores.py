@@ -1,0 +1,120 @@
+"""The GPU scores and the device choice of the FGD policies, for the resident tables."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, milli_units
+from k8slab.domain.resources import CPU
+from k8slab.kernels.scheduling import gpu
+from k8slab.kernels.scheduling.gpu_fit import Gpus
+from k8slab.kernels.trials import gpu_scores as kernels
+from k8slab.kernels.trials.tables import Tables
+from k8slab.policies.devices import RULES, choose_device, configured_counts, count_seen, largest_node, target_workload
+from k8slab.policies.engine.device_scan import DeviceScores
+from k8slab.policies.gpu_shapes import Shape, pod_shapes, to_kernel_shapes
+from k8slab.policies.plugins import GpuDevices
+from k8slab.policies.plugins.gpu_fit import model_of_nodes
+
+_CACHED_SHAPES: Final = 64
+
+
+class GpuScores:
+    """Scores W node rows. Call `nodes_changed` when a node has changed, and `prepare` before each batch.
+
+    rule : the kernels' constant for the choice of a device
+    """
+
+    def __init__(self, plugin: GpuDevices, scores: DeviceScores) -> None:
+        self._plugin = plugin
+        self.rule = RULES[plugin.choice]
+        self._policies = np.array([getattr(gpu, score.kernel) for score, _ in scores], dtype=np.int64)
+        self._weights = np.array([weight for _, weight in scores], dtype=np.float64)
+        self._reads_tags = gpu.CLUSTERING in self._policies
+        self._follows_estimate = not plugin.typical and gpu.FGD in (self.rule, *self._policies)
+        self._estimate: PodColumns | None = None
+        self._counts = configured_counts(plugin)
+        self._shape_of_class: dict[int, Shape] = {}
+        # The GPU models, the largest node and the size of the tables. All scores depend on them.
+        self._dimensions: object = None
+        self._has_read_nodes = False
+        # Least recently used first.
+        self._scores: dict[Shape, kernels.ShapeScores] = {}
+
+    def nodes_changed(self) -> None:
+        """Record that nodes were added, updated or removed."""
+        self._has_read_nodes = False
+
+    def _read_nodes(self, columns: NodeColumns, gpus: Gpus) -> bool:
+        """Read the GPUs of all nodes. Return False unless these are whole devices that are counted in milli-GPU."""
+        names = columns.schema.names
+        devices, remainder = np.divmod(milli_units(names) @ columns.allocatable, MILLI_PER_GPU)
+        if GPU_MEMORY in names or np.count_nonzero(remainder) or np.count_nonzero(devices > MAX_DEVICES):
+            return False
+        self._cpu = names.index(CPU)
+        self._largest = largest_node(columns, devices, self._plugin)
+        models = model_of_nodes(columns)
+        # Nodes without a model label get the empty model name.
+        self._model_names = (*models.values, "")
+        width, max_devices = gpus.free.shape
+        if self._dimensions != (dimensions := (self._model_names, self._largest, width, max_devices)):
+            self._dimensions = dimensions
+            self._nodes = gpu.idle_nodes(*np.zeros((4, width), dtype=np.int64), max_devices)
+            self._version = np.zeros(width, dtype=np.int64)
+            self._scratch = gpu.scratch_for(self._nodes, to_kernel_shapes([], ()), 0)
+            self._renew_target()
+        model, used = models.codes % len(self._model_names), slice(len(columns))
+        self._version[used] += (self._nodes.devices[used] != devices) | (self._nodes.model[used] != model)
+        self._nodes.devices[used] = devices
+        self._nodes.model[used] = model
+        return True
+
+    def prepare(self, columns: NodeColumns, gpus: Gpus, classes: Ints, pods: PodColumns) -> bool:
+        """Get ready for pods of these classes. Return False for other devices, or if there is no target workload."""
+        self._has_read_nodes = self._has_read_nodes or self._read_nodes(columns, gpus)
+        if not self._has_read_nodes:
+            return False
+        if self._follows_estimate:
+            estimate = columns.pods_seen()
+            if estimate is None:
+                return False
+            if estimate is not self._estimate:
+                self._estimate = estimate
+                self._counts = count_seen(estimate)
+                self._renew_target()
+        if not self._shape_of_class.keys() >= set(numbers := classes.tolist()):
+            self._shape_of_class.update(zip(numbers, pod_shapes(pods), strict=True))
+        return True
+
+    def _renew_target(self) -> None:
+        self._typical = target_workload(self._counts, self._model_names)
+        self._scores.clear()
+
+    def weighted_scores(self, tables: Tables, pod_class: int) -> Floats:
+        """Return the scores, float64[W], for a pod of a prepared class. Do not write to them."""
+        nodes, version, cpu = self._nodes, self._version, self._cpu
+        kernels.read_free(tables.allocatable[cpu], tables.requested[cpu], tables.gpus.free, nodes, version)
+        if self._reads_tags:
+            kernels.count_tags(tables, nodes)
+            version += 1
+        shape = self._shape_of_class[pod_class]
+        scores = self._scores[shape] = self._scores.pop(shape, None) or self._new_scores(shape)
+        kernels.rescore(
+            self._policies, self._weights, nodes, version, self._typical, self._largest, self._scratch, scores
+        )
+        return scores.total
+
+    def _new_scores(self, shape: Shape) -> kernels.ShapeScores:
+        if len(self._scores) >= _CACHED_SHAPES:
+            del self._scores[next(iter(self._scores))]
+        width = len(self._version)
+        return kernels.ShapeScores(to_kernel_shapes([shape], self._model_names), np.zeros(width), np.full(width, -1))
+
+    def device_for(self, pod_class: int, node: int, seed: np.uint64, pod_row: int) -> int:
+        """Return the device for the pod that was scored last, or -1 for the default rule."""
+        shapes = self._scores[self._shape_of_class[pod_class]].shape
+        return choose_device(self.rule, self._nodes, node, shapes, 0, self._typical, self._scratch, int(seed), pod_row)

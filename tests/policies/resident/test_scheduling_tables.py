@@ -1,0 +1,98 @@
+"""With GPU scores and per-node plugins, the resident tables decide like NumPy while nodes join, change and leave."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+import k8slab
+from k8slab.domain.columns import Taint
+from k8slab.domain.devices import MODEL_LABELS
+from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
+from k8slab.domain.resources import GPU
+from k8slab.policies import policy
+from k8slab.policies.incremental.service import PlacementService
+from tests.policies.incremental.test_service import POLICIES, SCHEMA, SPECS, RandomCluster, attempts, with_gpu_filters
+
+TAINTS = [(), (), (Taint("soft", "", "PreferNoSchedule"),), (Taint("hard"),)]
+
+
+@k8slab.node_score(same=k8slab.pod_counts(["web", "db"], by=ZONE, label="app"))
+def apart(node, pod):
+    return -node.same[int(pod.same)] if pod.same >= 0 else 0.0
+
+
+RULES = {
+    **{name: rule for name, rule in POLICIES.items() if name not in ("resource weights", "sampled")},
+    "pod counts": with_gpu_filters(policy("first-fit").with_score(apart)),
+}
+
+
+def change_node(cluster: RandomCluster) -> None:
+    state = cluster.state
+    node = int(cluster.pick(np.flatnonzero(state.node_alive)))
+    kind = cluster.pick(["add", "add", "remove", "taint", "taint", "state", "resize", "label", "foreign"])
+    if kind == "add" or np.count_nonzero(state.node_alive) < 5:
+        cluster.add_node()
+    elif kind == "remove":
+        state.unbind(state.pods_on(node))
+        state.nominate(np.flatnonzero(state.pod_nominated == node), -1)
+        state.remove_node(node)
+    elif kind == "taint":
+        state.update_node(node, taints=cluster.pick(TAINTS))
+    elif kind == "state":
+        state.set_node_state(node, NODE_STATES.index(cluster.pick([NodeState.CORDONED, NodeState.READY])))
+    elif kind == "resize":
+        size = {"cpu": cluster.pick([8000, 32000]), "memory": 2**34, "pods": 6, GPU: cluster.pick([4000, 6000])}
+        state.update_node(node, allocatable=SCHEMA.vector(size))
+    elif kind == "label":
+        state.update_node(node, labels={**state.node_labels(node), MODEL_LABELS[0]: cluster.pick(["T4", "A10"])})
+    else:
+        state.set_foreign(node, SCHEMA.vector({"cpu": cluster.pick([0, 2000]), "pods": 0}))
+
+
+def compare_with_numpy(name: str, seed: int, steps: int, *, nominates: bool = False) -> PlacementService:
+    rule = RULES[name].with_ties("random") if seed % 2 else RULES[name]
+    cluster = RandomCluster(seed, [*SPECS, None, None, PodSpec(node_selector=((HOSTNAME, "n11"),))])
+    state = cluster.state
+    state.estimate_workload()
+    service = PlacementService(rule, state, seed=seed)
+    for step in range(steps):
+        rows, nodes = cluster.arrive(), state.node_columns()
+        if step % 4 == 3:
+            within = cluster.rng.random(len(nodes)) < 0.6
+            nodes = replace(nodes, alive=nodes.alive & within)
+            chosen = service.place_within(rows, within)
+        else:
+            chosen = service.place(rows)
+        expected = rule.place(nodes, state.pod_columns(rows), seed=seed, path="stepwise")
+        assert chosen.tolist() == expected.node_rows.tolist()
+        placed = chosen >= 0
+        if nominates and step % 5 == 0 and placed[0]:
+            service.forget(rows)
+            state.nominate(np.flatnonzero(state.pod_nominated >= 0), -1)
+            state.nominate(rows[:1], chosen.item(0))
+        elif placed.any():
+            devices = service.devices(rows[placed])
+            assert devices is None or devices.tolist() == expected.devices[placed].tolist()
+            state.bind(rows[placed], chosen[placed], devices=devices)
+        if np.count_nonzero(state.pod_node >= 0) > 12:
+            state.finish(cluster.rng.choice(np.flatnonzero(state.pod_node >= 0), 2, replace=False))
+        change_node(cluster)
+    return service
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "name"), list(enumerate(RULES)))
+def test_tables_follow_nodes_without_falling_back(name, seed):
+    service = compare_with_numpy(name, seed, 40)
+    # The first batch stays in NumPy, and so can those on a subset of the nodes.
+    assert sum(use.attempts for use in service.paths if use.path == "stepwise" and "domain" not in use.reason) <= 4
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["fgd", "least-stranded", "per-node plugins", "pod counts"])
+def test_tables_leave_room_for_nominated_pods(name):
+    service = compare_with_numpy(name, 0, 30, nominates=True)
+    assert (attempts(service, "scan") > 10) == (name != "per-node plugins")
