@@ -63,7 +63,8 @@ class GpuScores:
         width, max_devices = gpus.free.shape
         if self._dimensions != (dimensions := (self._model_names, self._largest, width, max_devices)):
             self._dimensions = dimensions
-            self._nodes = gpu.idle_nodes(*np.zeros((4, width), dtype=np.int64), max_devices)
+            cpu, memory, no_devices, no_model = np.zeros((4, width), dtype=np.int64)
+            self._nodes = gpu.idle_nodes(cpu, memory, no_devices, no_model, max_devices)
             self._version = np.zeros(width, dtype=np.int64)
             self._scratch = gpu.scratch_for(self._nodes, to_kernel_shapes([], ()), 0)
             self._renew_target()
@@ -102,7 +103,8 @@ class GpuScores:
             kernels.count_tags(tables, nodes)
             version += 1
         shape = self._shape_of_class[pod_class]
-        scores = self._scores[shape] = self._scores.pop(shape, None) or self._new_scores(shape)
+        scores = self._scores.pop(shape) if shape in self._scores else self._new_scores(shape)
+        self._scores[shape] = scores
         kernels.rescore(
             self._policies, self._weights, nodes, version, self._typical, self._largest, self._scratch, scores
         )

@@ -52,6 +52,10 @@ def change_node(cluster: RandomCluster) -> None:
         state.set_foreign(node, SCHEMA.vector({"cpu": cluster.pick([0, 2000]), "pods": 0}))
 
 
+def without_zeros(devices: np.ndarray) -> dict[tuple[int, ...], int]:
+    return {index: units for index, units in np.ndenumerate(devices) if units}
+
+
 def compare_with_numpy(name: str, seed: int, steps: int, *, nominates: bool = False) -> PlacementService:
     rule = RULES[name].with_ties("random") if seed % 2 else RULES[name]
     cluster = RandomCluster(seed, [*SPECS, None, None, PodSpec(node_selector=((HOSTNAME, "n11"),))])
@@ -75,7 +79,8 @@ def compare_with_numpy(name: str, seed: int, steps: int, *, nominates: bool = Fa
             state.nominate(rows[:1], chosen.item(0))
         elif placed.any():
             devices = service.devices(rows[placed])
-            assert devices is None or devices.tolist() == expected.devices[placed].tolist()
+            # The tables keep the columns of devices that a resized node has lost.
+            assert devices is None or without_zeros(devices) == without_zeros(expected.devices[placed])
             state.bind(rows[placed], chosen[placed], devices=devices)
         if np.count_nonzero(state.pod_node >= 0) > 12:
             state.finish(cluster.rng.choice(np.flatnonzero(state.pod_node >= 0), 2, replace=False))
