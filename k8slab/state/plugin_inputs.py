@@ -86,7 +86,10 @@ class PodArrays:
 
     def get(self, rows: Ints) -> dict[str, Floats]:
         """Return the values of some pods."""
-        return {name: _grown(column, rows)[rows] for name, column in self._columns.items()}
+        try:
+            return {name: column.view[rows] for name, column in self._columns.items()}
+        except IndexError:  # later pods have no values yet
+            return {name: _grown(column, rows)[rows] for name, column in self._columns.items()}
 
     def keep(self, rows: Ints) -> None:
         """Drop all but these rows."""

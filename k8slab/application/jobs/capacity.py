@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from k8slab.application.jobs.allowed_nodes import AllowedNodes
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import Codes, with_room
+from k8slab.domain.columns import Codes, Codes32, with_room
 from k8slab.domain.devices import device_requests
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import PODS
@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.reservations import Room
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
     from k8slab.kernels.jobs.turns import WaitingJobs
+
+# For up to this many pods, lists are faster than arrays.
+_FEW_PODS: Final = 16
 
 
 class _Shape(NamedTuple):
@@ -107,12 +110,9 @@ class CapacityModel:
         pods = state.pod_columns(rows)
         self._node_class = with_room(self._node_class, state.pod_count)
         self._gpu_request = with_room(self._gpu_request, state.pod_count)
-        keys = np.column_stack([pods.tolerations.codes, pods.specs.codes, model_codes(pods)]).astype(np.int64)
-        inverse, first = group_equal_rows(keys)
         known = len(self._samples)
         earlier_classes = set(self._node_class[rows].tolist())
-        classes = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
-        self._node_class[rows] = np.array(classes)[inverse]
+        self._node_class[rows] = self._classes_of(rows, [pods.tolerations.codes, pods.specs.codes, model_codes(pods)])
         self._replace_changed_samples(earlier_classes)
         if len(self._samples) > known:
             self._static.classes_added()
@@ -124,6 +124,14 @@ class CapacityModel:
             )
         else:
             self._needs = None
+
+    def _classes_of(self, rows: Ints, keys: list[Codes32]) -> list[int] | Ints:
+        """Return the class of each pod, given the columns of its key."""
+        if len(rows) <= _FEW_PODS:
+            return [*map(self._class_for, zip(*(column.tolist() for column in keys), strict=True), rows.tolist())]
+        table = np.column_stack(keys).astype(np.int64)
+        inverse, first = group_equal_rows(table)
+        return np.array([*map(self._class_for, map(tuple, table[first].tolist()), rows[first].tolist())])[inverse]
 
     def _class_for(self, key: tuple[int, ...], row: int) -> int:
         """Return the class with this key. A new class gets the pod as its sample."""

@@ -120,6 +120,8 @@ class JobScheduler(SchedulingController):
         self._read_version = state.version
         self._interval = _NO_INTERVAL
         self._needs_pass = bool(self._tracker.waiting)
+        # Whether pods that belong to no job may have become pending since their queue last ran.
+        self._has_other_pods = bool(len(self._initial_rows))
         self._retry_ns: int | None = None
         self._now_ns = 0
         self._grow_deadlines: dict[int, int] = {}
@@ -244,18 +246,16 @@ class JobScheduler(SchedulingController):
         self._read_journal()
         while self._tracker.requeue_broken_gangs():
             self._read_journal()
-        super().run_once(now_ns)
-        self._read_journal()
+        if self._has_other_pods or len(self._unschedulable.rows):
+            self._has_other_pods = False
+            super().run_once(now_ns)
+            self._read_journal()
         if self._needs_pass or (self._retry_ns is not None and self._retry_ns <= now_ns):
             self._make_pass(now_ns)
-        if not len(self._unschedulable):
-            self._skip_own_bindings()
+        if not self._has_other_pods and not len(self._unschedulable.rows):
+            # No change that has been read matters to an empty queue of other pods.
+            self._seen_version = self._read_version
         self._waiting_rows = None
-
-    def _skip_own_bindings(self) -> None:
-        """Spare a round of the calendar: bindings cannot matter to an empty queue of other pods."""
-        if all(change.event_type == "BOUND" for change in self._state.changes(self._seen_version)):
-            self._seen_version = self._state.version
 
     def _still_pending(self, rows: Ints) -> Ints:
         others = rows[self._table.jobs_of(rows) < 0]
@@ -271,27 +271,39 @@ class JobScheduler(SchedulingController):
             return
         changes = self._state.changes(self._read_version)
         self._read_version = self._state.version
+        updated = []
         for change in changes:
-            self._update_model(change)
+            event_type = change.event_type
+            if event_type in _NODE_EVENTS:
+                self._follow_nodes(change)
+            elif -1 in self._table.jobs_of(change.pod_rows).tolist():
+                self._follow_other_pods(change)
+            if event_type == "POD_UPDATED":
+                updated.append(change.pod_rows)
             self._tracker.apply(change)
             # A binding takes capacity, but can satisfy the pod affinity of a waiting job.
-            if change.event_type in _PASS_EVENTS or (change.event_type == "BOUND" and self._has_peer_constraints):
+            if event_type in _PASS_EVENTS or (event_type == "BOUND" and self._has_peer_constraints):
                 self._needs_pass = True
+        if updated:
+            rows = np.concatenate(updated)
+            self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
 
-    def _update_model(self, change: Change) -> None:
+    def _follow_other_pods(self, change: Change) -> None:
+        """Handle an entry that names pods without a job. New pods may yet become jobs."""
         rows = change.pod_rows
-        if change.event_type == "POD_ADDED" and -1 in self._table.jobs_of(rows).tolist():
+        if change.event_type == "POD_ADDED":
             added = self._register(rows[self._table.jobs_of(rows) < 0], change.time_ns)
             self._model.add_pods(added)
             if self.parts.topology is not None:
                 self.parts.topology.read_new_jobs()
             self._has_peer_constraints |= not self._state.plain(added).all()
-        elif change.event_type == "POD_UPDATED":
-            self._model.add_pods(rows[self._table.jobs_of(rows) >= 0])
-        elif change.event_type in _NODE_EVENTS:
-            self._model.nodes_changed(change.node_rows)
-        if change.event_type in _USAGE_EVENTS and -1 in self._table.jobs_of(rows).tolist():
+        if change.event_type in ("POD_ADDED", "UNBOUND"):
+            self._has_other_pods = True
+        if change.event_type in _USAGE_EVENTS:
             self._model.other_pods_changed()
+
+    def _follow_nodes(self, change: Change) -> None:
+        self._model.nodes_changed(change.node_rows)
         # Only a new peak counts as growth. Otherwise the replacement of failed nodes could block the queue for good.
         if (
             change.event_type == "NODE_ADDED"
@@ -364,8 +376,10 @@ class JobScheduler(SchedulingController):
         if self.preempt is None or not len(jobs):
             return
         table = self._table
-        is_single = (table.size[jobs] == 1) & (table.min_count[jobs] == 1)
-        rows = table.leaders(jobs[is_single])
-        rows = rows[self.may_preempt(rows) & (self._state.pod_node[rows] < 0)]
+        jobs = jobs[self.may_preempt(table.leaders(jobs))]
+        if not len(jobs):
+            return
+        rows = table.leaders(jobs[(table.size[jobs] == 1) & (table.min_count[jobs] == 1)])
+        rows = rows[self._state.pod_node[rows] < 0]
         if len(rows):
             self.preempt(rows, now_ns)
