@@ -9,7 +9,6 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import matplotlib as mpl
-import matplotlib.pyplot as plt
 from matplotlib.axes import Axes
 from matplotlib.axis import Axis
 from matplotlib.category import StrCategoryFormatter
@@ -210,6 +209,8 @@ def new_axes(ax: Axes | None, width: float = 7.2, height: float = 4.0) -> Axes:
         The axes to draw on.
     """
     if ax is None:
+        import matplotlib.pyplot as plt
+
         _, ax = plt.subplots(figsize=(width, height), layout="constrained", FigureClass=PaperFigure)
     figure, cell = ax.figure, ax.get_subplotspec()
     if isinstance(figure, Figure) and figure.get_layout_engine() is None and _has_default_layout(figure):
