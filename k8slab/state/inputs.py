@@ -51,7 +51,7 @@ def as_priorities(values: npt.ArrayLike, count: int) -> npt.NDArray[np.int32]:
 def check_lengths(count: int, columns: Mapping[str, Codes[Any] | None]) -> None:
     """Assert that every column that is not None has `count` rows."""
     for name, column in columns.items():
-        assert column is None or len(column) == count, f"{name} has {len(column or ())} rows; expected {count}"
+        assert column is None or len(column.codes) == count, f"{name} has {len(column or ())} rows; expected {count}"
 
 
 def check_unique_names(kind: str, names: Names, table: NameTable, alive: npt.NDArray[np.bool_]) -> None:

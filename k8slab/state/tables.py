@@ -154,8 +154,9 @@ class CodeColumn(Generic[V]):
         return {value: code for code, value in enumerate(self._values)}
 
     def _intern(self, value: V) -> int:
-        code = self._index.setdefault(value, len(self._index))
-        if code == len(self._values):
+        code = self._index.get(value)
+        if code is None:
+            code = self._index[value] = len(self._values)
             self._values.append(value)
         return code
 

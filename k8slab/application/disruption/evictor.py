@@ -6,6 +6,7 @@ import heapq
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any, Final
 
 import numpy as np
@@ -35,6 +36,7 @@ DELETED: Final = LEAVING.index("deleted")
 PREEMPTED: Final = LEAVING.index("preempted")
 # The owner of the cordons that a user sets by hand, and of those that the cluster already had.
 OPERATOR: Final = "manual"
+_DRAIN_ORDER: Final = attrgetter("since_ns", "node_row")
 
 
 @dataclass(frozen=True)
@@ -59,8 +61,9 @@ class Cordon:
 
 def is_cordoned(state: ClusterStatePort, node_row: int) -> bool:
     """Return whether a node is marked unschedulable. An unreachable node has only the taint."""
-    tainted = any(taint.key == UNSCHEDULABLE for taint in state.node_taints(node_row))
-    return tainted or state.node_state.item(node_row) == CORDONED
+    if state.node_state.item(node_row) == CORDONED:
+        return True
+    return UNSCHEDULABLE in [taint.key for taint in state.node_taints(node_row)]
 
 
 @dataclass
@@ -349,10 +352,10 @@ class Evictor:
         if expired:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
             rows = rows[is_terminating(self._state, rows)]  # the pods of a gang are requeued before their deadline
-            if self._unreachable:
-                rows = rows[~self._on_unreachable_node(rows) | (own_grace_ns(self._state, rows) == 0)]
+            if self._unreachable and np.count_nonzero(is_unreachable := self._on_unreachable_node(rows)):
+                rows = rows[~is_unreachable | (own_grace_ns(self._state, rows) == 0)]
             self._finish(rows)
-        for drain in sorted(self._drains.values(), key=lambda item: (item.since_ns, item.node_row)):
+        for drain in sorted(self._drains.values(), key=_DRAIN_ORDER):
             if drain.next_ns <= now_ns:
                 self._attempt_evictions(drain, now_ns)
 
@@ -373,8 +376,8 @@ class Evictor:
     def _begin_termination(self, rows: Ints, now_ns: int, grace_ns: int | None = None, cause: int = DELETED) -> None:
         """Mark pods as terminating. `grace_ns` overrides their grace periods."""
         state = self._state
-        if self._unreachable:
-            abandoned = self._on_unreachable_node(rows) & (state.pod_owner[rows] < 0) & ~self._is_stateful(rows)
+        if self._unreachable and np.count_nonzero(is_unreachable := self._on_unreachable_node(rows)):
+            abandoned = is_unreachable & (state.pod_owner[rows] < 0) & ~self._is_stateful(rows)
             self._finish(rows[abandoned])
             rows = rows[~abandoned]
         if not len(rows):

@@ -33,6 +33,8 @@ from k8slab.policies.policy import Policy
 
 _READY = NODE_STATES.index(NodeState.READY)
 _NODE_UPDATED, _POD_UPDATED = map(EVENT_TYPES.index, ("NODE_UPDATED", "POD_UPDATED"))
+# Looking up so many pods one by one is faster than grouping them first.
+_FEW_PODS = 16
 
 
 class FeasibilityCache:
@@ -158,19 +160,28 @@ class FeasibilityCache:
         if not len(rows):
             return
         pods = self._state.pod_columns(rows)
-        profiles = self._policy.profile_indices(pods)
-        keys = np.column_stack([pods.requests, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)])
-        inverse, first = group_equal_rows(keys)
-        numbers, new = [], []
-        for key, index in zip(map(tuple, keys[first].tolist()), first.tolist(), strict=True):
+        codes = np.array(
+            [pods.tolerations.codes, pods.specs.codes, self._policy.profile_indices(pods), model_codes(pods)]
+        )
+        keys = np.concatenate([pods.requests, codes.T], axis=1)
+        known = len(self._sample)
+        if len(rows) <= _FEW_PODS:
+            self._class_of[rows] = self._find_classes(keys, rows)
+        else:
+            inverse, first = group_equal_rows(keys)
+            self._class_of[rows] = np.array(self._find_classes(keys[first], rows[first]), dtype=np.int32)[inverse]
+        if new := self._sample[known:]:
+            self._add_classes(np.array(new, dtype=np.int64))
+
+    def _find_classes(self, keys: Ints, rows: Ints) -> list[int]:
+        """Return the class of each of these pods, given their keys, int64[n, .]. A new class gets one as its sample."""
+        numbers = []
+        for key, row in zip(map(tuple, keys.tolist()), rows.tolist(), strict=True):
             if key not in self._class_by_key:
                 self._class_by_key[key] = len(self._sample)
-                self._sample.append(int(rows[index]))
-                new.append(int(rows[index]))
+                self._sample.append(row)
             numbers.append(self._class_by_key[key])
-        self._class_of[rows] = np.array(numbers, dtype=np.int32)[inverse]
-        if new:
-            self._add_classes(np.array(new, dtype=np.int64))
+        return numbers
 
     def _add_classes(self, sample: Ints) -> None:
         pods = self._state.pod_columns(sample)

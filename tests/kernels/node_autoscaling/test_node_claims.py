@@ -93,7 +93,7 @@ def arrays(problem, price=None):
 def test_schedule_matches_reference(problem, strict, most, with_starts):
     pods, given_ = len(problem.pod_class), arrays(problem)
     if with_starts:
-        node_claims.advance_starts(*given_[:2])
+        node_claims.advance_starts(*map(tuple, given_[:2]))
     target = np.full(pods, -1, dtype=np.int64)
     left = np.zeros((most + 1, len(problem.allocatable)), dtype=np.bool_)
     used, count = np.zeros((most + 1, len(problem.request[0])), dtype=np.int64), np.zeros(most + 1, dtype=np.int64)
@@ -147,7 +147,7 @@ def test_find_consolidatable_matches_reference(problem, data):
             break
     given_ = arrays(problem, option_price)
     if data.draw(st.booleans()):
-        node_claims.advance_starts(*given_[:2])
+        node_claims.advance_starts(*map(tuple, given_[:2]))
     outcome = np.zeros(len(nodes), dtype=np.int8)
     target, left = np.full(pods, -1, dtype=np.int64), np.zeros((2, options), dtype=np.bool_)
     by_node = [[pod for pod in range(pods) if home[pod] == n] for n in range(len(nodes))]
@@ -218,9 +218,7 @@ def test_schedule_without_nodes_matches_reference_and_opens_them_again(problem, 
         np.array(closed, dtype=np.int64),
         queue,
         strict,
-        pods,
-        nodes,
-        options,
+        *map(tuple, (pods, nodes, options)),
         2,
         np.array(option_of, dtype=np.int32),
         options.capacity,

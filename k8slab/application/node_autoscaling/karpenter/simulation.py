@@ -181,7 +181,7 @@ class SchedulingSimulator:
         sort_key = self._class_keys(request).take(classes) + pods
         pod_arrays = ClaimPods(role, classes, request, sort_key)
         relational = feasibility.any_relational(classes)
-        kernels.node_claims.advance_starts(pod_arrays, nodes)
+        kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
         return SimulationInput(
             pods, sort_key.argsort(), pod_arrays, nodes, node_index.position, option_of, options, relational
         )
@@ -292,9 +292,9 @@ class SchedulingSimulator:
                 closed,
                 queue,
                 strict,
-                inputs.pods,
-                inputs.nodes,
-                inputs.options,
+                tuple(inputs.pods),
+                tuple(inputs.nodes),
+                tuple(inputs.options),
                 max_claims,
                 inputs.option_of,
                 self._taken,
@@ -369,7 +369,7 @@ def _build_result(inputs: SimulationInput, queue: Ints, target: Ints, claim_opti
     others = _OTHER_TARGETS.repeat((count - inputs.nodes.ready, len(claim_options), 1))
     node = np.concatenate([inputs.nodes.row[: inputs.nodes.ready], others])[targets]
     pods = inputs.rows[queue]
-    claims = [NodeClaim(options.copy(), pods[targets == k]) for k, options in enumerate(claim_options, count)]
+    claims = [NodeClaim(claim_options[k].copy(), pods[targets == count + k]) for k in range(len(claim_options))]
     return SimulationResult(pods, inputs.pods.role[queue], node, tuple(claims))
 
 
