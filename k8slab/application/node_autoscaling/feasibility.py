@@ -122,6 +122,11 @@ class FeasibilityCache:
         if _POD_UPDATED in event_types:
             self._classify(record.pod[(record.event_type == _POD_UPDATED) & (record.pod < self._pod_count)])
 
+    @property
+    def updated_nodes(self) -> Collection[int]:
+        """The nodes whose results the next `matrix` evaluates again."""
+        return self._stale
+
     def on_node(self) -> Mask:
         """Return which nodes each class may use, bool[C, N], ignoring free capacity and node state."""
         return self.matrix()[:, : self._node_count]

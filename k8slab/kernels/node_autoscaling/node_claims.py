@@ -71,20 +71,17 @@ def _release(queue, length, pods, nodes, target):
 
 
 @no_refcount_kernel
-def lower_starts(rows, position, request, free, start):
-    """Lower the search start of each class that fits on one of these changed nodes.
+def lower_starts(position: int, free: Ints, request: Ints, start: Ints) -> None:
+    """Lower the search start of each class that fits the node at this position, whose free capacity is int64[R].
 
-    rows     : int64[K]  nodes that may have gained free capacity
-    position : int64[N]  position of each node row in the search order
-    request, free, start : as in `Pods` and `Nodes`
+    request, start : as in `ClaimPods` and `ClaimNodes`
     """
-    for k in range(rows.shape[0]):
-        for c in range(request.shape[0]):
-            fits = position[rows[k]] < start[c]
-            for r in range(request.shape[1]):
-                fits = fits and (request[c, r] <= 0 or request[c, r] <= free[rows[k], r])
-            if fits:
-                start[c] = position[rows[k]]
+    for c in range(request.shape[0]):
+        fits = position < start[c]
+        for r in range(request.shape[1]):
+            fits = fits and (request[c, r] <= 0 or request[c, r] <= free[r])
+        if fits:
+            start[c] = position
 
 
 @kernel
@@ -482,7 +479,19 @@ def copy_rows(source, destination):
 
 @kernel
 def find_consolidatable(
-    begin, candidates, price, option, head, movers, base, pods, nodes, options, outcome, target, claim_options
+    begin,
+    candidates,
+    price,
+    option,
+    head,
+    movers,
+    base,
+    pod_fields,
+    node_fields,
+    option_fields,
+    outcome,
+    target,
+    claim_options,
 ):
     """Find the first candidate from `begin` on whose pods fit on other nodes and at most one cheaper claim.
 
@@ -497,6 +506,7 @@ def find_consolidatable(
     target        : int64[P]      output for the pods of the returned candidate
     claim_options : bool[2, G]    output: options of its replacement, including those that are too expensive
     """
+    pods, nodes, options = ClaimPods(*pod_fields), ClaimNodes(*node_fields), LaunchOptions(*option_fields)
     queue = np.empty(base.shape[0] + movers.shape[0], dtype=np.int64)
     used = np.zeros((2, options.available.shape[1]), dtype=np.int64)
     count, order = np.zeros(2, dtype=np.int64), np.zeros(2, dtype=np.int64)

@@ -42,7 +42,7 @@ class ClaimNodes(NamedTuple):
     ready    : int               number of existing nodes
     upcoming : int64[M - ready]  launch option of each upcoming node
     is_open  : bool[M]           whether the node is schedulable
-    free     : int64[F, R]       changed during a simulation, and restored before the kernel returns
+    free     : int64[F, R]       valid for schedulable nodes. A simulation changes and then restores it
     on_node  : bool[C, >= N]     whether the class passes the static filters of an existing node
     on_new   : bool[C, G]        the same for each launch option
     start    : int64[C]          at most `ready`; no schedulable node before this position fits the class

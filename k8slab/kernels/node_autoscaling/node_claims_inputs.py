@@ -1,6 +1,6 @@
 """Build the node arrays and the limits that Karpenter's scheduling simulation reads. See `node_claims_columns`.
 
-Shapes: N node rows, E journal events, G launch options, K pools, R resources.
+Shapes: N node rows, C pod classes, G launch options, K pools, R resources.
 """
 
 from __future__ import annotations
@@ -9,41 +9,8 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import kernel
 from k8slab.kernels.arrays import Ints, Mask
-from k8slab.kernels.node_autoscaling.disruption import Codes8, Codes32, node_of_event
+from k8slab.kernels.node_autoscaling.disruption import Codes8, Codes32
 from k8slab.kernels.node_autoscaling.node_claims import lower_starts
-
-
-@kernel
-def read_changed_nodes(
-    event_pod: Ints,
-    event_node: Ints,
-    pod_node: Codes32,
-    alive: Mask,
-    allocatable: Ints,
-    requested: Ints,
-    position: Ints,
-    request: Ints,
-    free: Ints,
-    start: Ints,
-) -> None:
-    """Update `free` for the nodes of these events, and apply `lower_starts` to the live ones.
-
-    allocatable, requested : int64[R, N]
-    """
-    is_done = np.zeros(alive.shape[0], dtype=np.bool_)
-    live = np.empty(event_pod.shape[0], dtype=np.int64)
-    count = 0
-    for event in range(event_pod.shape[0]):
-        node = node_of_event(event_pod[event], event_node[event], pod_node)
-        if node < 0 or is_done[node]:
-            continue
-        is_done[node] = True
-        for r in range(free.shape[1]):
-            free[node, r] = allocatable[r, node] - requested[r, node]
-        if alive[node]:
-            live[count] = node
-            count += 1
-    lower_starts(live[:count], position, request, free, start)
 
 
 @kernel
@@ -53,23 +20,40 @@ def list_nodes(
     node_state: Codes8,
     ready: int,
     marked: Mask,
+    allocatable: Ints,
+    requested: Ints,
     upcoming: Ints,
     available: Ints,
+    request: Ints,
+    was_open: Mask,
     free: Ints,
+    start: Ints,
 ) -> tuple[Ints, Mask]:
-    """Return `ClaimNodes.row` and `is_open`, and write the capacity of the upcoming nodes to `free`, from row N on.
+    """Return `ClaimNodes.row` and `is_open`, and update `free` and `start`. Upcoming nodes get the rows from N on.
 
     existing  : int64[m]     node rows in search order
     ready     : the code of the only schedulable node state
+    allocatable, requested : int64[R, N]
     upcoming  : int64[u]     launch option of each upcoming node
     available : int64[G, R]  free capacity of an empty node
+    request   : int64[C, R]
+    was_open  : bool[>= N]   updated: whether each node was schedulable when `start` was last lowered
     """
     count = existing.shape[0]
     rows = np.empty(count + upcoming.shape[0], dtype=np.int64)
     is_open = np.empty(rows.shape[0], dtype=np.bool_)
     for index in range(count):
         node = rows[index] = existing[index]
-        is_open[index] = alive[node] and node_state[node] == ready and not marked[node]
+        has_gained = not was_open[node]
+        is_open[index] = was_open[node] = alive[node] and node_state[node] == ready and not marked[node]
+        if not is_open[index]:
+            continue
+        for r in range(free.shape[1]):
+            amount = allocatable[r, node] - requested[r, node]
+            has_gained = has_gained or amount > free[node, r]
+            free[node, r] = amount
+        if has_gained:
+            lower_starts(index, free[node], request, start)
     for index in range(upcoming.shape[0]):
         node = rows[count + index] = alive.shape[0] + index
         is_open[count + index] = True

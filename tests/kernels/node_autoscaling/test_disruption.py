@@ -99,28 +99,22 @@ def test_pools_count_live_and_disrupted_nodes(cluster, random):
     assert counts.tolist() == [members.sum(axis=1).tolist(), disrupted.sum(axis=1).tolist()]
 
 
-def test_changed_nodes_are_read_and_lower_the_starts(cluster, random):
+def test_listed_nodes_that_gain_room_lower_the_starts(cluster, random):
+    existing, upcoming = random.permutation(NODES)[:7], random.integers(0, OPTIONS, 2)
     allocatable, requested = random.integers(4, 9, (RESOURCES, NODES)), random.integers(0, 5, (RESOURCES, NODES))
-    position, request = random.permutation(NODES), random.integers(0, 5, (4, RESOURCES))
-    free, start = np.full((NODES, RESOURCES), 77), np.full(4, NODES)
-    node_claims_inputs.read_changed_nodes(
-        *cluster.events, cluster.pod_node, cluster.alive, allocatable, requested, position, request, free, start
-    )
-    is_changed = np.isin(np.arange(NODES), cluster.changed)
-    assert free.tolist() == np.where(is_changed, allocatable - requested, 77).T.tolist()
-    fits = (request[:, None] <= free).all(axis=2) & is_changed & cluster.alive
-    assert start.tolist() == np.where(fits, position, NODES).min(axis=1).tolist()
-
-
-def test_upcoming_nodes_follow_the_existing_ones(cluster, random):
-    existing, upcoming = random.permutation(NODES)[:6], random.integers(0, OPTIONS, 2)
-    available, free = random.integers(1, 9, (OPTIONS, RESOURCES)), np.zeros((NODES + 2, RESOURCES), dtype=np.int64)
-    rows, is_open = node_claims_inputs.list_nodes(
-        existing, cluster.alive, cluster.node_state, 0, cluster.marked, upcoming, available, free
-    )
+    available, request = random.integers(1, 9, (OPTIONS, RESOURCES)), random.integers(0, 5, (4, RESOURCES))
+    was_open, free = random.random(NODES) < 0.7, random.integers(4, 12, (NODES + 2, RESOURCES))
+    start, room = np.full(4, len(existing)), (allocatable - requested).T[existing]
+    expected = (cluster.alive & (cluster.node_state == 0) & ~cluster.marked)[existing]
+    has_gained = expected & (~was_open[existing] | (room > free[existing]).any(axis=1))
+    nodes = existing, cluster.alive, cluster.node_state, 0, cluster.marked, allocatable, requested
+    rows, is_open = node_claims_inputs.list_nodes(*nodes, upcoming, available, request, was_open, free, start)
     assert rows.tolist() == [*existing, NODES, NODES + 1]
-    assert is_open.tolist() == [*(cluster.alive & (cluster.node_state == 0) & ~cluster.marked)[existing], True, True]
-    assert free.tolist() == [[0] * RESOURCES] * NODES + available[upcoming].tolist()
+    assert is_open.tolist() == [*expected, True, True]
+    assert was_open[existing].tolist() == expected.tolist()
+    assert free[rows[is_open]].tolist() == room[expected].tolist() + available[upcoming].tolist()
+    fits = (request[:, None] <= room).all(axis=2) & has_gained
+    assert start.tolist() == np.where(fits, np.arange(len(existing)), len(existing)).min(axis=1).tolist()
 
 
 def test_limits_count_upcoming_and_unmarked_nodes_unless_released(cluster, random):

@@ -161,7 +161,7 @@ def test_find_consolidatable_matches_reference(problem, data):
         head,
         np.array([pod for mine in by_node for pod in data.draw(st.permutations(mine))], dtype=np.int64),
         base,
-        *given_,
+        *map(tuple, given_),
         outcome,
         target,
         left,
@@ -242,7 +242,8 @@ def test_lower_starts_moves_to_first_node_with_free_capacity(case, random):
     request, free, *_ = case
     place = random.sample(range(len(free)), len(free))
     rows, before = place[: random.randint(0, len(free))], [random.randint(0, len(free)) for _ in request]
-    start, *nodes = (np.array(column, dtype=np.int64) for column in (before, rows, place))
-    lower_starts(*nodes, *(np.array(table, dtype=np.int64).reshape(-1, 3) for table in (request, free)), start)
+    start = np.array(before, dtype=np.int64)
+    for row in rows:
+        lower_starts(place[row], np.array(free[row]), np.array(request, dtype=np.int64).reshape(-1, 3), start)
     with_room = [[place[row] for row in rows if has_room_for(want, free[row])] for want in request]
     assert start.tolist() == [min([old, *new]) for old, new in zip(before, with_room, strict=True)]

@@ -279,7 +279,7 @@ class Karpenter:
     def run_once(self, now_ns: int) -> None:
         if (version := self._state.version) != self._version:
             self._feasibility.apply_events(self._state.record(self._version), self._termination.nodes)
-            self._version = self._node_index.feasibility_version = version
+            self._version = version
         self._read_prices()
         self._pods.end_protections(now_ns)
         if self._interrupted:

@@ -221,11 +221,11 @@ class DisruptionPlanner:
             return None
         inputs, _ = self._consolidation_input(nodes, usable)
         result = self._simulator.simulate_removal(inputs, nodes.rows)
-        if result is None or len(result.claims) != len(command.replacements) or self._uses_settling_node(result):
+        if result is None or len(result.claim_options) != len(command.replacements) or self._uses_settling_node(result):
             return None
         # As upstream, only the instance types are compared, so the pods may now need another zone.
-        machine = self._offerings.machine
-        if result.claims and not np.isin(machine[command.replacements[0]], machine[result.claims[0].options]).all():
+        machine, replacements = self._offerings.machine, command.replacements
+        if replacements and not np.isin(machine[replacements[0]], machine[result.claim_options[0]]).all():
             return None
         return command._replace(nodes=nodes)
 
@@ -271,7 +271,7 @@ class DisruptionPlanner:
         if result is None:
             self._record_reason(node, _NO_REPLACEMENT)
             return None
-        command = self._drift_command(node, tuple(claim.options for claim in result.claims))
+        command = self._drift_command(node, tuple(result.claim_options))
         return command._replace(destinations=result.destinations)
 
     def _replace_static(self, node: Candidates, pool: int) -> DisruptionCommand | None:
@@ -342,20 +342,13 @@ class DisruptionPlanner:
         command = None
         while command is None and begin < count:
             begin = self._simulator.find_consolidatable(inputs, search, begin)
-            if begin < count:
-                command = self._try_candidate(candidates, inputs, node_index, begin)
-                begin += 1
+            if begin < count and (result := self._simulator.found_removal(inputs, search, begin)):
+                command = self._command(SINGLE, candidates.take(slice(begin, begin + 1)), result)
+            begin += 1
         if command is None or SINGLE in self.fruitless.methods:  # Otherwise the scan reports no reasons.
             (kept,) = (search.outcome >= min(_KEEP_REASONS)).nonzero()
             self._reasons.record(candidates.rows[kept], self._reason_ids.take(search.outcome[kept]))
         return command
-
-    def _try_candidate(
-        self, candidates: Candidates, inputs: SimulationInput, node_index: Ints, index: int
-    ) -> DisruptionCommand | None:
-        nodes = candidates.take(slice(index, index + 1))
-        result = self._simulator.simulate_removal(inputs, nodes.rows, (node_index == index) | (node_index < 0))
-        return None if result is None else self._command(Method.SINGLE_NODE, nodes, result)
 
     def _command(self, method: Method, nodes: Candidates, result: SimulationResult) -> DisruptionCommand | None:
         """Return the command for a successful simulation, if it saves money and the pools' policies accept it."""
@@ -364,8 +357,8 @@ class DisruptionPlanner:
             return None
         replacements: tuple[Mask, ...] = ()
         price = 0.0
-        if result.claims:
-            options = self._replacement_options(nodes, result.claims[0].options)
+        if len(result.claim_options):
+            options = self._replacement_options(nodes, result.claim_options[0])
             if options is None:
                 return None
             replacements = (options,)

@@ -1,8 +1,8 @@
 """An index of the live nodes, sorted by name, which is the order in which Karpenter tries them.
 
-An update reads only the nodes that changed, and inserts new nodes into the sorted order. Deleted nodes remain in the
-order until they exceed 20% of the live nodes, and it is then rebuilt. For each pod class, no schedulable node before
-its search start fits the class.
+An update inserts new nodes into the sorted order. Deleted nodes remain in the order until they exceed 20% of the live
+nodes, and it is then rebuilt. For each pod class, no schedulable node before its search start fits the class. Only a
+node that has gained room since the last update can lower a start.
 """
 
 from __future__ import annotations
@@ -14,33 +14,33 @@ import numpy as np
 from k8slab import kernels
 from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import with_room
+from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes
+
+_READY = NODE_STATES.index(NodeState.READY)
 
 
 class SortedNodeIndex:
     """The live nodes in name order, with their free capacity.
 
-    feasibility_version : the state version that the feasibility cache has applied
-    by_name  : int64[M]     node rows in name order, including some deleted nodes
-    position : int64[N]     index of each row in `by_name`; undefined for rows that are not in it
-    free     : int64[F, R]  free capacity by row, followed by spare rows
-    start    : int64[C]     search start of each pod class, as an index into `by_name`
+    position : int64[N]  index of each row in the last `claim_nodes`; undefined for rows that are not in it
     """
 
     def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, feasibility: FeasibilityCache) -> None:
         self._state = state
         self._provider = provider
         self._feasibility = feasibility
-        self.feasibility_version = self._version = state.version
         self._listed_count = self._sorted_count = 0
-        self._sync_key = (-1, -1, 0)
         self._rows: Ints = np.zeros(0, dtype=np.int64)
         self._counted_rows: Ints | None = None
         self._live_sizes: Ints = self._rows
         self._names: list[str] = []
-        self.by_name = self.position = self.start = self._rows
-        self.free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
+        self._by_name = self.position = self._start = self._rows
+        self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
+        self._was_open: Mask = np.zeros(0, dtype=np.bool_)
 
     def rows(self) -> Ints:
         """Return the rows of the live nodes, in ascending order."""
@@ -65,59 +65,66 @@ class SortedNodeIndex:
 
     # -- incremental updates ----------------------------------------------------------------
 
-    def sync(self, spare: int) -> None:
-        """Apply state changes, and make sure that `free` has `spare` rows after those of the nodes."""
-        state, request = self._state, self._feasibility.request
-        key = (state.version, self.feasibility_version, len(request))
-        if key == self._sync_key and state.node_count + spare <= len(self.free):
-            return
-        self._sync_key = key
-        if len(request) > len(self.start):
-            self.start = np.pad(self.start, (0, len(request) - len(self.start)))
-        record = state.record(self._version)
-        # Events that the feasibility cache has not applied yet are read again after it has.
-        self._version = self.feasibility_version
-        if state.node_count + spare > len(self.free):
-            self.free = np.zeros((2 * (state.node_count + spare), len(state.schema)), dtype=np.int64)
-            live = self.rows()
-            self.free[live] = (state.allocatable[:, live] - state.requested[:, live]).T
-        if not self._names or 1.2 * np.count_nonzero(state.node_alive) < len(self._names):
+    def claim_nodes(self, marked: Mask, upcoming: Ints, available: Ints) -> ClaimNodes:
+        """Return the nodes for a simulation now. They are valid until the next call.
+
+        marked    : bool[N]      the nodes that are marked for deletion
+        upcoming  : int64[u]     launch option of each upcoming node
+        available : int64[G, R]  free capacity of an empty node of each option
+        """
+        state, feasibility = self._state, self._feasibility
+        alive, updated = state.node_alive, list(feasibility.updated_nodes)
+        on_node, request = feasibility.matrix(), feasibility.request
+        if len(request) > len(self._start):
+            self._start = np.pad(self._start, (0, len(request) - len(self._start)))
+        if (rows := len(alive) + len(upcoming)) > len(self._free):
+            self._free, self._was_open = with_room(self._free, rows), with_room(self._was_open, rows)
+        if updated:
+            self._was_open[updated] = False  # They may suit more classes now.
+        if not self._names or 1.2 * np.count_nonzero(alive) < len(self._names):
             self._sort_all(self.rows())
-        if self._sorted_count < state.node_count:
-            self._insert_nodes(np.arange(self._sorted_count, state.node_count))
-        kernels.node_claims_inputs.read_changed_nodes(
-            record.pod,
-            record.node,
-            state.pod_node,
-            state.node_alive,
+        if self._sorted_count < len(alive):
+            self._insert_nodes(range(self._sorted_count, len(alive)))
+        row, is_open = kernels.node_claims_inputs.list_nodes(
+            self._by_name,
+            alive,
+            state.node_state,
+            _READY,
+            marked,
             state.allocatable,
             state.requested,
-            self.position,
+            upcoming,
+            available,
             request,
-            self.free,
-            self.start,
+            self._was_open,
+            self._free,
+            self._start,
         )
+        ready = len(self._by_name)
+        return ClaimNodes(row, ready, upcoming, is_open, self._free, on_node, feasibility.on_template, self._start)
 
     def _sort_all(self, live: Ints) -> None:
         names = [self._state.node_name(row) for row in live.tolist()]
         order = sorted(range(len(names)), key=names.__getitem__)
-        self.by_name, self._names = live[order], [names[position] for position in order]
+        self._by_name, self._names = live[order], [names[position] for position in order]
         self._sorted_count = self._state.node_count
-        self.start[:] = 0
+        self._start[:] = 0
         self._update_positions()
 
-    def _insert_nodes(self, new: Ints) -> None:
+    def _insert_nodes(self, new: range) -> None:
         """Insert new nodes one by one, because sorting thousands of names takes longer than a simulation."""
-        for row in new[self._state.node_alive[new]].tolist():
+        for row in new:
+            if not self._state.node_alive[row]:
+                continue
             name = self._state.node_name(row)
             position = bisect(self._names, name)
             self._names.insert(position, name)
-            self.by_name = np.concatenate([self.by_name[:position], [row], self.by_name[position:]])
-            self.start[self.start >= position] += 1
+            self._by_name = np.concatenate([self._by_name[:position], [row], self._by_name[position:]])
+            self._start += self._start >= position
         self._sorted_count += len(new)
         self._update_positions()
 
     def _update_positions(self) -> None:
         if len(self.position) < self._state.node_count:
             self.position = np.zeros(2 * self._state.node_count, dtype=np.int64)
-        self.position[self.by_name] = np.arange(len(self.by_name))
+        self.position[self._by_name] = np.arange(len(self._by_name))

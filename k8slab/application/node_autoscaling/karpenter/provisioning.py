@@ -90,8 +90,8 @@ class Provisioner:
                 reason = f"the cheapest that can be had of {self._offerings.format_types(claim.options)}"
                 self._recorder.launched(option, len(claim.pods), reason, now_ns)
                 self._recorder.check_for_loop(option, claim.pods, now_ns)
-        if UNPLACED in result.node.tolist():
-            unplaced = result.pods[(result.node == UNPLACED) & (result.role == PENDING)]
+        if UNPLACED in result.targets.tolist():
+            unplaced = result.pods[(result.targets == UNPLACED) & (result.role == PENDING)]
             self._report_unschedulable(unplaced, usable, now_ns)
 
     def _report_unschedulable(self, pods: Ints, usable: Mask, now_ns: int) -> None:

@@ -16,7 +16,6 @@ from k8slab.application.node_autoscaling.karpenter.pools import UNLIMITED, Offer
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.kernels.node_autoscaling.node_claims_columns import (
@@ -35,9 +34,7 @@ from k8slab.policies.policy import Policy
 Roles = npt.NDArray[np.int8]
 # Targets of a pod that is not placed on an existing node.
 UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
-_OTHER_TARGETS = np.array([ON_UPCOMING, ON_CLAIM, UNPLACED])
 _NO_NODES: Ints = np.zeros(0, dtype=np.int64)
-_READY = NODE_STATES.index(NodeState.READY)
 _ROLES = np.array([PENDING, DRAINING, MOVING], dtype=np.int8)
 
 
@@ -51,26 +48,6 @@ class NodeClaim(NamedTuple):
 
     options: Mask
     pods: Ints
-
-
-class SimulationResult(NamedTuple):
-    """The result of a scheduling simulation.
-
-    pods   : int64[P]  pod rows in scheduling order
-    role   : int8[P]   PENDING, DRAINING or MOVING
-    node   : int64[P]  each pod's node row, or ON_UPCOMING, ON_CLAIM or UNPLACED
-    claims : the nodes to launch
-    """
-
-    pods: Ints
-    role: Roles
-    node: Ints
-    claims: tuple[NodeClaim, ...]
-
-    @property
-    def destinations(self) -> Ints:
-        """The existing nodes that receive pods, once for each pod."""
-        return self.node[self.node >= 0]
 
 
 class SimulationInput(NamedTuple):
@@ -105,6 +82,49 @@ class SimulationInput(NamedTuple):
         return np.concatenate([existing, nodes.on_new[pod_class, nodes.upcoming]])
 
 
+class SimulationResult(NamedTuple):
+    """The result of a scheduling simulation. Most callers need only a part, so each is derived when it is read.
+
+    queue         : int64[n]    indices into the input's pods, in scheduling order
+    targets       : int64[n]    numbers of the existing nodes, the upcoming ones and the claims, or UNPLACED
+    claim_options : bool[., G]  the launch options of each claim
+    """
+
+    inputs: SimulationInput
+    queue: Ints
+    targets: Ints
+    claim_options: Mask
+
+    @property
+    def pods(self) -> Ints:
+        """int64[n]: the pod rows."""
+        return self.inputs.rows[self.queue]
+
+    @property
+    def role(self) -> Roles:
+        """int8[n]: PENDING, DRAINING or MOVING."""
+        return self.inputs.pods.role[self.queue]
+
+    @property
+    def node(self) -> Ints:
+        """int64[n]: each pod's node row, or ON_UPCOMING, ON_CLAIM or UNPLACED."""
+        nodes = self.inputs.nodes
+        others = [ON_UPCOMING] * len(nodes.upcoming) + [ON_CLAIM] * len(self.claim_options) + [UNPLACED]
+        return np.concatenate([nodes.row[: nodes.ready], others])[self.targets]
+
+    @property
+    def claims(self) -> list[NodeClaim]:
+        """The nodes to launch."""
+        first, options, pods = len(self.inputs.nodes.row), self.claim_options, self.pods
+        return [NodeClaim(options[k], pods[self.targets == first + k]) for k in range(len(options))]
+
+    @property
+    def destinations(self) -> Ints:
+        """The existing nodes that receive pods, once for each pod."""
+        nodes = self.inputs.nodes
+        return nodes.row[self.targets[(self.targets >= 0) & (self.targets < nodes.ready)]]
+
+
 class SchedulingSimulator:
     """Builds simulation inputs and runs scheduling simulations on them.
 
@@ -134,7 +154,6 @@ class SchedulingSimulator:
         self._groups = provider.groups
         self._all_options = np.arange(len(self._groups))
         self._marked = marked
-        self._cached_nodes: tuple[tuple[object, ...], ClaimNodes, Codes32, LaunchOptions] | None = None
         self._last_run: tuple[ClaimPods, object, tuple[int, Ints, Mask]] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
@@ -160,63 +179,28 @@ class SchedulingSimulator:
 
     def build_input(self, pods: Ints, role: Roles, usable: Mask) -> SimulationInput:
         """Build the input for scheduling these pods now. `usable`, bool[G], marks the available options."""
-        feasibility, node_index = self._feasibility, self._node_index
+        feasibility, offerings, provider = self._feasibility, self._offerings, self._provider
         classes, request = feasibility.class_of(pods), feasibility.request
-        groups, upcoming, marked = self._provider.groups, self._provider.upcoming(), self._marked()
-        if groups is not self._groups:  # A DaemonSet has changed.
-            self._groups, self._cached_nodes = groups, None
-            self._offerings.available[:] = [group.template.available for group in groups]
-        # A disruption scan builds several inputs from the same nodes.
-        key = (
-            self._state.version,
-            node_index.feasibility_version,
-            request.shape,
-            upcoming.tobytes(),
-            usable.tobytes(),
-            marked.tobytes(),
-        )
-        if self._cached_nodes is None or self._cached_nodes[0] != key:
-            self._cached_nodes = key, *self._build_nodes(usable, upcoming, marked)
-        _, nodes, option_of, options = self._cached_nodes
-        sort_key = self._class_keys(request).take(classes) + pods
-        pod_arrays = ClaimPods(role, classes, request, sort_key)
-        relational = feasibility.any_relational(classes)
-        kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
-        return SimulationInput(
-            pods, sort_key.argsort(), pod_arrays, nodes, node_index.position, option_of, options, relational
-        )
-
-    def _build_nodes(self, usable: Mask, counts: Ints, marked: Mask) -> tuple[ClaimNodes, Codes32, LaunchOptions]:
-        """Return the parts of the input that do not depend on the pods, given the upcoming nodes, int64[G]."""
-        state, feasibility, node_index = self._state, self._feasibility, self._node_index
-        upcoming, option_of = self._all_options.repeat(counts), self._provider.group_of()
-        node_index.sync(len(upcoming))
-        existing, available = node_index.by_name, self._offerings.available
-        rows, is_open = kernels.node_claims_inputs.list_nodes(
-            existing, state.node_alive, state.node_state, _READY, marked, upcoming, available, node_index.free
-        )
-        nodes = ClaimNodes(
-            rows,
-            len(existing),
-            upcoming,
-            is_open,
-            node_index.free,
-            feasibility.matrix(),
-            feasibility.on_template,
-            node_index.start,
-        )
-        offerings = self._offerings
+        if (groups := provider.groups) is not self._groups:  # A DaemonSet has changed.
+            self._groups = groups
+            offerings.available[:] = [group.template.available for group in groups]
+        option_of, upcoming, marked = provider.group_of(), provider.upcoming(), self._marked()
+        nodes = self._node_index.claim_nodes(marked, self._all_options.repeat(upcoming), offerings.available)
         options = LaunchOptions(
             feasibility.on_template & usable,
             offerings.available,
             offerings.capacity,
             offerings.pool,
             offerings.price,
-            self._remaining_with(option_of, counts, marked),
+            self._remaining_with(option_of, upcoming, marked),
             offerings.label,
             offerings.min_values,
         )
-        return nodes, option_of, options
+        sort_key = self._class_keys(request).take(classes) + pods
+        pod_arrays = ClaimPods(role, classes, request, sort_key)
+        kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
+        position, relational = self._node_index.position, feasibility.any_relational(classes)
+        return SimulationInput(pods, sort_key.argsort(), pod_arrays, nodes, position, option_of, options, relational)
 
     def _class_keys(self, request: Ints) -> Ints:
         """Return each class's sort key, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
@@ -299,7 +283,7 @@ class SchedulingSimulator:
                 inputs.option_of,
                 self._taken,
             )
-        return None if claims < 0 else _build_result(inputs, queue, target, claim_options[:claims])
+        return None if claims < 0 else SimulationResult(inputs, queue, target[queue], claim_options[:claims])
 
     def _run_relational(
         self, inputs: SimulationInput, queue: Ints, closed: Ints, *, strict: bool, max_claims: int
@@ -333,14 +317,22 @@ class SchedulingSimulator:
             search.head,
             search.pods,
             search.base,
-            inputs.pods,
-            inputs.nodes,
-            inputs.options,
+            tuple(inputs.pods),
+            tuple(inputs.nodes),
+            tuple(inputs.options),
             search.outcome,
             search.target,
             search.claim_options,
         )
         return result
+
+    def found_removal(self, inputs: SimulationInput, search: SingleNodeSearch, n: int) -> SimulationResult | None:
+        """Return the result of `simulate_removal` for the candidate that `find_consolidatable` has just returned."""
+        queue = search.queue(inputs, n)
+        if inputs.relational:
+            return self._run(inputs, queue, search.nodes[n : n + 1], strict=True, max_claims=1)
+        claims = int(search.outcome.item(n) == REPLACE)
+        return SimulationResult(inputs, queue, search.target[queue], search.claim_options[:claims])
 
     def _find_relational(self, inputs: SimulationInput, search: SingleNodeSearch, begin: int) -> int:
         count = len(search.nodes)
@@ -357,20 +349,9 @@ class SchedulingSimulator:
 
     def _outcome(self, inputs: SimulationInput, search: SingleNodeSearch, n: int) -> int:
         """Simulate the removal of one candidate."""
-        pods = np.concatenate([search.base, search.pods[search.head[n] : search.head[n + 1]]])
-        queue = pods[inputs.pods.sort_key[pods].argsort()]
-        claims, _, options = self._run_relational(inputs, queue, search.nodes[n : n + 1], strict=True, max_claims=1)
+        queue, closed = search.queue(inputs, n), search.nodes[n : n + 1]
+        claims, _, options = self._run_relational(inputs, queue, closed, strict=True, max_claims=1)
         return int(kernels.node_claims.candidate_outcome(claims, options, inputs.options.price, search.price[n]))
-
-
-def _build_result(inputs: SimulationInput, queue: Ints, target: Ints, claim_options: Mask) -> SimulationResult:
-    targets, count = target[queue], len(inputs.nodes.row)
-    # Targets number the existing nodes, the upcoming ones and the claims. That of an unplaced pod is -1.
-    others = _OTHER_TARGETS.repeat((count - inputs.nodes.ready, len(claim_options), 1))
-    node = np.concatenate([inputs.nodes.row[: inputs.nodes.ready], others])[targets]
-    pods = inputs.rows[queue]
-    claims = [NodeClaim(claim_options[k].copy(), pods[targets == count + k]) for k in range(len(claim_options))]
-    return SimulationResult(pods, inputs.pods.role[queue], node, tuple(claims))
 
 
 class SingleNodeSearch(NamedTuple):
@@ -385,6 +366,11 @@ class SingleNodeSearch(NamedTuple):
     outcome: npt.NDArray[np.int8]
     target: Ints
     claim_options: Mask
+
+    def queue(self, inputs: SimulationInput, n: int) -> Ints:
+        """Return the pods that are simulated for candidate n, in scheduling order."""
+        pods = np.concatenate([self.base, self.pods[self.head.item(n) : self.head.item(n + 1)]])
+        return pods[inputs.pods.sort_key[pods].argsort()]
 
     @classmethod
     def create(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import Final
 
 from k8slab.domain.disruption.budgets import scaled_value
@@ -54,7 +55,7 @@ class NodeBudget:
 
         Raises InputError if `self.nodes` is invalid.
         """
-        return scaled_value(int(self.nodes) if _is_integer(self.nodes) else self.nodes, nodes, round_up=True)
+        return _allowed(self.nodes, nodes)
 
 
 @dataclass(frozen=True)
@@ -86,5 +87,7 @@ def allowed_disruptions(reason: str, budgets: Iterable[ActiveBudget], nodes: int
     return limit
 
 
-def _is_integer(text: str) -> bool:
-    return text.lstrip("+-").isdigit() and text.isascii()
+@lru_cache(maxsize=1024)
+def _allowed(text: str, nodes: int) -> int:
+    is_integer = text.lstrip("+-").isdigit() and text.isascii()
+    return scaled_value(int(text) if is_integer else text, nodes, round_up=True)
