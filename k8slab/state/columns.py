@@ -370,4 +370,8 @@ class StateColumns:
         value: int | Ints = 0,
         now_ns: int | None = None,
     ) -> None:
-        self.journal.append(self._now() if now_ns is None else now_ns, event_type, pod_rows, node_rows, value)
+        now_ns = self._now() if now_ns is None else now_ns
+        if type(pod_rows) is int and type(node_rows) is int and type(value) is int:
+            self.journal.append_one(now_ns, event_type, pod_rows, node_rows, value)
+        else:
+            self.journal.append(now_ns, event_type, pod_rows, node_rows, value)

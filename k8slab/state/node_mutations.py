@@ -99,9 +99,6 @@ class NodeMutations(StateQueries):
         if not (type(node_row) is int and 0 <= node_row < len(alive) and alive[node_row]):
             self._alive_nodes(node_row)
 
-    def _log_node(self, event_type: str, node_row: int, value: int = 0) -> None:
-        self.journal.append_one(self._now(), event_type, -1, node_row, value)
-
     def remove_node(self, node_row: int) -> None:
         """Remove a node.
 
@@ -123,7 +120,7 @@ class NodeMutations(StateQueries):
                     f"cannot remove node {self.node_name(node_row)!r}: it holds {counted(bound_count, 'pod')}"
                 )
             self.node_alive[node_row] = False
-            self._log_node("NODE_REMOVED", node_row)
+            self._log("NODE_REMOVED", node_rows=node_row)
 
     def set_node_state(self, node_row: int, code: int) -> None:
         """Set a node's state to ready, not_ready, unknown or cordoned.
@@ -145,7 +142,7 @@ class NodeMutations(StateQueries):
             assert 0 <= code < len(NODE_STATES), f"node state {code} is not one of 0..{len(NODE_STATES) - 1}"
             if self.node_state[node_row] != code:
                 self.node_state[node_row] = code
-                self._log_node("NODE_STATE", node_row, code)
+                self._log("NODE_STATE", node_rows=node_row, value=code)
 
     def update_node(
         self,
@@ -193,7 +190,7 @@ class NodeMutations(StateQueries):
                 self._node_labels.set(node_row, labels)
             if images is not None:
                 self._node_images.set(node_row, images or None)
-            self._log_node("NODE_UPDATED", node_row)
+            self._log("NODE_UPDATED", node_rows=node_row)
 
     def set_foreign(self, node_row: int, foreign: npt.ArrayLike) -> None:
         """Set the usage of a node that is not attributed to any pod in this state.
@@ -217,4 +214,4 @@ class NodeMutations(StateQueries):
             amounts = as_amounts(foreign, (len(self.schema),), "unattributed usage")
             self.requested[:, node_row] += amounts - self.foreign[:, node_row]
             self.foreign[:, node_row] = amounts
-            self._log_node("NODE_UPDATED", node_row)
+            self._log("NODE_UPDATED", node_rows=node_row)

@@ -208,6 +208,8 @@ class PodMutations(SinglePodMutations):
             If a pod is not bound to a node.
         """
         with self.lock:
+            if self._unbind_one(pod_rows):
+                return
             pods = self._alive_pods(pod_rows)
             for pod in pods[self.pod_node[pods] < 0][:1].tolist():
                 raise StateConflict(
@@ -477,7 +479,7 @@ class PodMutations(SinglePodMutations):
     def _updatable_values(self, pod_row: int) -> dict[str, Any]:
         """Return the values of a pod that the controllers of a simulation can change."""
         return {
-            "_pod_request": self.pod_request[pod_row].copy(),
+            "_pod_request": self._pod_request.view[pod_row].copy(),
             "_pod_tolerations": self._pod_tolerations[pod_row],
             "_pod_specs": self._pod_specs[pod_row],
         }

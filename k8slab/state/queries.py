@@ -404,6 +404,8 @@ class StateQueries(StateColumns):
         return pods
 
     def _alive_pods(self, pod_rows: PodRows) -> Ints:
+        if (pod := self._only_pod(pod_rows)) >= 0 and self._pod_alive.view[pod]:
+            return np.array([pod], dtype=np.int64)
         pods = self._check_pod_rows(pod_rows)
         for removed in _removed(pods, self.pod_alive):
             raise StateConflict(f"pod {self.pod_name(removed)!r} was removed")

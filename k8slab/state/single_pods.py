@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import numpy.typing as npt
 
-from k8slab.domain.columns import NEVER
+from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.devices import SLICING_LABEL
 from k8slab.state.accounting import ResourceAccounting
 from k8slab.state.columns import PENDING, RUNNING, PodRows
 
 
 class SinglePodMutations(ResourceAccounting):
-    """Scalar forms of `arrive`, `bind` and `finish`. The caller holds the lock."""
+    """Scalar forms of `arrive`, `bind`, `unbind` and `finish`. The caller holds the lock."""
 
     def _arrive_one(self, pod_rows: PodRows) -> bool:
         pod = self._only_pod(pod_rows)
@@ -63,10 +63,29 @@ class SinglePodMutations(ResourceAccounting):
         self.journal.append_one(now_ns, "BOUND", pod, node, device_bits)
         return True
 
+    def _unbind_one(self, pod_rows: PodRows) -> bool:
+        pod = self._only_pod(pod_rows)
+        if (node := self._release_one(pod)) < 0:
+            return False
+        self._pod_phase.view[pod] = PENDING
+        self._pod_started.view[pod] = NOT_STARTED
+        self._pod_restarts.view[pod] = 0
+        self.journal.append_one(self._now(), "UNBOUND", pod, node)
+        return True
+
     def _finish_one(self, pod_rows: PodRows, phase: int) -> bool:
         pod = self._only_pod(pod_rows)
-        if pod < 0 or not self._pod_alive.view.item(pod) or (node := self._pod_node.view.item(pod)) < 0:
+        if (node := self._release_one(pod)) < 0:
             return False
+        self._pod_phase.view[pod] = phase
+        self._pod_nominated.view[pod] = -1
+        self.journal.append_one(self._now(), "FINISHED", pod, node, phase)
+        return True
+
+    def _release_one(self, pod: int) -> int:
+        """Take a pod off its node, and return that. Return -1 if `pod` is -1, removed or not bound."""
+        if pod < 0 or not self._pod_alive.view.item(pod) or (node := int(self._pod_node.view.item(pod))) < 0:
+            return -1
         requested = self._requested.view[:, node]
         requested -= self._pod_request.view[pod]
         self._devices.release_one(pod, node)
@@ -74,7 +93,4 @@ class SinglePodMutations(ResourceAccounting):
         self._pod_runs.view[pod] = NEVER
         self._pod_ready.view[pod] = NEVER
         self._pod_unready.view[pod] = NEVER
-        self._pod_phase.view[pod] = phase
-        self._pod_nominated.view[pod] = -1
-        self.journal.append_one(self._now(), "FINISHED", pod, node, phase)
-        return True
+        return node

@@ -40,7 +40,9 @@ def new_state(kind, seed, clock):
 def random_mutation(random):
     pod = random.randrange(-1, PODS + 1)
     pods = random.choice([pod, np.array([pod])])
-    action = random.choice(["arrive", "arrive", "bind", "bind", "bind", "bind", "unbind", "finish"])
+    action = random.choice(["arrive", "arrive", "bind", "bind", "bind", "bind", "unbind", "finish", "set_leaving"])
+    if action == "set_leaving":
+        return lambda state: state.set_leaving(pods, pod % 2)
     if action == "finish":
         return lambda state: state.finish(pods, (SUCCEEDED, FAILED)[pod % 2])
     if action != "bind":
@@ -71,7 +73,7 @@ def test_scalar_path_equals_the_array_code(seed):
     scalar = new_state(ClusterState, seed, clock)
     array = new_state(ArrayState, seed, clock)
     random = Random(seed)
-    for step in range(400):
+    for step in range(500):
         clock.sleep_until(step)
         mutation = random_mutation(random)
         assert error_of(mutation, scalar) == error_of(mutation, array)
