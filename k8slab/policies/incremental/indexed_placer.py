@@ -8,7 +8,7 @@ capacity for nodes runs out, or when a change invalidates its units or static sc
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -21,7 +21,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import device_requests, request_limits
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
-from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort
+from k8slab.domain.ports import OF_CONTAINERS, ClusterStatePort
 from k8slab.kernels.runtime.fast_forward_columns import (
     Completions,
     EventBuffer,
@@ -56,6 +56,9 @@ if TYPE_CHECKING:
     from k8slab.kernels.scheduling.score_index import NominatedPods, ScoreIndex
 
 _NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
+# The sample of a class whose pods have all been updated. The class stays in the index until the next build.
+_NO_SAMPLE: Final = -1
+_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 # The minimum number of nodes that can be added before the index is rebuilt.
 _RESERVE: Final = 64
 _CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
@@ -202,6 +205,10 @@ class IndexedPlacer:
         self._spec_count = -1
         self._labels: tuple[str, ...] | None = None
         self._sample: list[int] = []
+        self._may_have_new_specs = False
+        # By class: whether its pods depend on other pods. This holds for the known specs and these API objects.
+        self._depends_on_others: dict[ClassKey, bool] = {}
+        self._objects: object = None
         self._table: _IndexState | None = None
         self._supported = policy.checks_fit
         self._unsupported_reason = "it has no NodeResourcesFit filter"
@@ -462,6 +469,9 @@ class IndexedPlacer:
             if may_defer and self._defers_build(rows):
                 return None
             self._deferred_cost, self._was_built = 0, True
+            if _NO_SAMPLE in self._sample:
+                self._drop_empty_classes()
+                classes = self._class_of[rows]
             self._build()
         return classes if self._supported else None
 
@@ -482,42 +492,40 @@ class IndexedPlacer:
     def _sync(self) -> None:
         changes = self._state.changes(self._synced_version)
         self._synced_version += len(changes)
-        event_types = {change.event_type for change in changes}
-        if "POD_UPDATED" in event_types:
-            self._invalidate_pods(
-                np.concatenate([change.pod_rows for change in changes if change.event_type == "POD_UPDATED"])
-            )
-        self._has_nominations |= "NOMINATED" in event_types
+        changed_nodes: set[int] = set()
+        added: list[int] = []
+        for change in changes:
+            event_type = change.event_type
+            if event_type == "POD_UPDATED":
+                self._invalidate_pods(change.pod_rows)
+            elif event_type in _NODE_EVENTS:
+                changed_nodes.update(nodes := change.node_rows.tolist())
+                added += nodes if event_type == "NODE_ADDED" else ()
+            elif event_type not in OF_CONTAINERS:
+                self._stale.update(change.node_rows.tolist())
+                self._has_nominations |= event_type == "NOMINATED"
+        touched, self._stale = (self._stale | changed_nodes) - {-1}, set()
         if self._table is None:
             return
-        touched, self._stale = (
-            self._stale | _changed_nodes(entry for entry in changes if entry.event_type not in OF_CONTAINERS),
-            set(),
-        )
-        in_sync = event_types.isdisjoint(_NODE_EVENTS) or self._sync_nodes(changes)
+        in_sync = not changed_nodes or self._sync_nodes(_as_rows(changed_nodes), added)
         if not in_sync or (touched and not self._sync_usage(_as_rows(touched))):
             self._table = None
 
     def _invalidate_pods(self, rows: Ints) -> None:
         """Invalidate the classes of updated pods, and their nodes, which the journal entry does not name."""
-        self._stale.update({*self._state.pod_node[rows].tolist()} - {-1})
+        self._stale.update(self._state.pod_node[rows].tolist())
         self._class_of[rows[rows < len(self._class_of)]] = -1
-        updated = set(rows.tolist())
-        for number in [number for number, row in enumerate(self._sample) if row in updated]:
+        self._may_have_new_specs = True
+        for row in set(rows.tolist()).intersection(self._sample):
+            number = self._sample.index(row)
             (others,) = (self._class_of == number).nonzero()
-            if not len(others):
-                self._reset_classes()
-                break
             # Pods tend to be updated in the order of their rows, so the last one lasts longest.
-            self._sample[number] = others.item(-1)
-        self._sync_specs()
+            self._sample[number] = others.item(-1) if len(others) else _NO_SAMPLE
 
-    def _sync_nodes(self, changes: Sequence[Change]) -> bool:
+    def _sync_nodes(self, changed: Ints, added: list[int]) -> bool:
         """Apply node additions, removals and updates. Return False if a rebuild is needed."""
-        added = _as_rows(_changed_nodes(change for change in changes if change.event_type == "NODE_ADDED"))
-        if len(added) and not self._add(added, self._state.allocatable.T[added]):
+        if added and not self._add(rows := _as_rows(set(added)), self._state.allocatable.T[rows]):
             return False
-        changed = _as_rows(_changed_nodes(change for change in changes if change.event_type in _NODE_EVENTS))
         if self._plugins is not None:
             self._plugins.read_nodes(self._built.index, self._built.position[changed], changed)
         return self._sync_static(changed) and self._sync_allocatable(changed)
@@ -531,8 +539,9 @@ class IndexedPlacer:
         return any(isinstance(score, UserScore) for score, _ in self._policy.scores)
 
     def _reset_classes(self) -> None:
-        """Discard all pod classes and the index, because a sample pod or the class key changed."""
+        """Discard all pod classes and the index, because the class key has changed."""
         self._classes.clear()
+        self._depends_on_others.clear()
         self._sample.clear()
         self._class_of[:] = -1
         self._classified = 0
@@ -589,7 +598,11 @@ class IndexedPlacer:
     def _sync_static(self, rows: Ints) -> bool:
         """Update these nodes' static results. Return False if they need a score that the index lacks."""
         table, columns = self._built, self._state.node_columns()
-        keys = {row: node_key(columns, row, table.ignore_labels, table.ignore_hostname) for row in rows.tolist()}
+        # No class may use a removed node, so all of these share one key.
+        keys = {
+            row: node_key(columns, row, table.ignore_labels, table.ignore_hostname) if columns.alive[row] else None
+            for row in rows.tolist()
+        }
         new = {row: key for row, key in keys.items() if key not in table.by_node_key}
         if new:
             results = self._evaluate_nodes(columns.take(np.array([*new])))
@@ -602,16 +615,19 @@ class IndexedPlacer:
                 table.index.class_bonus[table.position[row]] = class_bonus
         return True
 
-    def _sync_specs(self) -> None:
-        """Invalidate the index if there are new pod specs, and the classes if these select by new labels."""
-        pods = self._state.pod_columns(np.zeros(0, dtype=np.int64))
+    def _sync_specs(self, pods: PodColumns) -> bool:
+        """Invalidate the index if these columns list new specs. Return whether that has discarded the classes too."""
+        self._may_have_new_specs = False
         if len(pods.specs.values) == self._spec_count:
-            return
+            return False
         self._spec_count, self._table = len(pods.specs.values), None
-        labels = selector_label_keys(self._policy, self._state.node_columns(), pods)
-        if labels != self._labels:
-            self._labels = labels
-            self._reset_classes()
+        self._depends_on_others.clear()
+        labels = selector_label_keys(self._policy, self._state.node_columns(), pods.take(_NO_ROWS))
+        if labels == self._labels:
+            return False
+        self._labels = labels
+        self._reset_classes()
+        return True
 
     def _pod_classes(self, rows: Ints) -> Ints:
         """Return the classes of these pods, int64[n]. A new class invalidates the index."""
@@ -621,14 +637,14 @@ class IndexedPlacer:
         if pod_count > self._classified:
             # Classify future arrivals too, so that the index is rebuilt once instead of in every interval.
             pods = self._unclassified_pods()
-            if len(pods.specs.values) != self._spec_count:
-                self._sync_specs()
-                pods = self._unclassified_pods()
-            self._classify(pods)
+            self._classify(self._unclassified_pods() if self._sync_specs(pods) else pods)
             self._classified = pod_count
         classes = self._class_of[rows]
-        if np.count_nonzero(classes < 0):
-            self._classify(self._state.pod_columns(rows[classes < 0]))
+        if self._may_have_new_specs or np.count_nonzero(classes < 0):
+            pods = self._state.pod_columns(rows[classes < 0])
+            if self._sync_specs(pods):
+                return self._pod_classes(rows)
+            self._classify(pods)
             classes = self._class_of[rows]
         return classes
 
@@ -639,6 +655,8 @@ class IndexedPlacer:
 
     def _classify(self, pods: PodColumns) -> None:
         rows = pods.rows
+        if not len(rows):
+            return
         codes = [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
         if self._plugins is not None and self._plugins.reads_priority:
             codes.append(pods.priority)
@@ -659,7 +677,31 @@ class IndexedPlacer:
             self._classes[key] = len(self._sample)
             self._sample.append(row)
             self._table = None
-        return self._classes[key]
+        number = self._classes[key]
+        if self._sample[number] == _NO_SAMPLE:
+            self._sample[number] = row
+        return number
+
+    def _drop_empty_classes(self) -> None:
+        """Renumber the classes that still have a sample."""
+        kept = [number for number, row in enumerate(self._sample) if row != _NO_SAMPLE]
+        # The last entry is for the pods without a class.
+        renumbered = np.full(len(self._sample) + 1, -1)
+        renumbered[kept] = np.arange(len(kept))
+        self._class_of = renumbered[self._class_of]
+        keys = list(self._classes)
+        self._classes = {keys[old]: new for new, old in enumerate(kept)}
+        self._sample = [self._sample[number] for number in kept]
+
+    def _dependent_classes(self, snapshot: SchedulingSnapshot) -> Mask:
+        """Return bool[K]: the classes whose placement can depend on other pods, given a snapshot of the samples."""
+        known = self._depends_on_others
+        if snapshot.nodes.objects is not self._objects:
+            self._objects = snapshot.nodes.objects
+            known.clear()
+        new = {key: number for key, number in self._classes.items() if key not in known}
+        known.update(zip(new, depends_on_other_pods(self._policy, snapshot, [*new.values()]), strict=True))
+        return np.array([known[key] for key in self._classes], dtype=np.bool_)
 
     def _build(self) -> None:
         """Build the index for all live nodes and all known classes."""
@@ -677,7 +719,7 @@ class IndexedPlacer:
         live_nodes = np.flatnonzero(snapshot.nodes.alive)
         allowed, class_bonus, cross_node = static_results(self._policy, snapshot, samples)
         class_constraints = constraint_class[problem.pod_class]
-        needs_fallback = depends_on_other_pods(self._policy, snapshot) | cross_node[class_constraints]
+        needs_fallback = self._dependent_classes(snapshot) | cross_node[class_constraints]
         priority = snapshot.pods.priority * (self._plugins is not None and self._plugins.reads_priority)
         # Classes that differ only in labels share a column.
         amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[
@@ -724,7 +766,7 @@ class IndexedPlacer:
             live_nodes,
             position,
             max_removed,
-            snapshot.pods,
+            snapshot.pods.take(np.arange(len(sample))),  # a copy, because the state may update these pods
             class_constraints,
             samples,
             problem.units,
@@ -760,13 +802,6 @@ def _read_devices(gpus: Gpus, positions: Ints, nodes: NodeColumns, rows: Ints) -
         return False
     gpus.free[positions], gpus.size[positions], gpus.limit[positions] = free, size, request_limits(free, size)
     return True
-
-
-def _changed_nodes(changes: Iterable[Change]) -> set[int]:
-    nodes: set[int] = set()
-    for change in changes:
-        nodes.update(change.node_rows.tolist())
-    return nodes - {-1}
 
 
 def _as_rows(nodes: set[int]) -> Ints:

@@ -105,17 +105,14 @@ def static_results(policy: Policy, snapshot: SchedulingSnapshot, pods: Ints) -> 
     return allowed, class_bonus, cross_node
 
 
-def depends_on_other_pods(policy: Policy, snapshot: SchedulingSnapshot) -> Mask:
-    """Return bool[P]: the pods to schedule whose placement can depend on other pods."""
+def depends_on_other_pods(policy: Policy, snapshot: SchedulingSnapshot, pods: list[int]) -> list[bool]:
+    """Return whether the placement of each of these pods of a snapshot can depend on other pods."""
     items = [item for item in (*policy.filters, *(score for score, _ in policy.scores)) if not is_idle(item, snapshot)]
     items = [item for item in items if hasattr(item, "heeds_others")]
-    dependent = np.zeros(len(snapshot.pods), dtype=np.bool_)
     if not items:
-        return dependent
-    for pod in range(len(dependent)):
-        decision = Decision.on(snapshot, pod)
-        dependent[pod] = any(call_optional(item, "heeds_others", decision) for item in items)
-    return dependent
+        return [False] * len(pods)
+    decisions = (Decision.on(snapshot, pod) for pod in pods)
+    return [any(call_optional(item, "heeds_others", decision) for item in items) for decision in decisions]
 
 
 def selector_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) -> tuple[str, ...] | None:
