@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -137,6 +138,21 @@ class Codes(Generic[V]):
         if value not in self.values:
             return np.zeros(len(self.codes), dtype=np.bool_)
         return np.asarray(self.codes == self.values.index(value))
+
+
+class LazyLabels(Mapping[str, Codes[str]]):
+    """Label columns that are built on access."""
+
+    @abstractmethod
+    def codes_at(self, row: int) -> dict[str, int]:
+        """Return one row's code in each column, without building the columns."""
+
+
+def label_codes(labels: Mapping[str, Codes[str]], row: int) -> dict[str, int]:
+    """Return one row's code in each label column."""
+    if isinstance(labels, LazyLabels):
+        return labels.codes_at(row)
+    return {key: column.codes.item(row) for key, column in labels.items()}
 
 
 class Names(Sequence[str]):

@@ -67,9 +67,9 @@ class SeenPods:
 
     def _add(self, state: Any, rows: Ints) -> None:
         self._rows.extend(len(rows), rows)
-        gpu_pods = np.count_nonzero(device_requests(state.schema.names, state.pod_request[rows]))
-        self._arrived = len(self._rows.view), self._arrived[1] + int(gpu_pods)
-        if any(now > self._GROWTH * before for now, before in zip(self._arrived, self._included, strict=True)):
+        new_gpu_pods = np.count_nonzero(device_requests(state.schema.names, state.pod_request.take(rows, axis=0)))
+        pods, gpu_pods = self._arrived = len(self._rows.view), self._arrived[1] + int(new_gpu_pods)
+        if pods > self._GROWTH * self._included[0] or gpu_pods > self._GROWTH * self._included[1]:
             self._included, self._estimate = self._arrived, None
 
 

@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, Names
+from k8slab.domain.columns import Codes, LazyLabels, Names
 
 V = TypeVar("V", bound=Hashable)
 
@@ -276,7 +276,7 @@ class LabelTable:
             self._column(key).restore(column)
 
 
-class _Labels(Mapping[str, Codes[str]]):
+class _Labels(LazyLabels):
     """A lazy view of a LabelTable. Columns are built on access, since a per-node label has many values."""
 
     def __init__(self, columns: dict[str, CodeColumn[str]], length: int) -> None:
@@ -286,6 +286,12 @@ class _Labels(Mapping[str, Codes[str]]):
     def __getitem__(self, key: str) -> Codes[str]:
         column = self._columns[key].get()
         return column if len(column.codes) == self._length else Codes(column.codes[: self._length], column.values)
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._columns
+
+    def codes_at(self, row: int) -> dict[str, int]:
+        return {key: column._codes.view.item(row) for key, column in self._columns.items()}
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._columns)

@@ -73,6 +73,23 @@ class Tables(NamedTuple):
     log: Log
 
 
+class Moves(NamedTuple):
+    """The current values of n pods and m nodes of the state, which may repeat.
+
+    pods, pod_nodes, classes : int64[n]  a node or class is -1 if the pod has none
+    nodes     : int64[m]
+    requested : int64[R, m]
+    used      : int64[m, <= D]  the units in use on each device
+    """
+
+    pods: Ints
+    pod_nodes: Ints
+    classes: Ints
+    nodes: Ints
+    requested: Ints
+    used: Ints
+
+
 # -- topology counts ---------------------------------------------------------------------
 
 
@@ -163,7 +180,7 @@ def count_domains_of_all(tables: Tables, classes: Ints) -> None:
 
 
 @no_refcount_kernel
-def move_pods(tables: Tables, pods: Ints, nodes: Ints, classes: Ints) -> None:
+def _move_pods(tables: Tables, pods: Ints, nodes: Ints, classes: Ints) -> None:
     """Count these pods on these nodes, or on none for -1, and as these classes. All are int64[n]."""
     for i in range(pods.shape[0]):
         pod = pods[i]
@@ -180,7 +197,7 @@ def move_pods(tables: Tables, pods: Ints, nodes: Ints, classes: Ints) -> None:
 
 
 @no_refcount_kernel
-def read_usage(tables: Tables, nodes: Ints, requested: Ints) -> None:
+def _read_usage(tables: Tables, nodes: Ints, requested: Ints) -> None:
     """Set the usage of these nodes from the state's amounts, int64[R, n], and the adjustments of their pods."""
     amount = tables.classes.amount
     for i in range(nodes.shape[0]):
@@ -205,6 +222,22 @@ def read_devices(gpus: Gpus, nodes: Ints, capacity: Ints, used: Ints) -> None:
         for device in range(free.shape[0]):
             free[device] = capacity[nodes[i], device] - (used[i, device] if device < used.shape[1] else 0)
         gpus.limit[nodes[i]] = request_limit(free, gpus.size[nodes[i]])
+
+
+@no_refcount_kernel
+def follow(tables: Tables, moves: Moves, capacity: Ints) -> bool:
+    """Apply the changes to the state. Return False, with nothing changed, if a bound pod has no class.
+
+    capacity : int64[W, D]  of each device; D is 0 if devices are not tracked
+    """
+    for i in range(moves.pods.shape[0]):
+        if moves.pod_nodes[i] >= 0 and moves.classes[i] < 0:
+            return False
+    _move_pods(tables, moves.pods, moves.pod_nodes, moves.classes)
+    _read_usage(tables, moves.nodes, moves.requested)
+    if capacity.shape[1]:
+        read_devices(tables.gpus, moves.nodes, capacity, moves.used)
+    return True
 
 
 # -- changes that can be undone ----------------------------------------------------------

@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.columns import NodeColumns, PodColumns, label_codes
 from k8slab.domain.pod_spec import HOSTNAME, PodSpec
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import allowed_nodes, is_idle, is_static
@@ -44,10 +44,11 @@ def ignores_hostnames(policy: Policy, specs: Iterable[PodSpec]) -> bool:
         item.added_required is not None or item.added_preferred for item in items if type(item) is plugins.NodeAffinity
     )
     has_user_plugins = any(isinstance(item, UserFilter | UserScore) for item in items)
-    return not (adds_affinity or has_user_plugins or any(map(_selects_hosts, specs)))
+    return not (adds_affinity or has_user_plugins or any(map(selects_hosts, specs)))
 
 
-def _selects_hosts(spec: PodSpec) -> bool:
+def selects_hosts(spec: PodSpec) -> bool:
+    """Return whether a pod's node constraints read the name or the hostname of a node."""
     terms = (*(spec.node_required or ()), *(term for _, term in spec.node_preferred))
     keys = [*(key for key, _ in spec.node_selector), *(rule.key for term in terms for rule in term.expressions)]
     return bool(spec.node_name or HOSTNAME in keys or any(term.fields for term in terms))
@@ -63,10 +64,11 @@ def node_key(nodes: NodeColumns, row: int, ignore_labels: bool, ignore_hostname:
     )
     if ignore_labels:
         return attributes
-    ignored = HOSTNAME if ignore_hostname else None
-    labels = tuple([nodes.labels[key].codes.item(row) for key in nodes.labels if key != ignored])
-    arrays = tuple([array[row].tobytes() for array in nodes.arrays.values()])
-    return attributes, labels, nodes.allocatable[:, row].tobytes(), arrays
+    labels = label_codes(nodes.labels, row)
+    if ignore_hostname:
+        labels.pop(HOSTNAME, None)
+    arrays = tuple([array[row].tobytes() for array in nodes.arrays.values()]) if nodes.arrays else ()
+    return attributes, tuple(labels.values()), nodes.allocatable[:, row].tobytes(), arrays
 
 
 def attributes_except_taints(nodes: NodeColumns) -> list[object]:

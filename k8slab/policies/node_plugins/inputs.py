@@ -70,9 +70,10 @@ PodSource = int | str | Callable[[PodColumns, Ints | slice], Floats]
 _DERIVED: Final = {"gpu_request": gpu_request, "expected_s": expected_s}
 
 
-def _identifiers(schema: ResourceSchema) -> list[str]:
+@lru_cache(maxsize=64)
+def _identifiers(schema: ResourceSchema) -> tuple[str, ...]:
     """Return each resource's column as an identifier, such as cpu_milli or nvidia_com_gpu."""
-    return [re.sub(r"\W", "_", column) for column in schema.columns]
+    return tuple(re.sub(r"\W", "_", column) for column in schema.columns)
 
 
 def _vector(fields: Sequence[Field], schema: ResourceSchema) -> Field:
@@ -171,8 +172,7 @@ class WorkloadInputs:
     @cached_property
     def gpu_models(self) -> tuple[str, ...]:
         """The G models that some pod names, sorted. `node.gpu_model` is an index into them, or G for any other."""
-        specs = compress(self._specs.values, np.bincount(self._specs.codes + 1)[1:].tolist())
-        return tuple(sorted({model for spec in specs for model in spec.split("|") if model}))
+        return _named_models(self._pods)
 
     @property
     def accepts_model(self) -> Mask:
@@ -186,13 +186,22 @@ class WorkloadInputs:
         """float64[G + 1]: the cluster's number of GPUs for each value of `node.gpu_model`."""
         self._has_read_nodes = True
         gpus = milli_units(self._nodes.schema.names) @ self._nodes.allocatable * self._nodes.alive
-        return np.bincount(self._node_models(), gpus, len(self.gpu_models) + 1) / MILLI_PER_GPU
+        return np.bincount(_model_indices(self._nodes, self.gpu_models), gpus, len(self.gpu_models) + 1) / MILLI_PER_GPU
 
-    def _node_models(self) -> Ints:
-        named = self.gpu_models
-        models = model_of_nodes(self._nodes) if named else Codes[str].none(len(self._nodes))
-        codes = [named.index(model) if model in named else len(named) for model in (*models.values, "")]
-        return np.array(codes)[models.codes]
+
+def _named_models(pods: PodColumns) -> tuple[str, ...]:
+    column = pods.labels.get(SPEC_LABEL) or Codes.none(0)
+    specs = compress(column.values, np.bincount(column.codes + 1)[1:].tolist())
+    return tuple(sorted({model for spec in specs for model in spec.split("|") if model}))
+
+
+def _model_indices(nodes: NodeColumns, named: tuple[str, ...]) -> Ints:
+    """Return int64[N]: the index of each node's GPU model in `named`, or its length for any other model."""
+    if not named:
+        return np.zeros(len(nodes), dtype=np.int64)
+    models = model_of_nodes(nodes)
+    codes = [named.index(model) if model in named else len(named) for model in (*models.values, "")]
+    return np.array(codes)[models.codes]
 
 
 class Layout:
@@ -209,6 +218,7 @@ class Layout:
         self._functions = functions
         self._workload = workload_of(snapshot) if any(function.prepare for function in functions) else pods
         self._schema = pods.schema
+        self._reads_usage = any(map(reads_usage, functions))
         self.pod_inputs: list[PodSource] = []
         self.lifetime_rows: dict[int, str] = {}
         self.count_rows: dict[tuple[int, ...], PodCounts] = {}
@@ -267,7 +277,11 @@ class Layout:
             self.pod_inputs.append(source)
         return Field("{}", (self.pod_inputs.index(source),))
 
-    @property
+    @cached_property
+    def _gpu_models(self) -> tuple[str, ...]:
+        return _named_models(self._workload)
+
+    @cached_property
     def reads_gpus(self) -> bool:
         """Whether a function reads the free share of each GPU."""
         return any(GPU_FREE in fields for fields in self.node_fields)
@@ -287,7 +301,7 @@ class Layout:
         count = len(self._schema)
         values = np.zeros((3 * count + 1, len(nodes)))
         values[:count], values[count : 2 * count] = nodes.allocatable, nodes.requested
-        if nodes.usage_offset is not None and any(map(reads_usage, self._functions)):
+        if nodes.usage_offset is not None and self._reads_usage:
             values[2 * count : 3 * count] = nodes.usage_offset()
         if self.reads_gpus:
             values[3 * count] = (tracked_devices(self._schema.names, nodes.allocatable)[0] > 0).sum(axis=1)
@@ -300,7 +314,7 @@ class Layout:
             return _declared(function, name, nodes)
         if name in known:
             return known[name]
-        return WorkloadInputs(function, self._workload, nodes)._node_models().astype(np.float64)
+        return _model_indices(nodes, self._gpu_models).astype(np.float64)
 
     def pod_values(self, pods: PodColumns, rows: Ints | slice = slice(None)) -> Floats:
         """Return the pod array, float64[., n], for some of the pods."""

@@ -15,7 +15,7 @@ from k8slab.domain.pod_spec import PodSpec
 from k8slab.kernels.scheduling.scan import StaticTables
 from k8slab.policies.engine.scan import STATIC_TABLE_BYTES
 from k8slab.policies.engine.static_tables import static_tables
-from k8slab.policies.incremental.node_classes import ignores_hostnames, node_key
+from k8slab.policies.incremental.node_classes import ignores_hostnames, node_key, selects_hosts
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
 
@@ -40,6 +40,7 @@ class StaticRows:
 
     def __init__(self, policy: Policy, width: int) -> None:
         self._policy = policy
+        self._ignores_hostnames = ignores_hostnames(policy, ())
         self._numbers: dict[Hashable, int] = {}
         # The number of changes to nodes so far, and that number after each node's last change.
         self._changes = 0
@@ -110,7 +111,7 @@ class StaticRows:
         if number not in self._rows or self.scores_images(spec, nodes):
             return {}
         (changed,) = (self._changed_at > self._included[number]).nonzero()
-        if len(changed) > _MAX_KEYS or not ignores_hostnames(self._policy, [spec]):
+        if len(changed) > _MAX_KEYS or not self._ignores_hostnames or selects_hosts(spec):
             return {}
         # No class may use a removed node, so all of these share one key.
         return {

@@ -36,6 +36,8 @@ from k8slab.policies.results import Decisions
 
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
 _CHANGES_CLASS: Final = np.isin(EVENT_TYPES, ("POD_UPDATED", "LEAVING", "UNBOUND"))
+_NODE_EVENTS: Final = frozenset(np.flatnonzero(_IS_NODE_EVENT).tolist())
+_CLASS_EVENTS: Final = frozenset(np.flatnonzero(_CHANGES_CLASS).tolist())
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 _NO_DEVICES: Final[Ints] = np.zeros((0, 0), dtype=np.int64)
 _NO_DEPARTURES: Final = _NO_ROWS, _NO_ROWS
@@ -96,7 +98,9 @@ class ResidentTables:
         self._version = state.version
         self._make_room_for_pods()
         rows = np.arange(len(self.nodes))
-        self._follow(np.flatnonzero(state.pod_node >= 0), rows, rows.tolist())
+        if len(rows):
+            self._read_nodes(rows)
+        self._follow(np.flatnonzero(state.pod_node >= 0), rows)
 
     def arrays(self) -> kernels.Tables:
         """Return the tables as the kernels take them. Any other method of this class may replace the arrays."""
@@ -141,24 +145,24 @@ class ResidentTables:
 
     def _apply(self, record: Record, added: range) -> None:
         event_types, pods = record.event_type, record.pod
-        self._class_of[pods[_CHANGES_CLASS[event_types]]] = -1
+        kinds = set(event_types.tolist())
+        if not kinds.isdisjoint(_CLASS_EVENTS):
+            self._class_of[pods[_CHANGES_CLASS[event_types]]] = -1
         touched = record.places(self._state.pod_node)
-        changed_nodes = {*record.node[_IS_NODE_EVENT[event_types]].tolist(), *added}
-        self._follow(pods[pods >= 0], touched[touched >= 0], sorted(changed_nodes))
+        if added or not kinds.isdisjoint(_NODE_EVENTS):
+            self._read_nodes(np.array(sorted({*record.node[_IS_NODE_EVENT[event_types]].tolist(), *added})))
+        self._follow(pods[pods >= 0], touched[touched >= 0])
 
-    def _follow(self, pods: Ints, touched: Ints, changed: Sequence[int]) -> None:
-        """Count these pods where they are. Read the usage of the `touched` nodes, and all of the `changed` ones."""
-        state = self._state
+    def _follow(self, pods: Ints, touched: Ints) -> None:
+        """Count these pods where they are, and read the usage of the `touched` nodes."""
+        state, devices = self._state, self.nodes.devices
+        assert devices is not None, "the columns are not those of a state"
         pod_nodes = state.pod_node[pods].astype(np.int64)
-        self._classify(pods[pod_nodes >= 0])
-        if changed:
-            self._read_nodes(np.array(changed, dtype=np.int64))
-        arrays = self.arrays()
-        kernels.move_pods(arrays, pods, pod_nodes, self._class_of[pods])
-        kernels.read_usage(arrays, touched, state.requested.take(touched, axis=1))
-        if self.has_devices:
-            assert self.nodes.devices is not None, "the columns are not those of a state"
-            kernels.read_devices(self._gpus, touched, self._device_capacity, self.nodes.devices.used[touched])
+        requested, used = state.requested.take(touched, axis=1), devices.used.take(touched, axis=0)
+        moves = kernels.Moves(pods, pod_nodes, self._class_of[pods], touched, requested, used)
+        if not kernels.follow(self.arrays(), moves, self._device_capacity):
+            self._classify(pods[pod_nodes >= 0])
+            kernels.follow(self.arrays(), moves._replace(classes=self._class_of[pods]), self._device_capacity)
 
     def _read_nodes(self, rows: Ints) -> None:
         nodes = self.nodes
@@ -426,7 +430,8 @@ class ResidentTables:
         gpus = self._gpus._replace(held=self._gpus.held[self.log_size :]) if self.has_devices else None
         no_ports = np.zeros((0, len(self._present)), dtype=np.bool_)
         chosen = np.full(count, -1, dtype=np.int64)
-        kernels.count_domains_of_all(arrays, classes)
+        if len(arrays.totals):
+            kernels.count_domains_of_all(arrays, classes)
         scan.place_by_scan(
             (0, count),
             np.zeros(1, dtype=np.int64),
