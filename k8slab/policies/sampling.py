@@ -8,7 +8,7 @@ from typing import Any, Final
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes, NodeColumns
+from k8slab.domain.columns import NodeColumns
 from k8slab.errors import InputError
 from k8slab.validation import is_integer
 
@@ -83,18 +83,20 @@ def node_order(nodes: NodeColumns) -> Ints:
     A zone is identified by its region and zone labels. Nodes with neither label form one zone.
     """
     rows = np.flatnonzero(nodes.alive)
-    numbers: dict[tuple[str, str], int] = {}
-    keys = list(zip(_values(nodes, _REGION), _values(nodes, _ZONE), strict=True))
-    zone = np.array([numbers.setdefault(keys[row], len(numbers)) for row in rows.tolist()])
-    position = np.zeros(len(rows), dtype=np.int64)
-    for number in range(len(numbers)):
-        in_zone = zone == number
-        position[in_zone] = np.arange(in_zone.sum())
-    return np.asarray(rows[np.lexsort((zone, position))] if len(rows) else rows, dtype=np.int64)
+    regions, zones = (_label_numbers(nodes, keys)[rows] for keys in (_REGION, _ZONE))
+    _, first, zone = np.unique(regions * (zones.max(initial=0) + 1) + zones, return_index=True, return_inverse=True)
+    by_zone = np.argsort(zone, kind="stable")
+    position = np.empty(len(rows), dtype=np.int64)
+    position[by_zone] = np.arange(len(rows)) - np.searchsorted(zone[by_zone], zone[by_zone])
+    return np.asarray(rows[np.lexsort((first[zone], position))], dtype=np.int64)
 
 
-def _values(nodes: NodeColumns, keys: tuple[str, str]) -> list[str]:
-    first, second = ((nodes.labels.get(key) or Codes.none(len(nodes))).to_array() for key in keys)
-    return [
-        (fallback if preferred is None else preferred) or "" for preferred, fallback in zip(first, second, strict=True)
-    ]
+def _label_numbers(nodes: NodeColumns, keys: tuple[str, str]) -> Ints:
+    """Return int64[N]: a number for each node's value of the first of these labels that it has, or else for ""."""
+    numbers = {"": 0}
+    result = np.zeros(len(nodes), dtype=np.int64)
+    for key in reversed(keys):
+        if (column := nodes.labels.get(key)) is not None:
+            by_code = np.array([*(numbers.setdefault(value, len(numbers)) for value in column.values), 0])
+            result = np.where(column.codes < 0, result, by_code[column.codes])
+    return result

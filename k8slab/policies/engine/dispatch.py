@@ -11,13 +11,14 @@ All paths make identical decisions.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, get_args
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
+from k8slab.domain.pod_spec import PodSpec
 from k8slab.errors import InputError
 from k8slab.policies import plugins
 from k8slab.policies.claims.filters import CLAIM_FILTERS
@@ -242,7 +243,7 @@ def _cannot_scan(policy: Policy, snapshot: SchedulingSnapshot) -> str:
         return "it has no NodeResourcesFit filter"
     if len(snapshot.nominated.pods):
         return "a pending pod has a nominated node"
-    if policy.sampling is not None and _selects_by_name(snapshot):
+    if policy.sampling is not None and selects_by_name(snapshot.pods.specs.values):
         return "it samples nodes, and a pod's node affinity selects nodes by name"
     seen: set[type] = set()
     for item in policy.filters:
@@ -253,9 +254,9 @@ def _cannot_scan(policy: Policy, snapshot: SchedulingSnapshot) -> str:
     return _cannot_score(policy, snapshot)
 
 
-def _selects_by_name(snapshot: SchedulingSnapshot) -> bool:
-    """Return whether any pod's required node affinity selects nodes by name."""
-    required = [spec.node_required or () for spec in snapshot.pods.specs.values]
+def selects_by_name(specs: Iterable[PodSpec]) -> bool:
+    """Return whether the required node affinity of any of these specs selects nodes by name."""
+    required = [spec.node_required or () for spec in specs]
     return any(rule.key == "metadata.name" for terms in required for term in terms for rule in term.fields)
 
 

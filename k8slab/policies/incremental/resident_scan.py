@@ -4,7 +4,7 @@ The tables are built from a snapshot whose pods to schedule are one sample of ea
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
 or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it,
-and so does a node that is tainted, cordoned or removed, which node autoscalers do at most of their scans.
+and so does a node that is tainted, cordoned or removed.
 """
 
 from __future__ import annotations

@@ -115,8 +115,8 @@ class ScanCache:
             self.reason = SHORT
         elif self._numpy_decisions and self._work < len(pods.specs.values) // _CLASSES_PER_DECISION:
             self.reason = _MANY_SPECS
-        elif (decisions := self._decide_on_tables(nodes, pods, stored, within)) is not None:
-            return replace(decisions, next_start=search_start) if search_start else decisions
+        elif (decisions := self._decide_on_tables(nodes, pods, search_start, stored, within)) is not None:
+            return decisions
         elif within is not None:
             self.reason = ""
         elif nodes.nominated is not None:
@@ -147,7 +147,7 @@ class ScanCache:
             return tables is not None
 
     def _decide_on_tables(
-        self, nodes: NodeColumns, pods: PodColumns, stored: bool, within: Mask | None
+        self, nodes: NodeColumns, pods: PodColumns, search_start: int, stored: bool, within: Mask | None
     ) -> Decisions | None:
         if self._tables is None or self._calls <= self._numpy_decisions:
             return None
@@ -157,12 +157,12 @@ class ScanCache:
                     return None
                 tie_break = tie_break_args(pods, self._seed, self._ties)
                 if nodes.nominated is None:
-                    return tables.decide(
-                        pods, tie_break, tables.classes_of(pods.rows, pods) if stored else None, within
-                    )
+                    classes = tables.classes_of(pods.rows, pods) if stored else None
+                    return tables.decide(pods, tie_break, classes, within, search_start)
                 from k8slab.policies.resident.nominees import decide_with_nominees
 
-                return decide_with_nominees(tables, pods, tie_break) if within is None else None
+                decisions = decide_with_nominees(tables, pods, tie_break) if within is None else None
+                return decisions and replace(decisions, next_start=search_start)
         except PluginFailed:
             return None
 

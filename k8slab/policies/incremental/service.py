@@ -1,7 +1,7 @@
 """The placement service, through which `schedule()`, simulations and the orchestrator place pods.
 
 For each batch it uses the fastest path that applies. The score index (`IndexedPlacer`) and the compiled scan
-(`ResidentScan`) follow a changing cluster state. Other batches get tables of their own from `Policy.place`. All paths
+(`ScanCache`) follow a changing cluster state. Other batches get tables of their own from `Policy.place`. All paths
 make the same decisions.
 """
 

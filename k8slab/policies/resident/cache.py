@@ -27,6 +27,7 @@ from k8slab.policies.engine.node_plugins import without_node_plugins
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.incremental.pod_classes import class_label_keys
 from k8slab.policies.policy import Policy
+from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
     from k8slab.policies.resident.tables import ResidentTables
@@ -47,19 +48,31 @@ def has_kernels(policy: Policy) -> bool:
     return are_known and are_distinct and all(weight == int(weight) for _, weight in policy.scores)
 
 
+def _built_in_part(policy: Policy) -> Policy:
+    """Return a profile without the parts that `SchedulingTables` add. It is the same object if it has none."""
+    without_devices, _, device_scores = without_device_plugins(policy)
+    policy = without_node_plugins(policy if lacks_gpu_kernel(device_scores) else without_devices)
+    scores = tuple((score, weight) for score, weight in policy.scores if not _is_fixed(score, weight))
+    is_unchanged = len(scores) == len(policy.scores) and policy.sampling is None
+    return policy if is_unchanged else replace(policy, scores=scores, sampling=None)
+
+
+def _is_fixed(score: object, weight: float) -> bool:
+    """Return whether a score is a user's that reads only static node attributes, and has an integer weight."""
+    return isinstance(score, UserScore) and score.plugin.static and score.normalizing is None and weight == int(weight)
+
+
 class TableCache:
     """Keeps the resident tables of a policy and a state. It loads no kernel before the first call of `current`.
 
-    scheduling : whether the caller runs no trials. Only then are per-node plugins and GPU scores supported
+    scheduling : whether the caller runs no trials. Only then can the tables be `SchedulingTables`
     """
 
     def __init__(self, policy: Policy, state: ClusterStatePort, *, scheduling: bool = False) -> None:
         self._policy = policy
         self._state = state
-        built_in, _, device_scores = without_device_plugins(without_node_plugins(policy))
-        self._has_own_scores = scheduling and built_in is not policy
-        has_all_kernels = has_kernels(built_in if scheduling else policy) and not lacks_gpu_kernel(device_scores)
-        self._is_supported = has_all_kernels and not unsupported_field(policy)
+        self._built_in = _built_in_part(policy) if scheduling and len(policy.profiles) == 1 else policy
+        self._is_supported = has_kernels(self._built_in) and not unsupported_field(policy)
         self._tables: ResidentTables | None = None
         self._label_keys: tuple[str, ...] = ()
         # What the tables were last checked against, compared by identity.
@@ -108,10 +121,10 @@ class TableCache:
         return tables
 
     def _build(self) -> ResidentTables:
-        if self._has_own_scores:
+        if self._built_in is not self._policy:
             from k8slab.policies.resident.scheduling_tables import SchedulingTables
 
-            return SchedulingTables(self._policy, self._state, self._label_keys)
+            return SchedulingTables(self._policy, self._built_in, self._state, self._label_keys)
         from k8slab.policies.resident.tables import ResidentTables
 
         return ResidentTables(self._policy, self._state, self._label_keys)

@@ -24,7 +24,7 @@ _CACHED_SHAPES: Final = 64
 
 
 class GpuScores:
-    """Scores W node rows. Call `nodes_changed` when a node has changed, and `prepare` before each batch.
+    """Scores W node rows. Call `read_nodes` when a node has changed, and `prepare` before each batch.
 
     rule : the kernels' constant for the choice of a device
     """
@@ -41,15 +41,10 @@ class GpuScores:
         self._shape_of_class: dict[int, Shape] = {}
         # The GPU models, the largest node and the size of the tables. All scores depend on them.
         self._dimensions: object = None
-        self._has_read_nodes = False
         # Least recently used first.
         self._scores: dict[Shape, kernels.ShapeScores] = {}
 
-    def nodes_changed(self) -> None:
-        """Record that nodes were added, updated or removed."""
-        self._has_read_nodes = False
-
-    def _read_nodes(self, columns: NodeColumns, gpus: Gpus) -> bool:
+    def read_nodes(self, columns: NodeColumns, gpus: Gpus) -> bool:
         """Read the GPUs of all nodes. Return False unless these are whole devices that are counted in milli-GPU."""
         names = columns.schema.names
         devices, remainder = np.divmod(milli_units(names) @ columns.allocatable, MILLI_PER_GPU)
@@ -74,11 +69,8 @@ class GpuScores:
         self._nodes.model[used] = model
         return True
 
-    def prepare(self, columns: NodeColumns, gpus: Gpus, classes: Ints, pods: PodColumns) -> bool:
-        """Get ready for pods of these classes. Return False for other devices, or if there is no target workload."""
-        self._has_read_nodes = self._has_read_nodes or self._read_nodes(columns, gpus)
-        if not self._has_read_nodes:
-            return False
+    def prepare(self, columns: NodeColumns, classes: Ints, pods: PodColumns) -> bool:
+        """Get ready for pods of these classes. Return False if the batch itself would be the target workload."""
         if self._follows_estimate:
             estimate = columns.pods_seen()
             if estimate is None:

@@ -25,7 +25,7 @@ _MAX_KEYS: Final = 16
 _MAX_RESULTS: Final = 4096
 
 
-def _bare_snapshot(nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
+def bare_snapshot(nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
     """Return a snapshot without running pods, whose cost does not depend on their number."""
     return SchedulingSnapshot(replace(nodes, bound=None, bound_specs=(), nominated=None), pods)
 
@@ -132,7 +132,7 @@ class StaticRows:
 
     def evaluate(self, pods: PodColumns, nodes: NodeColumns) -> StaticTables:
         """Return tables with one row for each of these pods, and one column for each of these nodes."""
-        snapshot = _bare_snapshot(nodes, replace(pods, specs=pods.specs.compact()))
+        snapshot = bare_snapshot(nodes, replace(pods, specs=pods.specs.compact()))
         rows, tables = static_tables(self._policy, snapshot, np.zeros(len(nodes)), [*range(len(pods))])
         scored = len(pods) if self._policy.scores else 0
         allowed, bonus, taints, preferences = rows

@@ -22,6 +22,7 @@ from k8slab.kernels.scheduling import scan
 from k8slab.kernels.scheduling.gpu_fit import Gpus
 from k8slab.kernels.scheduling.inter_pod import INCREMENTS
 from k8slab.kernels.scheduling.node_plugins import NodePlugins
+from k8slab.kernels.scheduling.sampling import Sample, place_by_sample
 from k8slab.kernels.trials import tables as kernels
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import _scoring, score_strategies
@@ -169,7 +170,7 @@ class ResidentTables:
         self._make_room_for_nodes(len(nodes))
         alive = nodes.alive[rows]
         if self._topology.layouts.rules:
-            self._read_domains(rows, nodes.take(rows))
+            self._read_domains(rows)
         else:
             self._present[rows] = alive
         allocatable = nodes.allocatable[:, rows]
@@ -180,17 +181,17 @@ class ResidentTables:
         self._check_exact(np.concatenate([allocatable, nodes.requested[:, rows]], axis=1))
         self._static.nodes_changed(rows)
 
-    def _read_domains(self, rows: Ints, nodes: NodeColumns) -> None:
-        layouts = self._topology.layouts
+    def _read_domains(self, rows: Ints) -> None:
+        nodes, layouts = self.nodes, self._topology.layouts
         kernels.set_present(self.arrays(), rows, -1)
         included = layouts.included(nodes)
-        for index, row in enumerate(rows.tolist()):
-            if nodes.alive[index]:
-                layouts.set_node(row, nodes, index, included[:, index])
+        for row in rows.tolist():
+            if nodes.alive[row]:
+                layouts.set_node(row, nodes, row, included[:, row])
             else:
                 layouts.clear_node(row)
         self._topology.allocate()
-        kernels.set_present(self.arrays(), rows[nodes.alive], 1)
+        kernels.set_present(self.arrays(), rows[nodes.alive[rows]], 1)
 
     def _set_devices(self, rows: Ints, allocatable: Ints) -> None:
         """Give these nodes the idle devices of their amounts, int64[R, n]."""
@@ -363,7 +364,12 @@ class ResidentTables:
         self._static.tables.allowed[:, self.node_count : end] = False
 
     def decide(
-        self, pods: PodColumns, tie_break: TieBreak, classes: Ints | None = None, within: Mask | None = None
+        self,
+        pods: PodColumns,
+        tie_break: TieBreak,
+        classes: Ints | None = None,
+        within: Mask | None = None,
+        search_start: int = 0,
     ) -> Decisions | None:
         """Place pods as the scheduler does, and leave the tables unchanged. Return None if the tables do not apply.
 
@@ -379,10 +385,13 @@ class ResidentTables:
                 return None
             among = np.zeros_like(self._present)
             among[: len(within)] = within
+        return self._decide_prepared(classes, tie_break, among, search_start)
+
+    def _decide_prepared(self, classes: Ints, tie_break: TieBreak, among: Mask | None, search_start: int) -> Decisions:
         chosen = self.place_part(classes, tie_break, range(len(classes)), among)
         devices = self._gpus.held[: len(classes)] * (chosen >= 0)[:, None] if self.has_devices else None
         kernels.undo(self.arrays(), 0)
-        return Decisions(chosen, "scan", (), devices)
+        return Decisions(chosen, "scan", (), devices, None, search_start)
 
     def judges_nodes_alone(self, classes: Ints, pods: PodColumns) -> bool:
         """Return whether, for these prepared pods, removing a node has the same effect as rejecting it."""
@@ -407,6 +416,7 @@ class ResidentTables:
         bonus: Floats | None = None,
         among: Mask | None = None,
         node_plugins: NodePlugins | None = None,
+        sample: Sample | None = None,
     ) -> Ints:
         """Place pods of prepared classes on the best nodes, with one entry of the log each. Return the nodes, or -1.
 
@@ -414,6 +424,7 @@ class ResidentTables:
         bonus : float64[W]  added to the scores
         among : bool[W]     the nodes that may be feasible
         node_plugins : with one column for each of these pods
+        sample       : the search of a policy that samples nodes, and has no `node_plugins`
         """
         count = len(classes)
         self.make_room_in_log(count)
@@ -432,7 +443,7 @@ class ResidentTables:
         chosen = np.full(count, -1, dtype=np.int64)
         if len(arrays.totals):
             kernels.count_domains_of_all(arrays, classes)
-        scan.place_by_scan(
+        arguments = (
             (0, count),
             np.zeros(1, dtype=np.int64),
             classes.astype(np.int32),
@@ -445,9 +456,11 @@ class ResidentTables:
             _NO_DEPARTURES,
             tie_break,
             np.full(count, stops),
-            chosen,
-            node_plugins,
         )
+        if sample is None:
+            scan.place_by_scan(*arguments, chosen, node_plugins)
+        else:
+            place_by_sample(*arguments, sample, chosen)
         kernels.log_placed(arrays, classes, chosen)
         return chosen
 

@@ -1,4 +1,4 @@
-"""With GPU scores and per-node plugins, the resident tables decide like NumPy while nodes join, change and leave."""
+"""For each kind of policy, the resident tables decide like NumPy while nodes join, change and leave."""
 
 from dataclasses import replace
 
@@ -23,9 +23,16 @@ def apart(node, pod):
     return -node.same[int(pod.same)] if pod.same >= 0 else 0.0
 
 
+@k8slab.score_plugin(is_near=k8slab.label(ZONE) == "a")
+def near(is_near, allocatable_cpu_milli, score):
+    score[:] = 20 * is_near - allocatable_cpu_milli // 1000
+
+
 RULES = {
-    **{name: rule for name, rule in POLICIES.items() if name not in ("resource weights", "sampled")},
+    **{name: rule for name, rule in POLICIES.items() if name != "resource weights"},
     "pod counts": with_gpu_filters(policy("first-fit").with_score(apart)),
+    "static user score": with_gpu_filters(policy("kube-default").with_score(near)),
+    "sampled fgd with a user score": policy("fgd").with_score(near).sampled(1, at_least=7),
 }
 
 
@@ -62,19 +69,26 @@ def compare_with_numpy(name: str, seed: int, steps: int, *, nominates: bool = Fa
     state = cluster.state
     state.estimate_workload()
     service = PlacementService(rule, state, seed=seed)
+    # Placements on a subset of the nodes have a search position of their own.
+    starts = {False: 0, True: 0}
     for step in range(steps):
-        rows, nodes = cluster.arrive(), state.node_columns()
-        if step % 4 == 3:
+        rows, nodes, is_restricted = cluster.arrive(), state.node_columns(), step % 4 == 3
+        if is_restricted:
             within = cluster.rng.random(len(nodes)) < 0.6
             nodes = replace(nodes, alive=nodes.alive & within)
             chosen = service.place_within(rows, within)
         else:
             chosen = service.place(rows)
-        expected = rule.place(nodes, state.pod_columns(rows), seed=seed, path="stepwise")
+        expected = rule.place(
+            nodes, state.pod_columns(rows), seed=seed, path="stepwise", search_start=starts[is_restricted]
+        )
+        starts[is_restricted] = expected.next_start
         assert chosen.tolist() == expected.node_rows.tolist()
         placed = chosen >= 0
         if nominates and step % 5 == 0 and placed[0]:
             service.forget(rows)
+            if expected.starts is not None:
+                starts[is_restricted] = expected.starts.item(0)
             state.nominate(np.flatnonzero(state.pod_nominated >= 0), -1)
             state.nominate(rows[:1], chosen.item(0))
         elif placed.any():
