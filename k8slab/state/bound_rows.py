@@ -64,4 +64,4 @@ class BoundRows:
             rows = np.concatenate([self._rows[first:stop], self._recent[: self._count]])
             self._answered[node_row] = sorted(set(rows[pod_node[rows] == node_row].tolist()))
         rows = np.array(self._answered[node_row], dtype=np.int64)
-        return rows[pod_node[rows] == node_row]
+        return np.asarray(rows[pod_node[rows] == node_row])

@@ -370,7 +370,7 @@ class SingleNodeSearch(NamedTuple):
     def queue(self, inputs: SimulationInput, n: int) -> Ints:
         """Return the pods that are simulated for candidate n, in scheduling order."""
         pods = np.concatenate([self.base, self.pods[self.head.item(n) : self.head.item(n + 1)]])
-        return pods[inputs.pods.sort_key[pods].argsort()]
+        return np.asarray(pods[inputs.pods.sort_key[pods].argsort()])
 
     @classmethod
     def create(
