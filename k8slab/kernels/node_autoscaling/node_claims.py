@@ -5,8 +5,9 @@ cost of O(G * R). Each pod class has a search start before which no schedulable 
 pass over each node at most once per class. Free capacity is changed in place and restored before a public kernel
 returns.
 
-The arrays are described in `node_claims_columns`. Amounts are exact int64. The kernels that run in every scan take its
-bundles as plain tuples, whose types Numba finds five times as fast as those of named ones.
+The arrays are described in `node_claims_columns`. Amounts are exact int64. The two most frequent calls pass its bundles
+as plain tuples, whose types Numba finds five times as fast. Their loops stay in other kernels, because a loop over a
+named tuple that its own kernel has built is about 50% slower.
 """
 
 from __future__ import annotations
@@ -87,7 +88,11 @@ def lower_starts(position: int, free: Ints, request: Ints, start: Ints) -> None:
 @kernel
 def advance_starts(pod_fields: Fields, node_fields: Fields) -> None:
     """Advance `nodes.start` to the first existing node that fits each pod's class, or to `nodes.ready`."""
-    pods, nodes = ClaimPods(*pod_fields), ClaimNodes(*node_fields)
+    _advance_starts(ClaimPods(*pod_fields), ClaimNodes(*node_fields))
+
+
+@kernel
+def _advance_starts(pods: ClaimPods, nodes: ClaimNodes) -> None:
     visited = np.zeros(pods.request.shape[0], dtype=np.bool_)
     for i in range(pods.pod_class.shape[0]):
         c = pods.pod_class[i]
@@ -486,9 +491,9 @@ def find_consolidatable(
     head,
     movers,
     base,
-    pod_fields,
-    node_fields,
-    option_fields,
+    pods,
+    nodes,
+    options,
     outcome,
     target,
     claim_options,
@@ -506,7 +511,6 @@ def find_consolidatable(
     target        : int64[P]      output for the pods of the returned candidate
     claim_options : bool[2, G]    output: options of its replacement, including those that are too expensive
     """
-    pods, nodes, options = ClaimPods(*pod_fields), ClaimNodes(*node_fields), LaunchOptions(*option_fields)
     queue = np.empty(base.shape[0] + movers.shape[0], dtype=np.int64)
     used = np.zeros((2, options.available.shape[1]), dtype=np.int64)
     count, order = np.zeros(2, dtype=np.int64), np.zeros(2, dtype=np.int64)

@@ -251,7 +251,7 @@ def test_placement_with_preferences_matches_reference(case, heeded, compiled):
     scene = trials.build_input(pods, np.array(problem.pod_role, dtype=np.int8), usable)
     for node in range(problem.ready):
         queue = [pod for pod in pods.tolist() if problem.current_node[pod] in (-1, node)]
-        found = trials.simulate_removal(scene, np.array([node]), np.isin(pods, queue))
+        found = trials.simulate_removal(scene, np.array([node]), scene.queue(np.array(queue, dtype=np.int64)))
         assert as_reference_result(found) == expected(problem, queue, closed=(node,), strict=True, max_claims=1)
 
 
@@ -432,9 +432,7 @@ def test_removal_simulation_respects_host_ports(monkeypatch):
         trials = make_simulator(problem)
         scene = trials.build_input(np.arange(2), np.full(2, MOVING, dtype=np.int8), np.ones(1, dtype=np.bool_))
         # Run twice to check that a simulation leaves no state behind.
-        found = [
-            as_reference_result(trials.simulate_removal(scene, np.array([0]), np.arange(2) == 0)) for _ in range(2)
-        ]
+        found = [as_reference_result(trials.simulate_removal(scene, np.array([0]), np.array([0]))) for _ in range(2)]
         assert found[0] == found[1]
         return found[0]
 

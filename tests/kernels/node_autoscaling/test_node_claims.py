@@ -161,7 +161,7 @@ def test_find_consolidatable_matches_reference(problem, data):
         head,
         np.array([pod for mine in by_node for pod in data.draw(st.permutations(mine))], dtype=np.int64),
         base,
-        *map(tuple, given_),
+        *given_,
         outcome,
         target,
         left,

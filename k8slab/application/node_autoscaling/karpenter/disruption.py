@@ -133,7 +133,7 @@ class DisruptionPlanner:
         self._reasons = reasons
         self.fruitless = FruitlessSearches()
         self._scan_ns = 0
-        self._settling: Ints = np.zeros(0, dtype=np.int64)
+        self._settling: set[int] = set()
         self._cached_unplaced: tuple[Ints, Ints] | None = None
         self._cached_input: tuple[SimulationInput, Ints] | None = None
         self._reason_ids = np.array(
@@ -220,7 +220,7 @@ class DisruptionPlanner:
         if any(pools.count(pool) > limit for pool, limit in allowed.items()):
             return None
         inputs, _ = self._consolidation_input(nodes, usable)
-        result = self._simulator.simulate_removal(inputs, nodes.rows)
+        result = self._simulator.simulate_removal(inputs, nodes.rows, inputs.queue())
         if result is None or len(result.claim_options) != len(command.replacements) or self._uses_settling_node(result):
             return None
         # As upstream, only the instance types are compared, so the pods may now need another zone.
@@ -267,7 +267,9 @@ class DisruptionPlanner:
 
     def _replace_for_pods(self, node: Candidates, usable: Mask) -> DisruptionCommand | None:
         inputs, _ = self._build_input(node, usable)
-        result = self._simulator.simulate_removal(inputs, node.rows, max_claims=max(len(inputs.rows), 1))
+        result = self._simulator.simulate_removal(
+            inputs, node.rows, inputs.queue(), max_claims=max(len(inputs.rows), 1)
+        )
         if result is None:
             self._record_reason(node, _NO_REPLACEMENT)
             return None
@@ -301,14 +303,17 @@ class DisruptionPlanner:
     def _consolidation_input(self, candidates: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
         """Build the input as `_build_input` does. As upstream, `consolidate_after` also applies to destinations."""
         inputs, node_index = self._build_input(candidates, usable)
-        self._settling = self._finder.settling(self._scan_ns)
-        if len(self._settling):
-            inputs = self._simulator.without_destinations(inputs, self._settling)
+        settling = self._finder.settling(self._scan_ns)
+        self._settling = set(settling.tolist())
+        if self._settling:
+            inputs = self._simulator.without_destinations(inputs, settling)
         return inputs, node_index
 
     def _uses_settling_node(self, result: SimulationResult) -> bool:
         """Return whether a candidate's pod took a node that was open only for pending and draining pods."""
-        return bool(len(self._settling) and np.isin(result.node[result.role == MOVING], self._settling).any())
+        if not self._settling:
+            return False
+        return not self._settling.isdisjoint(result.node[result.role == MOVING].tolist())
 
     def _scan_input(self, singles: Candidates, usable: Mask) -> tuple[SimulationInput, Ints]:
         """Return the input for the candidates of single-node consolidation, which both searches of a scan share."""
@@ -329,8 +334,11 @@ class DisruptionPlanner:
             of_node[candidates.rows[:count]] = np.arange(count)
             position = np.where(node_index < 0, -1, of_node[singles.rows[node_index]])
 
+        queue = inputs.queue((position < count).nonzero()[0])
+        position = position[queue]
+
         def attempt(length: int) -> DisruptionCommand | None:
-            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], position < length)
+            result = self._simulator.simulate_removal(inputs, candidates.rows[:length], queue[position < length])
             return None if result is None else self._command(Method.MULTI_NODE, candidates.take(slice(length)), result)
 
         return largest_prefix(count, attempt)

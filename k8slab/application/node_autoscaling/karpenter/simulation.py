@@ -54,14 +54,12 @@ class SimulationInput(NamedTuple):
     """The pods, nodes and launch options at one time, as kernel arguments. Valid until the next is built.
 
     rows       : int64[P]  pod rows
-    order      : int64[P]  indices of the pods in scheduling order
     position   : int64[N]  index of each node row in `nodes`
     option_of  : int32[N]  launch option of each node row, or -1
     relational : whether any pod has inter-pod constraints or preferences
     """
 
     rows: Ints
-    order: Ints
     pods: ClaimPods
     nodes: ClaimNodes
     position: Ints
@@ -73,7 +71,12 @@ class SimulationInput(NamedTuple):
         """Return the input with only these of its pods."""
         role, pod_class, request, sort_key = self.pods
         pods = ClaimPods(role[indices], pod_class[indices], request, sort_key[indices])
-        return self._replace(rows=self.rows[indices], order=pods.sort_key.argsort(), pods=pods)
+        return self._replace(rows=self.rows[indices], pods=pods)
+
+    def queue(self, indices: Ints | None = None) -> Ints:
+        """Return these indices of pods, by default all, in scheduling order."""
+        sort_key = self.pods.sort_key
+        return sort_key.argsort() if indices is None else np.asarray(indices[sort_key[indices].argsort()])
 
     def allowed(self, pod_class: int) -> Mask:
         """Return which nodes pass the static filters for a pod class, bool[M]."""
@@ -196,11 +199,10 @@ class SchedulingSimulator:
             offerings.label,
             offerings.min_values,
         )
-        sort_key = self._class_keys(request).take(classes) + pods
-        pod_arrays = ClaimPods(role, classes, request, sort_key)
+        pod_arrays = ClaimPods(role, classes, request, self._class_keys(request).take(classes) + pods)
         kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
         position, relational = self._node_index.position, feasibility.any_relational(classes)
-        return SimulationInput(pods, sort_key.argsort(), pod_arrays, nodes, position, option_of, options, relational)
+        return SimulationInput(pods, pod_arrays, nodes, position, option_of, options, relational)
 
     def _class_keys(self, request: Ints) -> Ints:
         """Return each class's sort key, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
@@ -241,27 +243,26 @@ class SchedulingSimulator:
 
     def place(self, inputs: SimulationInput) -> SimulationResult:
         """Simulate provisioning for all pods. Pods that do not fit stay unplaced."""
-        result = self._run(inputs, inputs.order, _NO_NODES, strict=False, max_claims=len(inputs.rows))
+        result = self._run(inputs, inputs.queue(), _NO_NODES, strict=False, max_claims=len(inputs.rows))
         assert result is not None
         return result
 
     def simulate_removal(
-        self, inputs: SimulationInput, nodes: Ints, pods: Mask | None = None, max_claims: int = 1
+        self, inputs: SimulationInput, nodes: Ints, queue: Ints, max_claims: int = 1
     ) -> SimulationResult | None:
         """Simulate removing `nodes`, with at most `max_claims` replacements. Return None if the pods do not fit.
 
-        pods : bool[P]  the pods of `nodes`, and those that every simulation includes. By default, all of the input
+        queue : int64[n]  `inputs.queue` of the pods of `nodes`, and of those that every simulation includes
         """
-        queue = inputs.order if pods is None else inputs.order[pods[inputs.order]]
         return self._run(inputs, queue, inputs.position[nodes], strict=True, max_claims=max_claims)
 
     def without_destinations(self, inputs: SimulationInput, nodes: Ints) -> SimulationInput:
         """Return a copy of the input in which these nodes are closed, except those that unplaced pods need."""
-        (unplaced,) = (inputs.pods.role != MOVING).nonzero()
-        if len(unplaced):
-            nodes = np.setdiff1d(nodes, self.place(inputs.take(unplaced)).destinations)
         is_open = inputs.nodes.is_open.copy()
         is_open[inputs.position[nodes]] = False
+        (unplaced,) = (inputs.pods.role != MOVING).nonzero()
+        if len(unplaced):
+            is_open[inputs.position[self.place(inputs.take(unplaced)).destinations]] = True
         return inputs._replace(nodes=inputs.nodes._replace(is_open=is_open))
 
     def _run(
@@ -317,9 +318,9 @@ class SchedulingSimulator:
             search.head,
             search.pods,
             search.base,
-            tuple(inputs.pods),
-            tuple(inputs.nodes),
-            tuple(inputs.options),
+            inputs.pods,
+            inputs.nodes,
+            inputs.options,
             search.outcome,
             search.target,
             search.claim_options,
@@ -369,8 +370,7 @@ class SingleNodeSearch(NamedTuple):
 
     def queue(self, inputs: SimulationInput, n: int) -> Ints:
         """Return the pods that are simulated for candidate n, in scheduling order."""
-        pods = np.concatenate([self.base, self.pods[self.head.item(n) : self.head.item(n + 1)]])
-        return np.asarray(pods[inputs.pods.sort_key[pods].argsort()])
+        return inputs.queue(np.concatenate([self.base, self.pods[self.head.item(n) : self.head.item(n + 1)]]))
 
     @classmethod
     def create(
