@@ -117,6 +117,8 @@ def pod_shapes(pods: Any) -> list[Shape]:
 
 def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     """Return the shape of each distinct request, in order of appearance, and each pod's index, int64[P], into them."""
+    if not len(pods):
+        return [], np.zeros(0, dtype=np.int64)
     names = pods.schema.names
     milli = pods.requests @ milli_units(names)
     fractional = (milli > MILLI_PER_GPU) & (milli % MILLI_PER_GPU > 0)

@@ -12,15 +12,14 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats
+from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, SLICING_LABEL, milli_units
+from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, SLICING_LABEL, milli_units
 from k8slab.domain.resources import CPU
 from k8slab.policies import plugins
 from k8slab.policies.engine.compiled import EncodedProblem
 from k8slab.policies.engine.scan import Scan
 from k8slab.policies.engine.stepwise import PlacementRun
-from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.snapshot import SchedulingSnapshot
 
 if TYPE_CHECKING:
@@ -101,11 +100,12 @@ def scan_inputs(
 ) -> tuple[Policy, SchedulingSnapshot, ScoredDevices | None]:
     """Return the policy without its GPU scores, its snapshot, and the device table that computes these scores."""
     policy, device_filter, device_scores = split_device_plugins(policy, nodes)
-    snapshot = policy.snapshot(nodes, pods)
     if device_filter is None:
-        return policy, snapshot, None
+        return policy, policy.snapshot(nodes, pods), None
     from k8slab.policies.engine.device_scores import ScoredDevices
 
+    # The last filter is GpuDeviceFit, whose own device table would only be replaced.
+    snapshot = replace(policy, filters=policy.filters[:-1]).snapshot(nodes, pods)
     snapshot.devices = devices = ScoredDevices(snapshot, device_filter, device_scores)
     return policy, snapshot, devices
 
@@ -114,10 +114,15 @@ def cannot_score_devices(nodes: NodeColumns, scores: DeviceScores) -> str:
     """Return the reason why `ScoredDevices` does not support these nodes and scores, or ""."""
     if SLICING_LABEL in nodes.labels or GPU_MEMORY in nodes.schema.names:
         return "it scores GPU devices that are sliced or shared by memory"
-    size, milli = free_devices(nodes)[1], milli_units(nodes.schema.names) @ nodes.allocatable
-    if not np.isin(size, (0, MILLI_PER_GPU)).all() or (milli % MILLI_PER_GPU).any():
+    if count_whole_gpus(nodes) is None:
         return "it scores GPU devices, and a node has a partial one"
     return lacks_gpu_kernel(scores)
+
+
+def count_whole_gpus(nodes: NodeColumns) -> Ints | None:
+    """Return each node's number of GPUs, int64[N], or None if a node has a partial one or too many to track."""
+    devices, remainder = np.divmod(milli_units(nodes.schema.names) @ nodes.allocatable, MILLI_PER_GPU)
+    return None if np.count_nonzero(remainder) or np.count_nonzero(devices > MAX_DEVICES) else devices
 
 
 def lacks_gpu_kernel(scores: DeviceScores) -> str:

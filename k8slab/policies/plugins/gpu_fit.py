@@ -39,6 +39,8 @@ class GpuDeviceFit:
     """Rejects nodes where no single GPU can hold the pod's share, or too few GPUs are idle."""
 
     name = "GpuDeviceFit"
+    # A snapshot needs no selector classes for this filter.
+    _selects_pods = False
 
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no resource counts GPUs."""

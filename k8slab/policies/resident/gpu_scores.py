@@ -8,14 +8,14 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import GPU_MEMORY, MAX_DEVICES, MILLI_PER_GPU, milli_units
+from k8slab.domain.devices import GPU_MEMORY
 from k8slab.domain.resources import CPU
 from k8slab.kernels.scheduling import gpu
 from k8slab.kernels.scheduling.gpu_fit import Gpus
 from k8slab.kernels.trials import gpu_scores as kernels
 from k8slab.kernels.trials.tables import Tables
 from k8slab.policies.devices import RULES, choose_device, configured_counts, count_seen, largest_node, target_workload
-from k8slab.policies.engine.device_scan import DeviceScores
+from k8slab.policies.engine.device_scan import DeviceScores, count_whole_gpus
 from k8slab.policies.gpu_shapes import Shape, pod_shapes, to_kernel_shapes
 from k8slab.policies.plugins import GpuDevices
 from k8slab.policies.plugins.gpu_fit import model_of_nodes
@@ -47,8 +47,8 @@ class GpuScores:
     def read_nodes(self, columns: NodeColumns, gpus: Gpus) -> bool:
         """Read the GPUs of all nodes. Return False unless these are whole devices that are counted in milli-GPU."""
         names = columns.schema.names
-        devices, remainder = np.divmod(milli_units(names) @ columns.allocatable, MILLI_PER_GPU)
-        if GPU_MEMORY in names or np.count_nonzero(remainder) or np.count_nonzero(devices > MAX_DEVICES):
+        devices = count_whole_gpus(columns)
+        if devices is None or GPU_MEMORY in names:
             return False
         self._cpu = names.index(CPU)
         self._largest = largest_node(columns, devices, self._plugin)

@@ -429,20 +429,21 @@ class ResidentTables:
         count = len(classes)
         self.make_room_in_log(count)
         arrays = self.arrays()
-        static = self._static.tables
+        allowed, own_bonus, taints, preferences = self._static.tables
         if not self._policy.scores:
-            static = scan.StaticTables(static.allowed, *np.zeros((3, *static.allowed.shape)))
-        if self.log_size:
-            static = static._replace(allowed=static.allowed & self._present)
+            own_bonus = taints = preferences = np.zeros(allowed.shape)
+        gpus = self._gpus if self.has_devices else None
+        if logged := self.log_size:
+            allowed = allowed & self._present
+            gpus = gpus and gpus._replace(held=gpus.held[logged:])
         if among is not None:
-            static = static._replace(allowed=static.allowed & among)
-        if bonus is not None:
-            static = static._replace(bonus=static.bonus + bonus)
-        gpus = self._gpus._replace(held=self._gpus.held[self.log_size :]) if self.has_devices else None
+            allowed = allowed & among
+        static = scan.StaticTables(allowed, own_bonus if bonus is None else own_bonus + bonus, taints, preferences)
         no_ports = np.zeros((0, len(self._present)), dtype=np.bool_)
         chosen = np.full(count, -1, dtype=np.int64)
         if len(arrays.totals):
             kernels.count_domains_of_all(arrays, classes)
+        np.maximum.reduce(self._allocatable, axis=1, initial=0.0, out=self._scoring.largest)
         arguments = (
             (0, count),
             np.zeros(1, dtype=np.int64),
@@ -452,7 +453,7 @@ class ResidentTables:
             arrays.classes,
             static,
             arrays.inter_pod,
-            self._scoring._replace(largest=self._allocatable.max(axis=1, initial=0.0)),
+            self._scoring,
             _NO_DEPARTURES,
             tie_break,
             np.full(count, stops),

@@ -10,7 +10,7 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.domain.api_objects import ApiObjects, Service
-from k8slab.domain.columns import Codes, Taint
+from k8slab.domain.columns import Codes, Taint, Toleration
 from k8slab.domain.devices import MODEL_LABELS, SPEC_LABEL
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, Adjustment, HostPort, PodSpec, PodTerm, Requirement, SpreadConstraint
 from k8slab.domain.resources import GPU, ResourceSchema
@@ -18,6 +18,7 @@ from k8slab.errors import PluginError
 from k8slab.policies import Policy, gpu_policy_names, plugins, policy
 from k8slab.policies.feasibility import GpuConstraints, with_required_filters
 from k8slab.policies.incremental import scan_cache
+from k8slab.policies.incremental.indexed_placer import IndexedPlacer
 from k8slab.policies.incremental.service import PlacementService
 from k8slab.state import ClusterState
 
@@ -280,3 +281,28 @@ def test_short_run_stays_in_numpy():
     for row in rows:
         service.choose(state.node_columns(), state.pod_columns(row[None]))
     assert service.paths == (("stepwise", scan_cache.SHORT, 10),)
+
+
+def test_index_outlasts_the_last_pod_of_a_class(monkeypatch):
+    rule, cluster = with_gpu_filters(policy("most-allocated")), RandomCluster(0, specs=[None] * 2)
+    state = cluster.state
+    state.set_objects(ApiObjects())
+    for node in range(state.node_count):
+        state.update_node(node, taints=())
+    builds, build = [], IndexedPlacer._build
+    monkeypatch.setattr(IndexedPlacer, "_build", lambda placer: builds.append(build(placer)))
+    service = PlacementService(rule, state)
+    tolerant = (Toleration("hard", "Exists"),)
+    # Each pod is alone in its class before its update, as when Kueue admits a job. A build drops empty classes.
+    for cpu, expected_builds in ((111, 2), (111, 3), (111, 3), (222, 5), (111, 6)):
+        rows = np.array([cluster.add_pod((cpu, 0, None, "web"))])
+        state.arrive(rows)
+        for tolerations in ((), tolerant):
+            state.update_pod(rows.item(), tolerations=tolerations)
+            expected = rule.place(state.node_columns(), state.pod_columns(rows), path="stepwise").node_rows
+            assert service.place(rows).tolist() == expected.tolist()
+            service.forget(rows)
+        state.bind(rows, expected)
+        state.update_node(expected.item(), taints=(Taint("hard"),))
+        assert len(builds) == expected_builds
+    assert attempts(service, "tree") == 10

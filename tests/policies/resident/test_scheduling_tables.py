@@ -28,8 +28,9 @@ def near(is_near, allocatable_cpu_milli, score):
     score[:] = 20 * is_near - allocatable_cpu_milli // 1000
 
 
+SIMILAR = ("resource weights", "fgd-best-fit", "fgd-dot-product", "fgd-gpu-packing")
 RULES = {
-    **{name: rule for name, rule in POLICIES.items() if name != "resource weights"},
+    **{name: rule for name, rule in POLICIES.items() if name not in SIMILAR},
     "pod counts": with_gpu_filters(policy("first-fit").with_score(apart)),
     "static user score": with_gpu_filters(policy("kube-default").with_score(near)),
     "sampled fgd with a user score": policy("fgd").with_score(near).sampled(1, at_least=7),
@@ -115,3 +116,8 @@ def test_tables_follow_nodes_without_falling_back(name, seed):
 def test_tables_leave_room_for_nominated_pods(name):
     service = compare_with_numpy(name, 0, 30, nominates=True)
     assert (attempts(service, "scan") > 10) == (name != "per-node plugins")
+
+
+@pytest.mark.parametrize("name", ["fgd", "fgd-gpu-clustering"])
+def test_gpu_scores_of_changed_nodes_equal_those_of_a_snapshot(name):
+    assert attempts(compare_with_numpy(name, 1, 8), "scan") > 0
