@@ -8,9 +8,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, TypeVar
 
-from k8slab.application.pod_autoscaling.horizontal_rules import METRIC_TYPES
-from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
-from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdScaler
 from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import AutoScalingConfig
@@ -100,8 +97,8 @@ class Metric:
     source: Series | MetricSource | Quantity | Mapping[str, Any] | None = None
 
     def __post_init__(self) -> None:
-        if self.kind not in METRIC_TYPES:
-            raise UnknownName("metric kind", self.kind, METRIC_TYPES)
+        if self.kind not in _TARGETS:
+            raise UnknownName("metric kind", self.kind, _TARGETS)
         allowed = _TARGETS[self.kind]
         targets = [name for name in _TARGET_TYPES if getattr(self, name) is not None]
         if len(targets) != 1 or targets[0] not in allowed:
@@ -512,6 +509,8 @@ def _group_by(autoscalers: Sequence[T], key: Callable[[T], Any]) -> list[list[T]
 
 
 def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World, name: str) -> ControllerPort:
+    from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, ScaledWorkload
+
     _check_deployments(autoscalers, world)
     workloads = []
     for scaler in autoscalers:
@@ -559,6 +558,8 @@ def _without_window_edge(config: HpaConfig) -> HpaConfig:
 
 
 def _build_threshold(autoscalers: Sequence[ThresholdAutoscaler], world: World, name: str) -> ControllerPort:
+    from k8slab.application.pod_autoscaling.threshold_scaler import ThresholdScaler
+
     _check_deployments(autoscalers, world)
     period_ns = duration_ns(autoscalers[0].period)
     targets = [
