@@ -68,6 +68,8 @@ class FeasibilityCache:
         self._class_of: Codes32 = np.zeros(0, dtype=np.int32)
         self._pod_count = 0
         self._class_by_key: dict[tuple[int, ...], int] = {}
+        # By class: its key, and one of its pods, on which the filters run.
+        self._keys: list[tuple[int, ...]] = []
         self._sample: list[int] = []
         nodes = state.node_columns()
         self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
@@ -120,7 +122,21 @@ class FeasibilityCache:
             self._stale.update(record.node[record.event_type == _NODE_UPDATED].tolist())
             self._stale.difference_update(closed)
         if _POD_UPDATED in event_types:
-            self._classify(record.pod[(record.event_type == _POD_UPDATED) & (record.pod < self._pod_count)])
+            rows = record.pod[(record.event_type == _POD_UPDATED) & (record.pod < self._pod_count)]
+            earlier_classes = set(self._class_of[rows].tolist())
+            self._classify(rows)
+            for number in earlier_classes:
+                self._replace_changed_sample(number)
+
+    def _replace_changed_sample(self, number: int) -> None:
+        """Give a class whose sample has left it another one. If it has no pods, later ones start a new class."""
+        if self._class_of.item(self._sample[number]) == number:
+            return
+        (members,) = (self._class_of[: self._pod_count] == number).nonzero()
+        if len(members):
+            self._sample[number] = members.item(-1)
+        else:
+            del self._class_by_key[self._keys[number]]
 
     @property
     def updated_nodes(self) -> Collection[int]:
@@ -184,6 +200,7 @@ class FeasibilityCache:
         for key, row in zip(map(tuple, keys.tolist()), rows.tolist(), strict=True):
             if key not in self._class_by_key:
                 self._class_by_key[key] = len(self._sample)
+                self._keys.append(key)
                 self._sample.append(row)
             numbers.append(self._class_by_key[key])
         return numbers
