@@ -9,8 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from k8slab.application.node_autoscaling.karpenter.controller import DEFAULT_START
-from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE, NODE_LIMIT, UNDERUTILIZED
+from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE, DEFAULT_START, NODE_LIMIT, UNDERUTILIZED
 from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields

@@ -6,16 +6,11 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
-from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
 from k8slab.application.node_autoscaling.pod_ages import created_before
 from k8slab.application.node_autoscaling.resource_totals import ResourceRange
 from k8slab.application.node_autoscaling.running_pods import DrainClassifier
-from k8slab.application.node_autoscaling.scale_down import ScaleDownRules
-from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits
-from k8slab.application.node_autoscaling.similar_groups import BalancingRules
 from k8slab.domain.api_parsing import check_field_types, expect_integer, expect_list
 from k8slab.domain.node_autoscaling.cluster_autoscaler import expanders
 from k8slab.domain.node_autoscaling.cluster_autoscaler.deletion_budget import DeletionBudget
@@ -35,6 +30,9 @@ from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.simulation.runtime.world import World
 from k8slab.units import counted, duration_ns
 from k8slab.validation import check_integer, check_number
+
+if TYPE_CHECKING:
+    from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
 
 EXPANDERS: Final = ("least-waste", "most-pods", "least-nodes", "priority", "price", "random")
 _INTEGER_FIELDS: Final = (
@@ -322,6 +320,11 @@ class ClusterAutoscaler:
         AutoscalerConfig
             The settings, with durations in ns.
         """
+        from k8slab.application.node_autoscaling.cluster_autoscaler import AutoscalerConfig
+        from k8slab.application.node_autoscaling.scale_down import ScaleDownRules
+        from k8slab.application.node_autoscaling.scale_up import ScaleUpLimits
+        from k8slab.application.node_autoscaling.similar_groups import BalancingRules
+
         ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         budget = DeletionBudget(self.max_scale_down_parallelism, self.max_drain_parallelism)
         ignored = IgnoredPods(self.ignore_daemonsets_utilization, self.ignore_mirror_pods_utilization)
@@ -374,6 +377,8 @@ class ClusterAutoscaler:
         InputError
             If the cluster's nodes violate a group's size limits, or an instance type cannot fit its DaemonSets.
         """
+        from k8slab.application.node_autoscaling.cluster_autoscaler import ClusterAutoscaler as ClusterAutoscalerLoop
+
         groups: Any = self.groups
         cloud = Cloud(world, groups)
         evictor, budgets = ensure_evictor(world)

@@ -6,17 +6,15 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from datetime import UTC, datetime, timedelta
 from itertools import product
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
-from k8slab.application.node_autoscaling.karpenter.controller import DEFAULT_START, KarpenterConfig
-from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
 from k8slab.application.node_autoscaling.karpenter.pools import (
     BALANCED,
     CAPACITY_TYPE,
     CONSOLIDATION_POLICIES,
+    DEFAULT_START,
     DRIFTED_LABEL,
     NODE_LIMIT,
     UNDERUTILIZED,
@@ -50,6 +48,9 @@ from k8slab.simulation.runtime.fast_forward import FastForwarder
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount, duration_ns
 from k8slab.validation import check_positive, is_integer
+
+if TYPE_CHECKING:
+    from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
 
 POOL_LABEL: Final = "karpenter.sh/nodepool"
 # The maximum size of each of a pool's groups. In practice, the pool's resource limits bound its size.
@@ -509,6 +510,8 @@ class Karpenter:
         KarpenterConfig
             The settings, with durations in ns.
         """
+        from k8slab.application.node_autoscaling.karpenter.controller import KarpenterConfig
+
         ns = {key: duration_ns(getattr(self, key)) for key in _DURATION_FIELDS}
         if ns["batch_idle"] > ns["batch_max"]:
             raise InputError(f"{self}: batch_idle={self.batch_idle!r} is above batch_max={self.batch_max!r}")
@@ -553,6 +556,9 @@ class Karpenter:
         InputError
             If a pool limits an unknown resource, or an instance type cannot fit its DaemonSets.
         """
+        from k8slab.application.node_autoscaling.karpenter.controller import Karpenter as KarpenterLoop
+        from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
+
         pools = sorted(self._pools(), key=lambda pool: (pool.weight, pool.name), reverse=True)
         cloud = Cloud(world, self.groups)
         evictor, pdbs = ensure_evictor(world)

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
-from typing import Final
+from datetime import datetime
 
 import numpy as np
 
@@ -23,7 +22,7 @@ from k8slab.application.node_autoscaling.karpenter.disruption import (
 from k8slab.application.node_autoscaling.karpenter.launching import REGISTRATION_NS, UNAVAILABLE_NS, Launcher
 from k8slab.application.node_autoscaling.karpenter.nodes import SortedNodeIndex
 from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
-from k8slab.application.node_autoscaling.karpenter.pools import Offerings, PoolConfig
+from k8slab.application.node_autoscaling.karpenter.pools import DEFAULT_START, Offerings, PoolConfig
 from k8slab.application.node_autoscaling.karpenter.provisioning import Provisioner
 from k8slab.application.node_autoscaling.karpenter.reasons import KeepReasons
 from k8slab.application.node_autoscaling.karpenter.reporting import DecisionRecorder
@@ -43,8 +42,6 @@ from k8slab.kernels.runtime.fast_forward_columns import NO_BATCH_WINDOW, NO_SCAN
 from k8slab.policies.policy import Policy
 from k8slab.policies.trials.inputs import filters_only
 from k8slab.units import counted
-
-DEFAULT_START: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday
 
 
 @dataclass(frozen=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from typing import Final
 
 import numpy as np
@@ -21,6 +22,7 @@ WHEN_EMPTY: Final = "WhenEmpty"
 UNDERUTILIZED: Final = "WhenEmptyOrUnderutilized"
 BALANCED: Final = "Balanced"
 CONSOLIDATION_POLICIES: Final = (WHEN_EMPTY, UNDERUTILIZED, BALANCED)
+DEFAULT_START: Final = datetime(2024, 1, 1, tzinfo=UTC)  # a Monday
 CAPACITY_TYPE: Final = "karpenter.sh/capacity-type"
 # Marks the groups of existing nodes that no longer meet their pool. No node is launched in them.
 DRIFTED_LABEL: Final = "k8slab.io/drifted"
