@@ -13,7 +13,7 @@ from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.domain.resources import GPU
 from k8slab.policies import policy
 from k8slab.policies.incremental.service import PlacementService
-from tests.policies.incremental.test_service import POLICIES, SCHEMA, SPECS, RandomCluster, attempts, with_gpu_filters
+from tests.support.scheduling.random_cluster import POLICIES, SCHEMA, SPECS, RandomCluster, attempts, with_gpu_filters
 
 TAINTS = [(), (), (Taint("soft", "", "PreferNoSchedule"),), (Taint("hard"),)]
 
