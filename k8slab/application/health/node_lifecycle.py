@@ -129,8 +129,6 @@ class NodeLifecycleController:
         self._zone_of = np.zeros(0, dtype=np.int64)
         self._counts_in_zone = np.zeros(0, dtype=np.bool_)
         self._queues: dict[str, EvictionQueue] = {}
-        # Those of the queues that hold a node.
-        self._busy_queues: list[EvictionQueue] = []
         self._changed: set[int] = set()
         self._pass_ns: int | None = None
         # Node row -> its NoExecute taints, if it has any, as of the last state version read.
@@ -209,7 +207,6 @@ class NodeLifecycleController:
         self._states, self._queues = dict(memory.zone_states), {}
         for zone, queue in memory.queues.items():
             self._queue(zone).restore(queue)
-        self._find_busy_queues()
 
     def timers(self) -> dict[int, EvictionTimer]:
         """Return the running timers of the pods that are still on their tainted node, by row, in order."""
@@ -245,13 +242,10 @@ class NodeLifecycleController:
         next_ns = NEVER if self._pass_ns is None else self._pass_ns
         if self._due:
             next_ns = min(next_ns, self._due[0].at_ns)
-        for queue in self._busy_queues:
+        for queue in self._queues.values():
             if (token_ns := queue.next_ns(now_ns)) is not None:
                 next_ns = min(next_ns, -(-token_ns // TAINT_PERIOD_NS) * TAINT_PERIOD_NS)
         return None if next_ns == NEVER else next_ns
-
-    def _find_busy_queues(self) -> None:
-        self._busy_queues = [queue for queue in self._queues.values() if list(queue)]
 
     def run_once(self, now_ns: int) -> None:
         for row in sorted(self._changed):
@@ -270,7 +264,6 @@ class NodeLifecycleController:
             self._run_pass(now_ns)
         for zone in sorted(self._queues):
             self._queues[zone].process_due(lambda name: self._taint_no_execute(int(name), now_ns), now_ns)
-        self._find_busy_queues()
         self._fire(now_ns)
         self._seen = self._state.version
 
