@@ -128,10 +128,12 @@ class CapacityModel:
     def _classes_of(self, rows: Ints, keys: list[Codes32]) -> list[int] | Ints:
         """Return the class of each pod, given the columns of its key."""
         if len(rows) <= _FEW_PODS:
-            return [*map(self._class_for, zip(*(column.tolist() for column in keys), strict=True), rows.tolist())]
+            own_keys = zip(*(column.tolist() for column in keys), strict=True)
+            return [self._class_for(key, row) for key, row in zip(own_keys, rows.tolist(), strict=True)]
         table = np.column_stack(keys).astype(np.int64)
         inverse, first = group_equal_rows(table)
-        return np.array([*map(self._class_for, map(tuple, table[first].tolist()), rows[first].tolist())])[inverse]
+        classes = [self._class_for(tuple(table[pod].tolist()), rows.item(pod)) for pod in first.tolist()]
+        return np.array(classes)[inverse]
 
     def _class_for(self, key: tuple[int, ...], row: int) -> int:
         """Return the class with this key. A new class gets the pod as its sample."""

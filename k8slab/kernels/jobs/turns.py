@@ -8,14 +8,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-import numpy as np
-import numpy.typing as npt
-
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
-from k8slab.kernels.arrays import Ints
+from k8slab.kernels.arrays import Ints, Mask
 from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds, add_pod, covers, packs
-
-Flags = npt.NDArray[np.bool_]
 
 
 class WaitingJobs(NamedTuple):
@@ -63,7 +58,7 @@ def _has_room(free: FreeCapacity, needs: PodNeeds, waiting: WaitingJobs, job: in
 
 @no_refcount_kernel
 def keep_with_room(
-    free: FreeCapacity, needs: PodNeeds, waiting: WaitingJobs, jobs: Ints, lacks_room: Flags, has_room: Flags
+    free: FreeCapacity, needs: PodNeeds, waiting: WaitingJobs, jobs: Ints, lacks_room: Mask, has_room: Mask
 ) -> int:
     """Move the jobs that may fit the free capacity to the front of `jobs`, in order, and return their number.
 
@@ -89,7 +84,7 @@ def first_within_reach(
     queue: Ints,
     places: Ints,
     running: QueuedPods,
-    out_of_reach: Flags,
+    out_of_reach: Mask,
 ) -> int:
     """Return the index in `places` of the first job that may fit if all later running jobs stop; len(places) if none.
 
