@@ -36,7 +36,7 @@ from k8slab.cli.results import (
     result_folder,
 )
 from k8slab.cli.schedule import fail_unschedulable
-from k8slab.cli.suite import SuiteOption, suite_command
+from k8slab.cli.suite import BetterOption, MetricOption, SuiteOption, refuse_suite_options, suite_command
 from k8slab.errors import K8slabError
 from k8slab.files.output import OutputFolder
 
@@ -72,6 +72,8 @@ def compare_command(
     as_json: JsonOption = False,
     workers: WorkersOption = None,
     suite: SuiteOption = None,
+    metric: MetricOption = None,
+    better: BetterOption = None,
     no_report: NoReportOption = False,
 ) -> None:
     """Compare policies on a cluster and a workload, and write the report.
@@ -125,6 +127,7 @@ def compare_command(
         spellings = {item.name: text for item, text in zip(policies, policy or (), strict=True)}
         run = partial(compare, policies=policies or None, baseline=baseline, workers=workers)
         return suite_command(context, ["policy", "baseline"], spellings, run)
+    refuse_suite_options(metric, better)
     nodes, pods, recipe = load_inputs(cluster, workload, scheduler_names(policies))
     with result_folder(out, COMPARISON_FILES) as output:
         runs = RunLog(output)

@@ -40,7 +40,7 @@ from k8slab.cli.results import (
     write_explorer,
 )
 from k8slab.cli.simulate import parse_time
-from k8slab.cli.suite import SuiteOption, suite_command
+from k8slab.cli.suite import BetterOption, MetricOption, SuiteOption, refuse_suite_options, suite_command
 from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted
 
@@ -272,6 +272,8 @@ def replay_command(
     remedies: RemediesOption = False,
     max_runs: MaxRunsOption = None,
     suite: SuiteOption = None,
+    metric: MetricOption = None,
+    better: BetterOption = None,
     no_report: NoReportOption = False,
     usage: UsageOption = None,
 ) -> None:
@@ -328,6 +330,7 @@ def replay_command(
         named = {text: load_queue(text) for text in queue or ()}
         run = partial(replay, queues=list(named.values()) or DEFAULT_QUEUES, workers=workers)
         return suite_command(context, ["queue"], {item.name: text for text, item in named.items()}, run)
+    refuse_suite_options(metric, better)
     if resample and seeds > 1:
         raise InputError("each sample of --resample has its own seed; leave out --seeds")
     optional_files = remedy_files(remedies, max_runs)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.suites.result import SuiteComparison
 
 _FILES: Final = (REPORT, "runs.csv", "summary.csv", "by_input.csv", "profile.csv", "manifest.json", "result.json")
-_SHARED_OPTIONS: Final = ("suite", "seed", "seeds", "out", "as_json", "workers", "no_report")
+_SHARED_OPTIONS: Final = ("suite", "metric", "better", "seed", "seeds", "out", "as_json", "workers", "no_report")
 _HELP: Final = (
     "Run on a suite of inputs: gpu, packing or services for compare, queues for replay, or a .toml file. Append :tune "
     "for the part for tuning, or :NAME for one input. The answer is about the first policy, and the suite sets the "
@@ -28,6 +28,20 @@ _HELP: Final = (
 )
 
 SuiteOption = Annotated[str | None, typer.Option("--suite", metavar="NAME", help=_HELP)]
+MetricOption = Annotated[
+    str | None,
+    typer.Option("--metric", metavar="NAME", help="With --suite, rank by this column of runs.csv."),
+]
+BetterOption = Annotated[
+    str | None,
+    typer.Option("--better", metavar="higher|lower", help="The direction of --metric. Default: its usual one."),
+]
+
+
+def refuse_suite_options(metric: str | None, better: str | None) -> None:
+    """Raise InputError if a command without a suite has options that only a suite reads."""
+    if metric is not None or better is not None:
+        raise InputError("--metric and --better require --suite. Without a suite, runs.csv has every metric")
 
 
 def suite_command(
@@ -47,7 +61,8 @@ def suite_command(
     seeds = seed_range(options["seed"], count, options["workers"])
     with result_folder(out, _FILES) as output:
         try:
-            result = _without_repeated_warnings(partial(run, suite=suite, seeds=seeds))
+            ranking = {"metric": options["metric"], "better": options["better"]}
+            result = _without_repeated_warnings(partial(run, suite=suite, seeds=seeds, **ranking))
         except K8slabError as error:
             if error.partial is not None:
                 error.partial.write_tables(output)
@@ -62,6 +77,8 @@ def suite_command(
     command = ["k8slab", suite.command, "--suite", f"{suite.name}:{worst.input}"]
     for name in (result.subject, worst.best_other):
         command += ["-p" if suite.command == "compare" else "-q", spellings.get(name, name)]
+    for name, value in text.metric_arguments(result).items():
+        command += [f"--{name}", value]
     command += ["--seed", str(seeds.start), "--seeds", str(count), "--out", f"{out.resolve().name}-worst"]
     if options["as_json"]:
         tables = {"summary": result.summary(), "by_input": result.by_input(), "profile": result.profile()}

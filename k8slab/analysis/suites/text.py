@@ -10,6 +10,7 @@ from k8slab.analysis.input_sentences import checksum_sentence
 from k8slab.analysis.latex import TextTable
 from k8slab.analysis.methods import data_sentences, paragraph, seeds_text, software
 from k8slab.application.jobs.baselines.papers import paper_sentences
+from k8slab.datasets.suites.directions import HIGHER, LOWER, direction_of
 from k8slab.units import comment, counted, joined
 
 if TYPE_CHECKING:
@@ -42,7 +43,29 @@ def with_interval(value: float, row: Any, *, signed: bool = False) -> str:
 def suite_text(result: SuiteComparison) -> str:
     """Name the suite and its part, as a noun phrase."""
     suite = result.manifest()["suite"]
-    return f"{_PARTS.get(suite['selection'], 'one input of ')}the suite {suite['name']}"
+    of_one = "one log of " if suite["selection"] in suite.get("logs", ()) else "one input of "
+    return f"{_PARTS.get(suite['selection'], of_one)}the suite {suite['name']}"
+
+
+def inputs_text(result: SuiteComparison) -> str:
+    """Count the inputs, and say whether they are synthetic."""
+    suite, count = result.manifest()["suite"], len(result.inputs)
+    noun = "window" if "logs" in suite else "input"
+    synthetic = count if suite["generated"] else len(suite.get("synthetic", ()))
+    if synthetic == count:
+        return counted(count, f"synthetic {noun}")
+    return f"{counted(count, noun)}, {synthetic:,} synthetic" if synthetic else counted(count, noun)
+
+
+def metric_arguments(result: SuiteComparison) -> dict[str, str]:
+    """Return the arguments metric and better, as far as a call needs them to rank as this result does."""
+    suite = result.manifest()["suite"]
+    if not suite.get("other_metric"):
+        return {}
+    better = HIGHER if result.higher_is_better else LOWER
+    if better == direction_of(result.metric, suite["command"]):
+        return {"metric": result.metric}
+    return {"metric": result.metric, "better": better}
 
 
 def worst_row(result: SuiteComparison, policy: str) -> Any:
@@ -62,7 +85,7 @@ def answer(result: SuiteComparison) -> str:
     other = next(row for row in rows if row.policy != name)
     rival = "the best other policy on each" if len(rows) > 2 else other.policy
     return paragraph(
-        f"On {suite_text(result)} ({counted(len(result.inputs), 'input')}, {counted(len(result.seeds), 'seed')}), "
+        f"On {suite_text(result)} ({inputs_text(result)}, {counted(len(result.seeds), 'seed')}), "
         f"{name} wins {own.wins}, ties {own.ties} and loses {own.losses} against {rival}.",
         f"Its interquartile mean of {result.heading(result.metric)} is {with_interval(own.iqm, own)}, against "
         f"{with_interval(other.iqm, other)} for {other.policy}; "
@@ -84,12 +107,15 @@ def worst_call(result: SuiteComparison, policy: str) -> str:
     names = {"policy": policy, "other": worst.best_other}
     custom = {variable: name for variable, name in names.items() if name not in manifest["built_in"]}
     listed = ", ".join(variable if variable in custom else repr(name) for variable, name in names.items())
-    command, reference = manifest["suite"]["command"], f"{manifest['suite']['name']}:{worst.input}"
+    command, suite = manifest["suite"]["command"], repr(f"{manifest['suite']['name']}:{worst.input}")
+    if manifest["suite"].get("in_memory"):
+        suite = f"suite.select({worst.input!r})"
     argument = "policies" if command == "compare" else "queues"
     seed_text = len(seeds) if seeds == list(range(len(seeds))) else seeds
     legend = ", ".join(f"{variable} is {name}" for variable, name in custom.items())
     metrics = ", metrics=metrics" if result.metric in manifest["custom_metrics"] else ""
-    call = f"k8slab.{command}(suite={reference!r}, {argument}=[{listed}], seeds={seed_text}{metrics})"
+    ranking = "".join(f", {name}={value!r}" for name, value in metric_arguments(result).items())
+    call = f"k8slab.{command}(suite={suite}, {argument}=[{listed}], seeds={seed_text}{metrics}{ranking})"
     return f"{call}  {comment(legend)}" if custom else call
 
 
@@ -143,7 +169,7 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         "2,000 resamples. It holds for these inputs, and not for others."
     )
     return paragraph(
-        f"We ran {joined(result.policies)} on {suite_text(result)} ({counted(len(result.inputs), 'input')}) with "
+        f"We ran {joined(result.policies)} on {suite_text(result)} ({inputs_text(result)}) with "
         f"{software(manifest['versions'])} and {seeds_text(result.seeds)}.",
         *input_sentences,
         *_papers(manifest),

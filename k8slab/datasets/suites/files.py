@@ -9,7 +9,9 @@ from typing import Any, Final
 from k8slab.datasets.inputs import read_cluster, read_inputs
 from k8slab.datasets.suites.suite import (
     ALL,
+    BOUNDED_SLOWDOWN,
     DOMINANT_ALLOCATION,
+    PLACEMENT_SEEDS,
     REPORT,
     TUNE,
     Instance,
@@ -18,7 +20,9 @@ from k8slab.datasets.suites.suite import (
     input_notice,
     selected_names,
 )
+from k8slab.datasets.suites.windows import SEPARATOR, SourceLog, Windowing
 from k8slab.datasets.traces.loading import load_trace
+from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.unread_inputs import protect_input
 from k8slab.domain.notices import Notice, collected_warnings, emit_warnings
 from k8slab.errors import InputError, UnknownName
@@ -28,7 +32,10 @@ from k8slab.validation import check_integer
 
 Keys = Mapping[str, tuple[type, ...]]
 
-_SUITE_KEYS: Final[Keys] = {"metric": (str,), "better": (str,), "seeds": (int,), "inputs": (dict,)}
+_SUITE_KEYS: Final[Keys] = {
+    "metric": (str,), "better": (str,), "seeds": (int,), "window": (str, float, int), "load": (float, int),
+    "inputs": (dict,),
+}  # fmt: skip
 _COMPARE_OPTIONS: Final[Keys] = {"order": (str,), "node_order": (str,)}
 _REPLAY_OPTIONS: Final[Keys] = {
     "processors": (int,), "gpus": (int,), "cores_per_pod": (int,), "load_factor": (float, int),
@@ -39,7 +46,6 @@ _PLACEMENT_KEYS: Final[Keys] = {**_SHARED_KEYS, "workload": (str,), **_COMPARE_O
 _TRACE_KEYS: Final[Keys] = {**_SHARED_KEYS, "trace": (str,), "format": (str,), **_REPLAY_OPTIONS}
 _FILE_KEYS: Final = ("cluster", "workload", "trace")
 _TYPE_NAMES: Final = {str: "text", int: "an integer", float: "a number", dict: "a table"}
-_PLACEMENT_SEEDS: Final = 16
 
 
 def read_suite(file: str, selection: str) -> Suite:
@@ -57,23 +63,69 @@ def read_suite(file: str, selection: str) -> Suite:
         raise InputError(f'{file}: give metric together with better = "higher" or better = "lower", or neither')
     is_replay = all(with_trace)
     seeds = check_integer(document.get("seeds", _default_seeds(tables)), f"{file}: seeds", 1)
-    names = selected_names(file, parts, selection)
+    windowing = _windowing(document, file)
+    names = selected_names(file, parts, selection) if windowing is None else _selected_logs(tables, selection, file)
     for name in tables.keys() - names:
         _protect_files(tables[name], Path(file).parent)
-    return Suite(
+    inputs = {name: _read_input(name, tables[name], file) for name in names}
+    if windowing is not None:
+        inputs = _windows(inputs, tables, windowing, file)
+    suite = Suite(
         file,
         "replay" if is_replay else "compare",
-        document.get("metric", "bounded_slowdown_mean" if is_replay else DOMINANT_ALLOCATION),
+        document.get("metric", BOUNDED_SLOWDOWN if is_replay else DOMINANT_ALLOCATION),
         higher_is_better=document["better"] == "higher" if "better" in document else not is_replay,
         seeds=seeds,
-        inputs={name: _read_input(name, tables[name], file) for name in names},
-        selection=selection,
+        inputs=inputs,
     )
+    return suite.select(selection)
+
+
+def _windowing(document: Mapping[str, Any], file: str) -> Windowing | None:
+    """Check the keys window and load. Return None if the suite does not cut its traces."""
+    if "window" not in document:
+        if "load" in document:
+            raise InputError(f'{file}: load scales windows; add a key such as window = "7d"')
+        return None
+    for name, table in document["inputs"].items():
+        if "trace" not in table:
+            raise InputError(f"{file}, input {name!r}: window cuts job traces, and this input has no trace")
+        if "load" in document and "load_factor" in table:
+            raise InputError(f"{file}, input {name!r}: load_factor would change the suite's load; give only one")
+    try:
+        return Windowing.of(document["window"], document.get("load"))
+    except InputError as error:
+        raise InputError(f"{file}: {error}") from error
+
+
+def _selected_logs(tables: Mapping[str, Mapping[str, Any]], selection: str, file: str) -> list[str]:
+    """Return the logs that have selected windows. A log without a part has windows in both."""
+    log = selection.rpartition(SEPARATOR)[0]
+    if selection not in tables and log in tables:
+        return [log]
+    undivided_part = TUNE if selection == TUNE else REPORT
+    return selected_names(file, {name: table.get("part", undivided_part) for name, table in tables.items()}, selection)
+
+
+def _windows(
+    logs: Mapping[str, SuiteInput], tables: Mapping[str, Mapping[str, Any]], windowing: Windowing, file: str
+) -> dict[str, SuiteInput]:
+    """Replace each log by its windows."""
+    windows: dict[str, SuiteInput] = {}
+    for name, item in logs.items():
+        assert not callable(item.source), "a file has no generators"
+        cluster, trace = item.source
+        assert isinstance(trace, Trace), "every log has a trace"
+        log = SourceLog(name, trace, cluster, item.options, part=tables[name].get("part"), notices=item.notices)
+        try:
+            windows |= windowing.cut(log)
+        except InputError as error:
+            raise InputError(f"{file}, {error}") from error
+    return windows
 
 
 def _default_seeds(tables: Mapping[str, Mapping[str, Any]]) -> int:
-    """On a pool, the seed changes nothing. On nodes, it breaks ties."""
-    return _PLACEMENT_SEEDS if any("cluster" in table for table in tables.values()) else 1
+    return PLACEMENT_SEEDS if any("cluster" in table for table in tables.values()) else 1
 
 
 def _checked_part(name: str, table: Any, file: str) -> str:
@@ -83,6 +135,8 @@ def _checked_part(name: str, table: Any, file: str) -> str:
         raise InputError(f"{where}: expected a table with cluster and workload, or with trace")
     if name in (TUNE, REPORT, ALL, ""):
         raise InputError(f"{where}: this name selects a part of the suite; choose another")
+    if misplaced := sorted(table.keys() & {"window", "load"}):
+        raise InputError(f"{where}: {misplaced[0]} applies to all inputs; move it above the first table")
     _check_keys(table, _TRACE_KEYS if "trace" in table else _PLACEMENT_KEYS, where)
     part: str = table.get("part", REPORT)
     if part not in (TUNE, REPORT):

@@ -105,6 +105,8 @@ def replay(
     workers: int | None = None,
     progress: bool = True,
     suite: SuiteLike | None = None,
+    metric: str | None = None,
+    better: str | None = None,
     **settings: Any,
 ) -> QueueComparison | SuiteComparison:
     """Simulate a trace under each queue policy, once for each seed.
@@ -146,8 +148,12 @@ def replay(
         Whether to show a progress bar during long runs.
     suite : str, path or Suite, optional
         Run on these inputs instead of one trace: "queues" or a .toml file; see `datasets.load_suite`. The suite has
-        its own settings and default seeds, so only `queues`, `seeds`, `workers` and `progress` can be given with it.
-        The answer is about the first queue. By default, six built-in queues without preemption are compared.
+        its own settings and default seeds, so only `queues`, `seeds`, `workers`, `progress` and the metric can be given
+        with it. The answer is about the first queue. By default, six built-in queues without preemption are compared.
+    metric : str, optional
+        With `suite`, the metric to rank by instead of the suite's own, such as "wait_p95".
+    better : {"higher", "lower"}, optional
+        The direction of `metric`. It is known for the built-in metrics.
     **settings
         Other arguments of `Simulation`, such as `policy`, `load_factor` or `faults`. If `trace` is a path,
         ``usage="trace"`` reads the usage that it records. Without `queues`, `queue` takes its place.
@@ -172,6 +178,8 @@ def replay(
     """
     if suite is not None:
         return _replay_suite(dict(locals()))
+    if metric is not None or better is not None:
+        raise InputError("metric and better rank the policies of a suite. Without suite, the result has every metric")
     trace, cluster = _trace_and_cluster(trace, cluster)
     check_workers(workers)
     duration_ns(warmup, "warmup")

@@ -84,6 +84,8 @@ def compare(  # type: ignore[misc]
     on_run: Callable[[Mapping[str, Any]], None] | None = None,
     client: Client | None = None,
     suite: SuiteLike | None = None,
+    metric: str | None = None,
+    better: str | None = None,
 ) -> Comparison | SuiteComparison:
     """Run each policy once per seed, and compare the results.
 
@@ -125,6 +127,10 @@ def compare(  # type: ignore[misc]
     suite : str, path or Suite, optional
         Run on these inputs instead of one cluster and workload: "gpu", "packing", "services" or a .toml file; see
         `datasets.load_suite`. The suite sets the orders and the GPU model. The answer is about the first policy.
+    metric : str, optional
+        With `suite`, the metric to rank by instead of the suite's own, such as "placed".
+    better : {"higher", "lower"}, optional
+        The direction of `metric`. It is known for the built-in metrics.
 
     Returns
     -------
@@ -154,6 +160,8 @@ def compare(  # type: ignore[misc]
         chosen_seeds = seed_list(loaded.seeds if seeds is _DEFAULT_SEEDS else seeds)
         options: dict[str, Any] = {"workers": workers, "progress": progress, "client": client, "on_run": on_run}
         return _compare_on_suite(loaded, policies, chosen_seeds, baseline, dict(metrics or {}), **options)
+    if metric is not None or better is not None:
+        raise InputError("metric and better rank the policies of a suite. Without suite, the result has every metric")
     if cluster is None or workload is None:
         raise InputError('compare needs a cluster and a workload, or a suite such as suite="gpu"')
     check_inputs(cluster, workload)

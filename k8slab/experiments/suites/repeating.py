@@ -7,6 +7,7 @@ from typing import Any
 
 from k8slab.application.jobs.queue_policy import QueuePolicy, as_queue
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
+from k8slab.datasets.suites.directions import HIGHER, LOWER
 from k8slab.datasets.suites.suite import Suite
 from k8slab.errors import InputError
 
@@ -14,7 +15,13 @@ from k8slab.errors import InputError
 def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suite:
     """Return the manifest's suite, or `moved` in its place. Raises InputError if an input differs."""
     recorded = manifest["suite"]
+    if moved is None and recorded.get("in_memory"):
+        raise InputError(
+            f"the suite {recorded['name']} has no file: pass it, as in rerun(..., suite=window_suite(...))"
+        )
     suite = load_suite(f"{recorded['name']}:{recorded['selection']}" if moved is None else moved)
+    if recorded.get("other_metric"):
+        suite = suite.with_metric(recorded["metric"], HIGHER if recorded["higher_is_better"] else LOWER)
     if list(suite.inputs) != list(recorded["inputs"]):
         raise InputError(
             f"the suite {suite.reference} does not match the manifest: it has the inputs {list(suite.inputs)}; "

@@ -317,7 +317,8 @@ class SuiteComparison(TrialResult):
         -------
         str
             A Python expression. If the two policies are not built in, it calls them `policy` and `other`. If the
-            suite's metric is a function of yours, `metrics` stands for that argument of `compare`.
+            suite's metric is a function of yours, `metrics` stands for that argument of `compare`. `suite` stands
+            for a result of `window_suite`.
         """
         return text.worst_call(self, self.subject if policy is None else policy)
 

@@ -68,6 +68,7 @@ def checked_suite(
 ) -> Suite:
     """Load the suite for a call of `compare` or `replay`. Only the `allowed` arguments may differ from the default."""
     given = []
+    allowed = (*allowed, "metric", "better")
     for name, parameter in inspect.signature(function).parameters.items():
         value = arguments[name]
         if parameter.kind is parameter.VAR_KEYWORD:
@@ -82,7 +83,10 @@ def checked_suite(
     suite = load_suite(requested)
     if suite.command != function.__name__:
         raise InputError(f"the suite {suite.name} has {_FUNCTIONS[suite.command]}; run it with {suite.command}")
-    return suite
+    metric, better = arguments["metric"], arguments["better"]
+    if metric is None and better is None:
+        return suite
+    return suite.with_metric(suite.metric if metric is None else metric, better)
 
 
 def run_suite(
@@ -146,7 +150,7 @@ def run_suite(
 
 def _reading_notices(suite: Suite) -> list[Notice]:
     """Return the notices that `load_suite` has issued as warnings."""
-    return [input_notice(name, notice) for name, item in suite.inputs.items() for notice in item.notices]
+    return [input_notice(item.log or name, notice) for name, item in suite.inputs.items() for notice in item.notices]
 
 
 def _plan(
@@ -164,6 +168,7 @@ def _plan(
             "higher_is_better": suite.higher_is_better,
             "generated": all(item.is_generated for item in suite.inputs.values()),
             "inputs": {name: suite.digest(name, seeds[0]) for name in suite.inputs},
+            **_special_entries(suite),
         },
         "policies": [dict(item.entry) for item in contestants],
         "built_in": [item.name for item in contestants if item.built_in],
@@ -171,6 +176,17 @@ def _plan(
         "subject": subject,
         "baseline": baseline,
     }
+
+
+def _special_entries(suite: Suite) -> dict[str, Any]:
+    """Return the entries that only some manifests have, so that the checksums of the others stay as released."""
+    entries = {
+        "synthetic": [name for name, item in suite.inputs.items() if item.is_synthetic and not item.is_generated],
+        "logs": list(dict.fromkeys(item.log for item in suite.inputs.values() if item.log)),
+        "in_memory": not suite.is_loadable,
+        "other_metric": suite.has_other_metric,
+    }
+    return {key: value for key, value in entries.items() if value}
 
 
 def _checked(suite: Suite, runs: Runs) -> Runs:
@@ -197,8 +213,21 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
     sources = dict.fromkeys(short_source(source) for runs in kept.values() for source in runs.sources)
     heading = next(iter(kept.values())).heading
     by_input = {name: [*kept[name, seeds[0]].input_sentences, *_option_sentences(suite, name)] for name in suite.inputs}
-    sentences = merged_sentences(by_input, "On")
+    sentences = _merged_by_log(suite, by_input)
     return SuiteComparison(pd.DataFrame(rows), plan, heading, list(sources), list(notices.values()), sentences)
+
+
+def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:
+    """List each sentence once. If it holds for all windows of a log, it names the log instead of the windows."""
+    log_of = {name: item.log or name for name, item in suite.inputs.items()}
+    by_log: dict[str, list[str]] = {}
+    for name, sentences in by_input.items():
+        shared = by_log.get(log_of[name], sentences)
+        by_log[log_of[name]] = [sentence for sentence in shared if sentence in sentences]
+    by_window = {}
+    for name, sentences in by_input.items():
+        by_window[name] = [sentence for sentence in sentences if sentence not in by_log[log_of[name]]]
+    return [*merged_sentences(by_log, "On"), *merged_sentences(by_window, "On")]
 
 
 def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:
