@@ -16,6 +16,7 @@ from k8slab.units import comment, counted, joined
 if TYPE_CHECKING:
     from k8slab.experiments.suites.result import SuiteComparison
 
+_MAX_WORDS: Final = 80
 _FAILED_RUNS: Final = (
     "A run that left out more pods or jobs than another policy, or had no finite value, counted as the worst."
 )
@@ -31,6 +32,11 @@ def number(value: float, *, signed: bool = False) -> str:
     if math.isinf(value):
         return "failed" if not signed or value < 0 else "others failed"
     return f"{value:{'+' if signed and round(value, 2) else ''}z,.2f}".replace("-", "−")
+
+
+def ratio_text(ratio: float) -> str:
+    """Format a geometric mean ratio. Those of allocations differ in the third decimal."""
+    return "failed" if math.isinf(ratio) else f"{ratio:,.3f}"
 
 
 def with_interval(value: float, row: Any, *, signed: bool = False) -> str:
@@ -51,10 +57,15 @@ def inputs_text(result: SuiteComparison) -> str:
     """Count the inputs, and say whether they are synthetic."""
     suite, count = result.manifest()["suite"], len(result.inputs)
     noun = "window" if "logs" in suite else "input"
-    synthetic = count if suite["generated"] else len(suite.get("synthetic", ()))
+    synthetic = _synthetic_count(result)
     if synthetic == count:
         return counted(count, f"synthetic {noun}")
     return f"{counted(count, noun)}, {synthetic:,} synthetic" if synthetic else counted(count, noun)
+
+
+def _synthetic_count(result: SuiteComparison) -> int:
+    suite = result.manifest()["suite"]
+    return len(result.inputs) if suite["generated"] else len(suite.get("synthetic", ()))
 
 
 def metric_arguments(result: SuiteComparison) -> dict[str, str]:
@@ -78,19 +89,49 @@ def _worst_first(result: SuiteComparison, policy: str) -> list[Any]:
     return sorted(result.by_input(policy).itertuples(), key=lambda row: (-row.ratio, row.lead))
 
 
-def answer(result: SuiteComparison) -> str:
-    """Give the wins and the interquartile mean, and then the cautions, or else the worst input."""
+def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) -> str:
+    """Give the wins, the aggregates and the cautions. Figures that the table has give way to cautions."""
     name, rows = result.subject, list(result.summary().itertuples())
     own = next(row for row in rows if row.policy == name)
-    other = next(row for row in rows if row.policy != name)
-    rival = "the best other policy on each" if len(rows) > 2 else other.policy
-    return paragraph(
+    others = [row for row in rows if row.policy != name]
+    rival = "the best other policy on each" if len(others) > 1 else others[0].policy
+    heading, cautions = result.heading(result.metric), list(map(str, result.cautions))
+    wins = (
         f"On {suite_text(result)} ({inputs_text(result)}, {counted(len(result.seeds), 'seed')}), "
-        f"{name} wins {own.wins}, ties {own.ties} and loses {own.losses} against {rival}.",
-        f"Its interquartile mean of {result.heading(result.metric)} is {with_interval(own.iqm, own)}, against "
-        f"{with_interval(other.iqm, other)} for {other.policy}; "
-        f"{'higher' if result.higher_is_better else 'lower'} is better.",
-        *(list(map(str, result.cautions)) or [_worst_sentence(result)]),
+        f"{name} wins {own.wins}, ties {own.ties} and loses {own.losses} against {rival}."
+    )
+    interquartile = (
+        f"Its interquartile mean of {heading} is {with_interval(own.iqm, own)}, against "
+        f"{with_interval(others[0].iqm, others[0])} for {others[0].policy}; "
+        f"{'higher' if result.higher_is_better else 'lower'} is better."
+    )
+    figures, extras = [], [interquartile]
+    if not differ_in_scale and not is_unclear:
+        figures, extras = [interquartile], []
+    elif not is_unclear:  # otherwise a caution has the ratios
+        figures = [_ratio_sentence(heading, own, others)]
+    if not cautions:
+        extras.append(_worst_sentence(result))
+    for sentence in extras:
+        if len(paragraph(wins, *figures, sentence, *cautions).split()) <= _MAX_WORDS:
+            figures.append(sentence)
+    return paragraph(wins, *figures, *cautions)
+
+
+def _ratio_sentence(heading: str, own: Any, others: Sequence[Any]) -> str:
+    other = min(others, key=lambda row: row.geomean_ratio)
+    return (
+        f"Its geometric mean ratio to the best {heading} is {ratio_text(own.geomean_ratio)}, against "
+        f"{ratio_text(other.geomean_ratio)} for {other.policy}."
+    )
+
+
+def unclear_winner(result: SuiteComparison, by_iqm: str, by_ratio: str) -> str:
+    """Say that the two aggregates have different leaders."""
+    ratios = result.summary().set_index("policy")["geomean_ratio"]
+    return (
+        f"No clear winner: {by_iqm} leads by interquartile mean, but {by_ratio} by geometric mean ratio to the best "
+        f"({ratio_text(ratios[by_ratio])} against {ratio_text(ratios[by_iqm])})."
     )
 
 
@@ -128,10 +169,11 @@ def summary_table(result: SuiteComparison) -> TextTable:
             *map(str, (row.wins, row.ties, row.losses)),
             number(row.worst_lead, signed=True),
             row.worst_input,
+            ratio_text(row.geomean_ratio),
         ]
         for row in result.summary().itertuples()
     ]
-    return TextTable(rows, columns=["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input"])
+    return TextTable(rows, columns=["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "ratio"])
 
 
 def table_note(result: SuiteComparison) -> str:
@@ -140,7 +182,9 @@ def table_note(result: SuiteComparison) -> str:
     return paragraph(
         f"IQM: the interquartile mean of {result.heading(result.metric)} on {suite_text(result)}{interval}. "
         "Wins, ties and losses are against the best other policy on each input. The worst lead is on the "
-        "input where a policy is behind by the largest factor."
+        "input where a policy is behind by the largest factor. Ratio: the geometric mean of the factors behind "
+        "the best policy on each input.",
+        "The inputs are synthetic." if _synthetic_count(result) == len(result.inputs) else "",
     )
 
 
@@ -164,6 +208,7 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
     """Describe the experiment for a paper."""
     manifest = result.manifest()
     has_intervals = result.summary()["low"].notna().any()
+    has_zero = (result.by_input()["mean"] == 0).any()
     interval = (
         "Its 95 % confidence interval is an expanded percentile bootstrap of the seeds, stratified by input, with "
         "2,000 resamples. It holds for these inputs, and not for others."
@@ -180,6 +225,10 @@ def methods(result: SuiteComparison, sources: Sequence[str], input_sentences: Se
         "al., NeurIPS 2021), and performance profiles of each input's mean (Dolan and Moré, Mathematical Programming "
         "91, 2002).",
         interval if has_intervals else "With so few seeds, the interquartile mean has no confidence interval.",
+        "We also report the geometric mean, over the inputs, of the factor by which a policy's mean was worse than the "
+        "best mean.",
+        "Where a mean was 0, all means on that input were first increased by 1." if has_zero else "",
+        f"No job waited in {joined(result.inputs_without_waits)}." if result.inputs_without_waits else "",
         "On each input, a policy was paired by seed with the other policy that had the best mean. It won or lost if "
         "the 95 % interval of the difference excluded zero and a two-sided sign-flip test gave p ≤ 0.05, for a loss "
         "after Bonferroni's correction for the number of other policies. There was no correction across inputs.",

@@ -19,6 +19,7 @@ Outcome = Literal["win", "tie", "loss"]
 
 _RESAMPLES: Final = 2_000
 _BATCH: Final = 200
+_SCALE_FACTOR: Final = 2
 # With fewer seeds, the bootstrap interval covers too seldom.
 MIN_SEEDS_FOR_INTERVAL: Final = 5
 
@@ -76,6 +77,32 @@ def performance_ratio(value: float, reference: float, *, higher_is_better: bool)
         return 1.0
     larger_if_worse, other = (reference, value) if higher_is_better else (value, reference)
     return larger_if_worse / other if other else np.inf
+
+
+def geometric_mean_ratios(means: Floats, *, higher_is_better: bool) -> Floats:
+    """Return each policy's geometric mean, over the inputs, of the factor by which it is worse than the best policy.
+
+    No input counts more for having larger values (Fleming and Wallace, "How Not to Lie with Statistics", CACM 29(3),
+    1986). On an input where a mean is 0, all means are increased by 1, so that the factors are finite.
+
+    means : float64[policies, inputs]  not negative, or infinite after a failed run
+
+    >>> geometric_mean_ratios(np.array([[10.0, 0.0], [20.0, 7.0]]), higher_is_better=False).round(9).tolist()
+    [1.0, 4.0]
+    """
+    ratios = np.empty_like(means)
+    for column, values in enumerate(means.T):
+        shifted = values + 1 if (values == 0).any() else values
+        best = shifted.max() if higher_is_better else shifted.min()
+        ratios[:, column] = [performance_ratio(value, best, higher_is_better=higher_is_better) for value in shifted]
+    result: Floats = np.exp(np.log(ratios).mean(axis=1))
+    return result
+
+
+def differ_in_scale(means: Floats) -> bool:
+    """Return whether the average of float64[policies, inputs] on one input is over twice that on another."""
+    levels = [values[np.isfinite(values)].mean() for values in means.T if np.isfinite(values).any()]
+    return bool(levels) and bool(max(levels) > _SCALE_FACTOR * min(levels))
 
 
 def duel(scores: Floats, policy: int, exact: Mask) -> Duel:

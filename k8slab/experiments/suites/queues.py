@@ -6,6 +6,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+import pandas as pd
+
+from k8slab.analysis.jobs.job_frames import after_warmup
 from k8slab.analysis.jobs.shown_waits import OMITTED_WAIT, omitted_wait_sentence
 from k8slab.analysis.methods import replay_sentences
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
@@ -54,4 +57,11 @@ class QueueRuns:
             sources=[(jobs.workload() if isinstance(jobs, Trace) else jobs).source],
             heading=result.heading(metric) if metric in result.trials.metrics else metric,
             input_sentences=replay_sentences(result.runs),
+            longest_waits_s=[_longest_wait_s(run.frames.jobs, result.warmup_ns) for run in result.runs.values()],
         )
+
+
+def _longest_wait_s(jobs: pd.DataFrame, warmup_ns: int) -> float:
+    """Return the longest total wait of a job that started. Unlike wait_max, it includes suspensions."""
+    measured = after_warmup(jobs, warmup_ns)
+    return float(measured["total_wait_s"][measured["start_s"].notna()].to_numpy().max(initial=0.0))

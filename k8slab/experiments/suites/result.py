@@ -22,7 +22,7 @@ from k8slab.errors import UnknownName
 from k8slab.experiments import statistics
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import ResultReader, ResultWriter
-from k8slab.experiments.suites import aggregates
+from k8slab.experiments.suites import aggregates, waits
 from k8slab.experiments.trials import Trials
 from k8slab.units import counted
 
@@ -54,6 +54,8 @@ class SuiteComparison(TrialResult):
         The notices of the inputs and runs.
     input_sentences : sequence of str, optional
         What `methods` says about the inputs and the policies.
+    longest_waits_s : sequence of float, optional
+        For each row of `frame`, the longest total wait of a job. By default its `wait_max`, if it has one.
 
     Attributes
     ----------
@@ -77,6 +79,9 @@ class SuiteComparison(TrialResult):
     [['best-fit', 1, 0, 0], ['worst-fit', 0, 0, 1]]
     """
 
+    # Pickles of earlier releases lack it.
+    _longest_waits_s: tuple[float, ...] = ()
+
     def __init__(
         self,
         frame: pd.DataFrame,
@@ -85,6 +90,7 @@ class SuiteComparison(TrialResult):
         sources: Sequence[str],
         input_notices: Sequence[Notice],
         input_sentences: Sequence[str] = (),
+        longest_waits_s: Sequence[float] = (),
     ) -> None:
         self.frame = frame
         self.metric: str = plan["suite"]["metric"]
@@ -97,6 +103,12 @@ class SuiteComparison(TrialResult):
         self._sources = list(sources)
         self._input_notices = tuple(input_notices)
         self._input_sentences = tuple(input_sentences)
+        self._longest_waits_s = tuple(longest_waits_s)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        # What an earlier release has cached lacks the ratios and their cautions.
+        outdated = ("_summary", "cautions", "notices")
+        self.__dict__.update({name: value for name, value in state.items() if name not in outdated})
 
     # --- statistics
 
@@ -109,7 +121,8 @@ class SuiteComparison(TrialResult):
             One row per policy, best `iqm` first. That is the interquartile mean of `metric` over all inputs and seeds,
             and `low` and `high` bound its 95 % interval. `wins`, `ties` and `losses` count the outcomes in `by_input`.
             `worst_input` is where the policy is behind the best other one by the largest factor, and `worst_lead` is
-            its lead there.
+            its lead there. `geomean_ratio` is the geometric mean, over the inputs, of the factor by which the policy is
+            worse than the best one. On an input where a policy's mean is 0, all means are first increased by 1.
         """
         return self._summary.copy()
 
@@ -152,6 +165,14 @@ class SuiteComparison(TrialResult):
     def ranked(self) -> list[str]:
         """Return the policy names, best first by the interquartile mean."""
         return list(self._summary["policy"])
+
+    @property
+    def inputs_without_waits(self) -> list[str]:
+        """The traces or windows in which no job waits under any queue policy. They decide nothing."""
+        if self._longest_waits is None:
+            return []
+        is_idle = (self._longest_waits == 0).all(axis=0) & np.isfinite(self._means).all(axis=0)
+        return [name for name, idle in zip(self.inputs, is_idle, strict=True) if idle]
 
     @property
     def subject(self) -> str:
@@ -211,7 +232,7 @@ class SuiteComparison(TrialResult):
 
     @cached_property
     def cautions(self) -> tuple[Notice, ...]:
-        """The notices that the answer and `to_latex` give, such as too few seeds or failed runs."""
+        """The notices that the answer and `to_latex` give, such as too few seeds or a leader that starves jobs."""
         found, seeds = [], counted(len(self.seeds), "seed")
         needed = statistics.seeds_needed(len(self.policies) - 1)
         if len(self.seeds) < needed and not self._exact.all():
@@ -225,10 +246,29 @@ class SuiteComparison(TrialResult):
             found.append(Notice("failed-runs", message, count))
         if len(self.seeds) < len(self._plan["seeds"]):
             found.append(Notice("unfinished", f"Only {len(self.seeds)} of {len(self._plan['seeds'])} seeds finished."))
-        return (*found, *self._ranking_cautions())
+        if self.inputs_without_waits:
+            found.append(waits.no_wait_notice(self.inputs_without_waits, len(self.inputs)))
+        return (*found, *self._ranking_cautions(), *self._starvation_cautions())
+
+    def _starvation_cautions(self) -> list[Notice]:
+        """Say if the best policy by either aggregate makes some jobs wait much longer than another policy does."""
+        if self._longest_waits is None:
+            return []
+        # A failed run leaves out the jobs that would have waited longest.
+        longest_s = dict(
+            zip(self.policies, np.where(np.isfinite(self._means), self._longest_waits, np.nan), strict=True)
+        )
+        leaders = dict.fromkeys([self.ranked()[0], self._normalized_leader])
+        notices = (waits.starvation_notice(longest_s, leader, self._plan["baseline"]) for leader in leaders)
+        return [notice for notice in notices if notice is not None]
+
+    @property
+    def _normalized_leader(self) -> str:
+        """The policy with the best geometric mean ratio. Of equal ones, it has the best interquartile mean."""
+        return str(self._summary["policy"][self._summary["geomean_ratio"].round(9).idxmin()])
 
     def _ranking_cautions(self) -> list[Notice]:
-        """Say if the order of the interquartile means is arbitrary, or contradicts most inputs."""
+        """Say if the order of the interquartile means is arbitrary, or contradicts the ratios or most inputs."""
         if (self._values == self._values[0]).all():
             message = (
                 f"All policies have the same {self.metric} in every run, so these inputs cannot rank them. "
@@ -236,7 +276,9 @@ class SuiteComparison(TrialResult):
             )
             return [Notice("equal-policies", message)]
         first = self.ranked()[0]
-        scores = self._values.mean(axis=2).round(9) * (1 if self.higher_is_better else -1)
+        if self._normalized_leader != first:
+            return [Notice("ranking-disagrees", text.unclear_winner(self, first, self._normalized_leader))]
+        scores = self._means * (1 if self.higher_is_better else -1)
         inputs_ahead = (scores > scores[self.policies.index(first)]).sum(axis=1)
         if inputs_ahead.max() <= len(self.inputs) / 2:
             return []
@@ -254,15 +296,32 @@ class SuiteComparison(TrialResult):
         return np.where(self._cube("failed"), worst, self._cube(self.metric).astype(np.float64))
 
     @cached_property
+    def _means(self) -> Floats:
+        """float64[policies, inputs]: the mean over the seeds, rounded so that floating-point error breaks no tie."""
+        means: Floats = self._values.mean(axis=2).round(9)
+        return means
+
+    @cached_property
+    def _longest_waits(self) -> Floats | None:
+        """float64[policies, inputs]: the longest wait of a job, as a mean over the seeds. None for placements."""
+        if self._plan["suite"]["command"] != "replay":
+            return None
+        # Earlier releases saved only the wait until a job's first start.
+        runs = self.frame.assign(wait_max=self._longest_waits_s) if self._longest_waits_s else self.frame
+        means: Floats = self._cube("wait_max", runs).astype(np.float64).mean(axis=2)
+        return means
+
+    @cached_property
     def _exact(self) -> Mask:
         """bool[policies, inputs]: whether the seed has no effect. Runs must agree, as a plugin can be random."""
         agree = (self._values == self._values[:, :, :1]).all(axis=2)
         exact: Mask = self._cube("exact").all(axis=2) & agree
         return exact
 
-    def _cube(self, column: str) -> Any:
+    def _cube(self, column: str, runs: pd.DataFrame | None = None) -> Any:
+        runs = self.frame if runs is None else runs
         cells = pd.MultiIndex.from_product([self.policies, self.inputs, self.seeds])
-        values = self.frame.set_index(["policy", "input", "seed"])[column].loc[cells]
+        values = runs.set_index(["policy", "input", "seed"])[column].loc[cells]
         return values.to_numpy().reshape(len(self.policies), len(self.inputs), len(self.seeds))
 
     def _ratio(self, value: float, reference: float) -> float:
@@ -273,8 +332,7 @@ class SuiteComparison(TrialResult):
         sign, rows = 1.0 if self.higher_is_better else -1.0, []
         for column, name in enumerate(self.inputs):
             values = self._values[:, column]
-            # Rounding hides floating-point error in the sums, so that equal means have the ratio 1.
-            means = values.mean(axis=1).round(9)
+            means = self._means[:, column]
             for number, policy in enumerate(self.policies):
                 duel = aggregates.duel(sign * values, number, self._exact[:, column])
                 ratio = max(self._ratio(means[number], means[duel.rival]), 1.0)
@@ -291,6 +349,7 @@ class SuiteComparison(TrialResult):
             rows.append((policy, *astuple(aggregates.interquartile_interval(values)), *counts, worst.input, worst.lead))
         columns = ["policy", "iqm", "low", "high", "wins", "ties", "losses", "worst_input", "worst_lead"]
         frame = pd.DataFrame(rows, columns=columns)
+        frame["geomean_ratio"] = aggregates.geometric_mean_ratios(self._means, higher_is_better=self.higher_is_better)
         return frame.sort_values("iqm", ascending=not self.higher_is_better, kind="stable", ignore_index=True)
 
     # --- output
@@ -301,9 +360,11 @@ class SuiteComparison(TrialResult):
         Returns
         -------
         str
-            The wins, ties and losses of `subject`, its interquartile mean, and any `cautions` or else its worst input.
+            The wins, ties and losses of `subject`, its geometric mean ratio if the inputs differ in scale, and any
+            `cautions`. As far as 80 words allow, also its interquartile mean and, without cautions, its worst input.
         """
-        return text.answer(self)
+        is_unclear = self._normalized_leader != self.ranked()[0]
+        return text.answer(self, differ_in_scale=aggregates.differ_in_scale(self._means), is_unclear=is_unclear)
 
     def worst_call(self, policy: str | None = None) -> str:
         """Return the call that repeats a policy's worst input, against the best other policy there.
@@ -399,6 +460,7 @@ class SuiteComparison(TrialResult):
             sources=self._sources,
             input_sentences=self._input_sentences,
             notices=list(map(asdict, self._input_notices)),
+            longest_waits_s=self._longest_waits_s,
         )
 
     @classmethod
@@ -407,9 +469,8 @@ class SuiteComparison(TrialResult):
         saved = reader.attributes
         plan = {**reader.manifest, "seeds": saved["planned_seeds"]}
         notices = [Notice(**notice) for notice in saved["notices"]]
-        return cls(
-            reader.frame("runs"), plan, saved["heading"], saved["sources"], notices, saved.get("input_sentences", ())
-        )
+        sentences, waits_s = saved.get("input_sentences", ()), saved.get("longest_waits_s", ())
+        return cls(reader.frame("runs"), plan, saved["heading"], saved["sources"], notices, sentences, waits_s)
 
     def __repr__(self) -> str:
         return f"<SuiteComparison of {len(self.policies)} policies: {self.answer()}>"

@@ -22,6 +22,7 @@ from k8slab.experiments.execution.executor import check_workers, execute
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.progress import progress_bar
 from k8slab.experiments.suites.result import SuiteComparison
+from k8slab.experiments.suites.waits import STARVATION
 from k8slab.policies.absent_resources import ABSENT_RESOURCE
 from k8slab.units import counted, joined
 
@@ -52,6 +53,7 @@ class Runs(NamedTuple):
     exact     : for each policy, whether the seed has no effect on this instance
     completed : for each policy, the pods placed or the jobs completed, if leaving some out would improve the metric
     input_sentences : what the methods paragraph says about the input and the policies
+    longest_waits_s : for each queue policy, the longest total wait of a job
     """
 
     rows: Sequence[Row]
@@ -61,6 +63,7 @@ class Runs(NamedTuple):
     sources: Sequence[str]
     heading: str
     input_sentences: Sequence[str] = ()
+    longest_waits_s: Sequence[float] = ()
 
 
 def checked_suite(
@@ -144,7 +147,8 @@ def run_suite(
     result = _result(suite, plan, finished)
     assert result is not None, "every seed has finished"
     issued = {notice.message for notice in _reading_notices(suite)}
-    emit_warnings(notice for notice in result.notices if notice.message not in issued)
+    # Starvation is a finding about a policy, and no fault of the call.
+    emit_warnings(notice for notice in result.notices if notice.message not in issued and notice.code != STARVATION)
     return result
 
 
@@ -214,7 +218,9 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
     heading = next(iter(kept.values())).heading
     by_input = {name: [*kept[name, seeds[0]].input_sentences, *_option_sentences(suite, name)] for name in suite.inputs}
     sentences = _merged_by_log(suite, by_input)
-    return SuiteComparison(pd.DataFrame(rows), plan, heading, list(sources), list(notices.values()), sentences)
+    waits_s = [wait_s for runs in kept.values() for wait_s in runs.longest_waits_s]
+    frame = pd.DataFrame(rows)
+    return SuiteComparison(frame, plan, heading, list(sources), list(notices.values()), sentences, waits_s)
 
 
 def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:

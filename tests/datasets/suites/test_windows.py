@@ -6,7 +6,7 @@ import pandas as pd
 import pytest
 
 import k8slab
-from k8slab.datasets import load_suite, load_trace, window_suite
+from k8slab.datasets import example_trace, load_suite, load_trace, window_suite
 from k8slab.errors import InputError, InputWarning
 
 # Four windows of 100 s, and one job of a fifth. Only the first window has a job of two processors.
@@ -78,6 +78,11 @@ def test_windows_without_a_load_are_named_and_left_out():
 def test_many_jobs_in_the_incomplete_window_are_reported():
     with pytest.warns(InputWarning, match="left out 3 of 5 jobs, in a last, incomplete window"):
         suite_of([0, 100, 200, 201, 202])
+
+
+def test_only_generated_logs_count_as_synthetic():
+    suite = window_suite({"made": example_trace(200), "mine": load_trace(jobs([0, 3e4, 6e4]))}, "8h", processors=128)
+    assert {item.log: item.is_synthetic for item in suite.inputs.values()} == {"made": True, "mine": False}
 
 
 def test_logs_are_named_after_their_files():

@@ -4,7 +4,13 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from k8slab.experiments.suites.aggregates import duel, interquartile_interval, interquartile_mean, performance_ratio
+from k8slab.experiments.suites.aggregates import (
+    duel,
+    geometric_mean_ratios,
+    interquartile_interval,
+    interquartile_mean,
+    performance_ratio,
+)
 
 
 @pytest.mark.parametrize("shape", [(1, 1), (1, 3), (3, 5), (7, 2), (29, 16)])
@@ -41,6 +47,27 @@ def test_interval_covers_the_true_interquartile_mean():
 )
 def test_performance_ratio(value, reference, higher, ratio):
     assert performance_ratio(value, reference, higher_is_better=higher) == ratio
+
+
+@pytest.mark.parametrize("higher", [False, True])
+def test_geometric_mean_ratio_equals_scipy_and_ignores_the_scale_of_an_input(higher):
+    means = np.random.default_rng(0).lognormal(size=(4, 9))
+    expected = stats.gmean(means.max(axis=0) / means if higher else means / means.min(axis=0), axis=1)
+    assert geometric_mean_ratios(means * 10.0 ** np.arange(9), higher_is_better=higher) == pytest.approx(expected)
+
+
+@pytest.mark.parametrize(
+    ("means", "higher", "ratios"),
+    [
+        ([[0, 5], [8, 5]], False, [1, 3]),
+        ([[0, 5], [8, 5]], True, [3, 1]),
+        ([[0, 1], [0, 4]], False, [1, 2]),
+        ([[np.inf, 1], [3, 4]], False, [np.inf, 2]),
+        ([[-np.inf, 4], [0, 1]], True, [np.inf, 2]),
+    ],
+)
+def test_geometric_mean_ratio_with_zeros_and_failed_runs(means, higher, ratios):
+    assert geometric_mean_ratios(np.array(means, dtype=float), higher_is_better=higher) == pytest.approx(ratios)
 
 
 def test_loss_is_corrected_for_the_choice_of_the_best_other_policy():

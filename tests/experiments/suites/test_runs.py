@@ -14,7 +14,8 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab.analysis.suites.text import input_table
 from k8slab.cli import app
-from k8slab.datasets import load_suite
+from k8slab.datasets import load_suite, load_trace, window_suite
+from k8slab.datasets.suites.suite import SuiteInput
 from k8slab.errors import InputError, InputWarning, Interrupted, PluginError
 
 QUIET = {"progress": False, "workers": 1}
@@ -60,8 +61,8 @@ def test_worked_example(result):
         [100, 100, 0, 1, "tie"],
     ]
     assert result.summary().drop(columns=["low", "high"]).values.tolist() == [
-        ["best-fit", pytest.approx(237.5 / 3), 1, 1, 1, "pairs", -37.5],
-        ["worst-fit", 75, 1, 1, 1, "whole node", -50],
+        ["best-fit", pytest.approx(237.5 / 3), 1, 1, 1, "pairs", -37.5, pytest.approx(1.6 ** (1 / 3))],
+        ["worst-fit", 75, 1, 1, 1, "whole node", -50, pytest.approx(3 ** (1 / 3))],
     ]
     assert result.profile().values.tolist() == [
         ["best-fit", 1, 2 / 3],
@@ -72,7 +73,7 @@ def test_worked_example(result):
     assert "worst-fit wins 1, ties 1 and loses 1 against best-fit" in result.text
     assert 'worst input is "whole node", with 25.00 against 75.00' in result.text
     assert 'worst input is "pairs"' in result.about("best-fit").text
-    assert r"worst-fit & 75.00 & 1 & 1 & 1 & $-$50.00 \\" in result.to_latex()
+    assert r"worst-fit & 75.00 & 1 & 1 & 1 & $-$50.00 & 1.442 \\" in result.to_latex()
     assert result.differences(metric=result.metric)["difference"].tolist() == [pytest.approx(12.5 / 3)]
 
 
@@ -199,12 +200,14 @@ def test_queues_on_a_suite_of_traces():
         return -job.submit_s
 
     queue = k8slab.QueuePolicy(name="newest", order=newest)
-    result = k8slab.replay(suite=write_queue_suite(), queues=["fcfs", queue], **QUIET)
+    with pytest.warns(InputWarning, match="No job waits in p3, which decides nothing"):
+        result = k8slab.replay(suite=write_queue_suite(), queues=["fcfs", queue], **QUIET)
     rows = result.by_input("fcfs")
     assert rows["outcome"].tolist() == ["loss", "tie"]
     assert rows.loc[0, ["mean", "best_other_mean", "lead"]].tolist() == pytest.approx([399, 99, -300])
     assert eval(result.worst_call(), {"k8slab": k8slab, "other": queue}).by_input("fcfs")["lead"].tolist() == [-300]
-    assert k8slab.rerun(result.manifest(), policies=[queue], **QUIET).text == result.text
+    with pytest.warns(InputWarning, match="No job waits in p3"):
+        assert k8slab.rerun(result.manifest(), policies=[queue], **QUIET).text == result.text
     with pytest.raises(InputError, match="'newest' is not built in"):
         k8slab.rerun(result.manifest())
 
@@ -213,7 +216,7 @@ def test_queues_on_a_suite_of_traces():
 def test_warning_of_a_replay_names_its_input():
     path = Path(write_queue_suite())
     path.write_text(path.read_text().replace("processors = 1\n", ""))
-    with pytest.warns(InputWarning, match="^p1: .*largest job"):
+    with pytest.warns(InputWarning, match="No job waits"), pytest.warns(InputWarning, match="^p1: .*largest job"):
         k8slab.replay(suite=path, queues=["fcfs", "sjf"], **QUIET)
 
 
@@ -241,6 +244,10 @@ def test_one_seed_is_not_taken_for_the_default():
         (k8slab.compare, {"suite": "queues"}, "run it with replay"),
         (k8slab.compare, {"suite": "gpu", "policies": ["fgd"]}, "Add at least one baseline"),
         (k8slab.compare, {"suite": "gpu", "departures": np.arange(3)}, "combined with departures"),
+        (k8slab.compare, {"metric": "placed"}, "rank the policies of a suite"),
+        (k8slab.replay, {"metric": "wait_max"}, "rank the policies of a suite"),
+        (k8slab.replay, {"suite": "queues", "metric": "wait_men"}, "did you mean 'wait_mean'"),
+        (k8slab.replay, {"suite": "queues", "metric": "wait_max", "better": "less"}, "expected 'higher' or 'lower'"),
         (k8slab.replay, {"suite": "gpu"}, "run it with compare"),
         (k8slab.replay, {"suite": "queues", "resample": 5, "load_factor": 2}, "with resample and load_factor"),
     ],
@@ -273,7 +280,12 @@ def test_invalid_file_is_refused(old, new, message):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "write", "lead"),
-    [("compare -p worst-fit -p best-fit", write_suite, -50), ("replay -q fcfs -q sjf", write_queue_suite, -300)],
+    [
+        ("compare -p worst-fit -p best-fit", write_suite, -50),
+        ("compare -p worst-fit -p best-fit --metric placed", write_suite, -1),
+        ("replay -q fcfs -q sjf", write_queue_suite, -300),
+        ("replay -q fcfs -q sjf --metric wait_max --better higher", write_queue_suite, 0),
+    ],
 )
 def test_command_line_prints_a_command_that_repeats_the_worst_input(command, write, lead):
     def run(words):
@@ -290,6 +302,61 @@ def test_command_line_prints_a_command_that_repeats_the_worst_input(command, wri
 def test_command_line_refuses_settings_beside_a_suite(command):
     finished = CliRunner().invoke(app, command.split())
     assert "--suite cannot be combined with" in " ".join(f"{finished.output}{finished.exception}".split())
+
+
+@pytest.mark.parametrize("command", ["compare --metric placed", "replay --better lower"])
+def test_command_line_refuses_a_metric_without_a_suite(command):
+    finished = CliRunner().invoke(app, command.split())
+    assert "require --suite" in " ".join(f"{finished.output}{finished.exception}".split())
+
+
+@pytest.mark.parametrize(
+    ("suite", "metric", "better", "is_higher"),
+    [
+        ("queues", "cpu_utilization", None, True),
+        ("queues", "wait_p95", None, False),
+        ("gpu", "stranded_gpu_percent", None, False),
+        ("gpu", "cost", "lower", False),
+    ],
+)
+def test_metric_has_its_own_direction(suite, metric, better, is_higher):
+    ranked = load_suite(suite).with_metric(metric, better)
+    assert (ranked.metric, ranked.higher_is_better) == (metric, is_higher)
+
+
+@pytest.mark.long
+def test_windows_of_a_log_are_ranked_by_a_given_metric_and_repeated():
+    """Of each four jobs, the first runs at once. In the last window, they arrive too slowly to wait."""
+    submits = [start + offset for start in (0, 1000, 2000) for offset in (0, 1, 2, 3)] + [3000, 3300, 3600, 3950]
+    log = load_trace(pd.DataFrame({"submit": submits, "duration": [10, 200, 10, 10] * 4, "processors": 1}))
+    suite = window_suite({"log": log}, 1000, processors=1)
+    with pytest.warns(InputWarning, match="No job waits in log/4, which decides nothing"):
+        result = k8slab.replay(suite=suite, queues=["fcfs", "sjf"], metric="wait_mean", **QUIET)
+    assert result.by_input()["mean"].tolist() == [(9 + 208 + 217) / 4, (8 + 17 + 29) / 4, 0, 0]
+    assert "(2 windows, 1 seed)" in result.text
+    assert result.methods().count("cut log into 4 windows") == 1
+    assert eval(result.worst_call(), {"k8slab": k8slab, "suite": suite}).by_input("fcfs")["lead"].tolist() == [-95]
+    result.save("saved")
+    assert k8slab.load("saved").text == result.text
+    with pytest.raises(InputError, match="has no file: pass it"):
+        k8slab.rerun("saved/manifest.json")
+    with pytest.warns(InputWarning, match="No job waits"):
+        assert k8slab.rerun("saved/manifest.json", suite=suite, **QUIET).text == result.text
+
+
+@pytest.mark.long
+def test_starvation_counts_the_time_for_which_a_job_is_suspended():
+    """Under srtf every job starts at once, but the short jobs suspend the long one for 200 s."""
+    submits = [0, *range(50, 250, 10), 1000]
+    log = load_trace(pd.DataFrame({"submit": submits, "duration": [70] + [10] * 21, "processors": 1}))
+    inputs = {"log": SuiteInput("report", (None, log), {"processors": 1})}
+    result = k8slab.replay(
+        suite=replace(load_suite("queues"), inputs=inputs), queues=["srtf", "fcfs"], seeds=6, **QUIET
+    )
+    assert result.frame.groupby("policy")["wait_max"].max().to_dict() == {"fcfs": 20, "srtf": 0}
+    assert "srtf starves jobs: it at least doubles fcfs's longest wait on 1 input" in result.text
+    result.save("saved")
+    assert k8slab.load("saved").text == result.text
 
 
 @pytest.mark.long
