@@ -35,6 +35,8 @@ def test_built_in_policies(suite: str, one_input: str) -> None:
     run, start = k8slab.replay if suite == "queues" else k8slab.compare, time.process_time()
     with warnings.catch_warnings():
         warnings.simplefilter(sized("error", "ignore"), InputWarning)
+        # The aggregates can have different leaders, which is a result and no fault of the inputs.
+        warnings.filterwarnings("ignore", "No clear winner", InputWarning)
         result = run(suite=sized(suite, f"{suite}:{one_input}"), seeds=sized(16, 1), workers=1, progress=False)
     table, seconds = result.table(), time.process_time() - start
     check_answer(result.frame[result.metric])

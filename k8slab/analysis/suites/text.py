@@ -173,7 +173,8 @@ def summary_table(result: SuiteComparison) -> TextTable:
         ]
         for row in result.summary().itertuples()
     ]
-    return TextTable(rows, columns=["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "ratio"])
+    columns = ["policy", "IQM", "wins", "ties", "losses", "worst lead", "worst input", "geomean ratio"]
+    return TextTable(rows, columns=columns)
 
 
 def table_note(result: SuiteComparison) -> str:
@@ -182,8 +183,8 @@ def table_note(result: SuiteComparison) -> str:
     return paragraph(
         f"IQM: the interquartile mean of {result.heading(result.metric)} on {suite_text(result)}{interval}. "
         "Wins, ties and losses are against the best other policy on each input. The worst lead is on the "
-        "input where a policy is behind by the largest factor. Ratio: the geometric mean of the factors behind "
-        "the best policy on each input.",
+        "input where a policy is behind by the largest factor. Geomean ratio: the geometric mean of the factors "
+        "behind the best policy on each input.",
         "The inputs are synthetic." if _synthetic_count(result) == len(result.inputs) else "",
     )
 

@@ -13,7 +13,7 @@ from k8slab.datasets.suites.directions import DIRECTIONS, HIGHER, LOWER, directi
 from k8slab.datasets.suites.draws import Draws
 from k8slab.datasets.traces.trace import Trace
 from k8slab.datasets.workload import Workload
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted
 from k8slab.validation import check_seed
@@ -192,7 +192,8 @@ class Suite:
             The SHA-256 digest in hexadecimal.
         """
         cluster, jobs = self.load(name, seed)
-        pods = jobs.workload() if isinstance(jobs, Trace) else jobs
+        with collected_warnings():  # a run gives them, with the name of the input
+            pods = jobs.workload() if isinstance(jobs, Trace) else jobs
         nodes = None if cluster is None else cluster.content_hash()
         stated_pool = jobs.processors if isinstance(jobs, Trace) else None
         parts = [nodes, stated_pool, pods.content_hash(), dict(self.inputs[name].options)]

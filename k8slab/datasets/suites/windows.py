@@ -26,7 +26,7 @@ from k8slab.datasets.traces.loading import load_trace
 from k8slab.datasets.traces.resampling import work_seconds
 from k8slab.datasets.traces.trace import Span, Trace
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.notices import Notice, collected_warnings, emit_warnings
+from k8slab.domain.notices import Notice, collected_warnings, emit_warnings, warn_of_input
 from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.errors import InputError
 from k8slab.units import counted, duration_ns, format_duration, joined
@@ -38,6 +38,7 @@ SEPARATOR: Final = "/"
 # A log ends with a submission, so it never covers all of its last window.
 _COMPLETE_SHARE: Final = 0.9
 _MAX_WINDOWS: Final = 10_000
+_MAX_LOAD: Final = 10
 _MAX_NAMED: Final = 8
 _UNITS: Final = {"processors": "processors", "gpus": "GPUs"}
 
@@ -65,7 +66,8 @@ def window_suite(
     window : str or float
         The length of a window before it is scaled, such as "7d".
     load : float, optional
-        The offered load of each window, such as 0.8; see `Trace.with_load`. By default, windows are not scaled.
+        The offered load of each window, such as 0.8; see `Trace.with_load`. Jobs that are larger than the machine are
+        then left out. By default, windows are not scaled.
     part : str, default "report"
         "report", "tune", "all", or the name of one log or window.
     warmup : str or float, default 0
@@ -176,6 +178,8 @@ class Windowing:
         """Check the arguments."""
         if load is not None:
             check_positive(load, "load")
+            if load > _MAX_LOAD:
+                raise InputError(f"load={load:g} is that many times the capacity. For {load:g} %, write {load / 100:g}")
         return cls(duration_ns(window, "window", least_ns=1), load)
 
     def cut(self, log: SourceLog) -> dict[str, SuiteInput]:
@@ -183,10 +187,12 @@ class Windowing:
         try:
             with collected_warnings() as messages:
                 capacity = _capacity(log)
+                if self.load is not None:
+                    log = _without_oversized_jobs(log, capacity)
             windows, left_out = self._windows(log, capacity)
         except InputError as error:
             raise InputError(f"log {log.name!r}: {error}") from error
-        warned = [Notice("assumed-pool", message) for message in messages]
+        warned = [Notice("machine-size", message) for message in messages]
         if left_out:
             warned.append(_left_out_notice(left_out))
         late_jobs = self._late_jobs(log)
@@ -226,9 +232,10 @@ class Windowing:
                 windows[number] = window
         needed = 1 if log.part else 2
         if len(windows) < needed:
+            remedy = "a longer window" if len(left_out) > 1 else "a shorter window or warm-up"
             raise InputError(
                 f"{log.trace} has {counted(len(windows), 'usable window')} of {format_duration(self.length_ns)}; "
-                f"expected at least {needed}. Choose {'a longer' if len(left_out) > 1 else 'a shorter'} window"
+                f"expected at least {needed}. Choose {remedy}"
             )
         return windows, left_out
 
@@ -299,6 +306,19 @@ def _capacity(log: SourceLog) -> dict[str, float]:
     # On nodes, the CPU requests that were assumed for a log without any are no part of its load.
     cores = totals[CPU] / 1000 if log.trace.states_cpu or log.cluster is None else 0
     return {name: size for name, size in (("processors", cores), ("gpus", devices)) if size}
+
+
+def _without_oversized_jobs(log: SourceLog, capacity: Mapping[str, float]) -> SourceLog:
+    """Leave out the jobs that exceed the machine. They never run, so their work must not count toward the load."""
+    sizes = work_seconds(replace(log.trace, jobs=log.trace.jobs.assign(duration_s=1.0)))
+    fits = np.ones(len(log.trace), dtype=np.bool_)
+    for name, size in capacity.items():
+        fits &= sizes[name] <= size
+    if not fits.any():
+        raise InputError("every job is larger than the machine; give its size with processors or gpus")
+    if not fits.all():
+        warn_of_input(f"left out {counted(int((~fits).sum()), 'job')} larger than the machine")
+    return replace(log, trace=log.trace.select(fits))
 
 
 def _left_out_notice(numbers: Sequence[int]) -> Notice:

@@ -12,7 +12,7 @@ from k8slab.analysis.jobs.job_frames import after_warmup
 from k8slab.analysis.jobs.shown_waits import OMITTED_WAIT, omitted_wait_sentence
 from k8slab.analysis.methods import replay_sentences
 from k8slab.application.jobs.queue_policy import QUEUES, QueuePolicy
-from k8slab.datasets import Trace
+from k8slab.datasets import Trace, Workload
 from k8slab.datasets.suites.suite import Suite
 from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.errors import Interrupted
@@ -54,11 +54,18 @@ class QueueRuns:
             exact=result.trials.seed_independent.tolist(),
             completed=result.frame["jobs_completed"].tolist(),
             notices=list(notices.values()),
-            sources=[(jobs.workload() if isinstance(jobs, Trace) else jobs).source],
+            sources=[_source(jobs)],
             heading=result.heading(metric) if metric in result.trials.metrics else metric,
             input_sentences=replay_sentences(result.runs),
             longest_waits_s=[_longest_wait_s(run.frames.jobs, result.warmup_ns) for run in result.runs.values()],
         )
+
+
+def _source(jobs: Trace | Workload) -> str:
+    if isinstance(jobs, Workload):
+        return jobs.source
+    with collected_warnings():  # the replay has given them
+        return jobs.workload().source
 
 
 def _longest_wait_s(jobs: pd.DataFrame, warmup_ns: int) -> float:

@@ -47,6 +47,13 @@ def test_each_window_is_scaled_to_the_load():
     assert submit_times(suite_of(load=0.5, part="tune")) == {"log/1": [0, pytest.approx(30)], "log/2": [0, 20]}
 
 
+def test_jobs_larger_than_the_machine_add_no_load():
+    log = load_trace(jobs([0, *SUBMITS]))
+    with pytest.warns(InputWarning, match="left out 1 job larger than the machine"):
+        suite = window_suite({"log": log}, 100, 0.5, processors=1, part="log/1")
+    assert submit_times(suite) == {"log/1": [0, 40]}
+
+
 def test_warm_up_precedes_each_window():
     suite = suite_of(warmup=100, part="tune")
     assert submit_times(suite) == {"log/1": [0, 50, 100, 120]}
@@ -99,6 +106,7 @@ def test_logs_are_named_after_their_files():
         ({"window": 0}, "window"),
         ({"window": "1ms"}, "exceed the limit of 10,000"),
         ({"load": 0}, "load"),
+        ({"load": 80}, "For 80 %, write 0.8"),
         ({"part": "test"}, "unknown part or input 'test'"),
         ({"cluster": "nodes.csv"}, "expected a k8slab.Cluster"),
     ],
