@@ -283,9 +283,8 @@ class SuiteComparison(TrialResult):
         if inputs_ahead.max() <= len(self.inputs) / 2:
             return []
         message = (
-            f"{first} has the best interquartile mean, but {self.policies[inputs_ahead.argmax()]} has the better mean "
-            f"on {inputs_ahead.max()} of {counted(len(self.inputs), 'input')}, so rank these two by the "
-            "performance profile."
+            f"{first} leads by interquartile mean, but {self.policies[inputs_ahead.argmax()]} on "
+            f"{inputs_ahead.max()} of {counted(len(self.inputs), 'input')}; see the performance profile."
         )
         return [Notice("ranking-disagrees", message)]
 

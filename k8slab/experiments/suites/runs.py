@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 Row = Mapping[str, Any]
 
+_JOB_SHARE: Final = re.compile(r"(?<=true run times for )([\d,]+) of ([\d,]+) jobs")
 _FUNCTIONS: Final = {"compare": "nodes and pods", "replay": "job traces"}
 
 
@@ -226,6 +228,7 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
 def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:
     """List each sentence once. If it holds for all windows of a log, it names the log instead of the windows."""
     log_of = {name: item.log or name for name, item in suite.inputs.items()}
+    by_input = _with_summed_jobs(by_input, log_of)
     by_log: dict[str, list[str]] = {}
     for name, sentences in by_input.items():
         shared = by_log.get(log_of[name], sentences)
@@ -234,6 +237,23 @@ def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[
     for name, sentences in by_input.items():
         by_window[name] = [sentence for sentence in sentences if sentence not in by_log[log_of[name]]]
     return [*merged_sentences(by_log, "On"), *merged_sentences(by_window, "On")]
+
+
+def _with_summed_jobs(by_input: Mapping[str, Sequence[str]], log_of: Mapping[str, str]) -> dict[str, list[str]]:
+    """Add up the jobs without estimates over the windows of a log, so that one sentence covers them."""
+    totals: dict[tuple[str, str], list[int]] = {}
+    for name, sentences in by_input.items():
+        for sentence in sentences:
+            if found := _JOB_SHARE.search(sentence):
+                total = totals.setdefault((log_of[name], _JOB_SHARE.sub("", sentence)), [0, 0])
+                total[0] += int(found[1].replace(",", ""))
+                total[1] += int(found[2].replace(",", ""))
+
+    def summed(name: str, sentence: str) -> str:
+        total = totals.get((log_of[name], _JOB_SHARE.sub("", sentence)))
+        return sentence if total is None else _JOB_SHARE.sub(f"{total[0]:,} of {total[1]:,} jobs", sentence)
+
+    return {name: [summed(name, sentence) for sentence in sentences] for name, sentences in by_input.items()}
 
 
 def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:

@@ -148,11 +148,11 @@ def test_answer_says_that_one_input_decides_the_interquartile_mean():
     metrics = {"gain_allocated_percent": lambda placement: by_placed[placement.placed]}
     cores = {"whole node": [1, 1, 4], "pairs": [1, 1, 3, 3], "more pairs": [1, 1, 3, 3]}
     suite = write_suite('metric = "gain_allocated_percent"\nbetter = "higher"\nseeds = 1', cores)
-    with pytest.warns(InputWarning, match="best-fit has the best .* but worst-fit has the better mean on 2 of 3"):
+    with pytest.warns(InputWarning, match="best-fit leads by interquartile mean, but worst-fit on 2 of 3"):
         result = k8slab.compare(suite=suite, policies=POLICIES, metrics=metrics, **QUIET)
     assert result.summary()[["policy", "wins"]].values.tolist() == [["best-fit", 1], ["worst-fit", 2]]
-    assert "rank these two by the performance profile" in result.text
-    assert "rank these two" in result.to_latex()
+    assert "see the performance profile" in result.text
+    assert "see the performance profile" in result.to_latex()
 
 
 @pytest.mark.long
@@ -329,12 +329,14 @@ def test_windows_of_a_log_are_ranked_by_a_given_metric_and_repeated():
     """Of each four jobs, the first runs at once. In the last window, they arrive too slowly to wait."""
     submits = [start + offset for start in (0, 1000, 2000) for offset in (0, 1, 2, 3)] + [3000, 3300, 3600, 3950]
     log = load_trace(pd.DataFrame({"submit": submits, "duration": [10, 200, 10, 10] * 4, "processors": 1}))
+    log = replace(log, jobs=log.jobs.assign(estimate_s=[10.0, 300.0, 20.0, 20.0] * 4))
     suite = window_suite({"log": log}, 1000, processors=1)
     with pytest.warns(InputWarning, match="No job waits in log/4, which decides nothing"):
         result = k8slab.replay(suite=suite, queues=["fcfs", "sjf"], metric="wait_mean", **QUIET)
     assert result.by_input()["mean"].tolist() == [(9 + 208 + 217) / 4, (8 + 17 + 29) / 4, 0, 0]
     assert "(2 windows, 1 seed)" in result.text
     assert result.methods().count("cut log into 4 windows") == 1
+    assert "true run times for 2 of 8 jobs" in result.methods()
     assert eval(result.worst_call(), {"k8slab": k8slab, "suite": suite}).by_input("fcfs")["lead"].tolist() == [-95]
     result.save("saved")
     assert k8slab.load("saved").text == result.text
