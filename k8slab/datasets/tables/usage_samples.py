@@ -61,7 +61,9 @@ class UsageSamples:
     fractions : tuple of str
         The resources whose amounts are instead fractions of the request.
     parts : int64[n], optional
-        The container of each sample. The containers of a name are added up.
+        The container of each sample, as a position in `containers`. The containers of a name are added up.
+    containers : tuple of str
+        The distinct names of containers. "" stands for a whole pod.
     """
 
     origin: str
@@ -74,6 +76,7 @@ class UsageSamples:
     fractions: tuple[str, ...] = ()
     parts: Ints | None = None
     notices: list[Notice] = field(default_factory=list)
+    containers: tuple[str, ...] = ("",)
 
 
 def read_usage_table(source: TextSource | pd.DataFrame) -> UsageSamples:
@@ -105,9 +108,24 @@ def read_usage_table(source: TextSource | pd.DataFrame) -> UsageSamples:
     seconds, clock = _times(table, timed)
     if key == "job" and timed == "time":
         seconds, clock = since_first(seconds, codes), "age"
-    parts = table.frame[container].factorize()[0] + 1 if container else None
     subject: Subject = "job" if key == "job" else "workload" if key == "workload" else "pod"
-    return UsageSamples(table.origin, subject, names, codes, seconds, clock, amounts, fractions, parts, table.notices)
+    samples = UsageSamples(
+        table.origin, subject, names, codes, seconds, clock, amounts, fractions, notices=table.notices
+    )
+    if not container:
+        return samples
+    parts, containers = _codes_and_texts(table, container)
+    return replace(samples, parts=parts, containers=tuple(containers))
+
+
+def _codes_and_texts(table: Table, column: str) -> tuple[Ints, list[str]]:
+    """Return the code of each row and the distinct texts of a column, with "" for empty cells."""
+    import pandas as pd
+
+    codes, cells = table.frame[column].factorize(use_na_sentinel=False)
+    texts = ["" if pd.isna(cell) else str(cell).strip() for cell in cells]
+    merged, distinct = pd.factorize(np.array(texts, dtype=object))
+    return merged[codes], distinct.tolist()
 
 
 def since_first(seconds: Numbers, codes: Ints) -> Numbers:
@@ -135,7 +153,7 @@ def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
     codes, names = distinct_names(table.cells(key))
     if "namespace" not in table.headings:
         return codes, names
-    spaces, namespaces = table.frame["namespace"].astype("string").fillna("").str.strip().factorize()
+    spaces, namespaces = _codes_and_texts(table, "namespace")
     codes, pairs = pd.factorize(spaces * len(names) + codes)
     pairs_of_names = ((namespaces[pair // len(names)], names[pair % len(names)]) for pair in pairs.tolist())
     full = [f"{space}/{name}" if space and "/" not in name else name for space, name in pairs_of_names]

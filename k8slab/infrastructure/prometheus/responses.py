@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError
 
@@ -17,10 +19,19 @@ if TYPE_CHECKING:
 
 _SERIES_SHOWN: Final = 3
 # The labels that name a workload in kubernetes-mixin and kube-state-metrics.
-_WORKLOAD_LABELS: Final = ("workload", "deployment", "statefulset")
+WORKLOAD_LABELS: Final = ("workload", "deployment", "statefulset")
 _EXPECTED: Final = "expected the JSON of /api/v1/query_range"
+_EMPTY: Final = "the result is empty. Check the metric name, its labels and the time range."
 # Later times do not fit in int64 nanoseconds.
 _MAX_TIME_S: Final = 9e9
+
+
+class LabeledSeries(NamedTuple):
+    """The labels of a series, the Unix time of each sample, and its value, which may be NaN."""
+
+    labels: Mapping[str, Any]
+    seconds: Floats
+    values: Floats
 
 
 def series_of(responses: Iterable[Any], origin: str) -> pd.Series[float]:
@@ -66,34 +77,45 @@ def workloads_of(responses: Iterable[Any], origin: str) -> pd.DataFrame:
     return pd.concat(columns, axis="columns", sort=True)
 
 
-def samples_of_pods(responses: Iterable[Any], origin: str) -> pd.DataFrame:
-    """Like `series_of`, but return the columns pod or workload, container, time and value for any number of series.
+def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]:
+    """Like `series_of`, but return any number of series. Only one response at a time is held as Python objects.
 
-    >>> labels = {"namespace": "shop", "pod": "web-0"}
-    >>> samples_of_pods([[{"metric": labels, "values": [[60, "1.5"]]}]], "x")[["pod", "value"]].values.tolist()
-    [['shop/web-0', 1.5]]
+    >>> labeled_series([[{"metric": {"pod": "a"}, "values": [[60, "1.5"]]}]], "x")
+    [LabeledSeries(labels={'pod': 'a'}, seconds=array([60.]), values=array([1.5]))]
     """
-    import pandas as pd
+    parts: dict[str, list[Floats]] = {}
+    for response in responses:
+        for series in _result_of(response, origin):
+            labels = series.get("metric", {})
+            if not isinstance(labels, Mapping):
+                raise InputError(f'{origin}: the "metric" of a series is not a mapping of labels; {_EXPECTED}')
+            samples = _sample_array(_samples_of(series, origin), origin)
+            if len(samples):
+                parts.setdefault(json.dumps(dict(labels), sort_keys=True, default=str), []).append(samples)
+    if not parts:
+        raise InputError(f"{origin}: {_EMPTY}")
+    return [LabeledSeries(json.loads(labels), *np.concatenate(parts.pop(labels)).T) for labels in list(parts)]
 
-    found = [(json.loads(labels), samples) for labels, samples in _samples_by_labels(responses, origin).items()]
-    key = "pod" if all(isinstance(labels, dict) and labels.get("pod") for labels, _ in found) else "workload"
-    frames = []
-    for labels, samples in found:
-        if (metric := _metric_name(labels) or "").endswith("_total{}"):
-            raise InputError(f"{origin}: {metric[:-2]} is a counter. Use sum by (namespace, pod) (rate(...)).")
-        if key == "workload" and not (isinstance(labels, dict) and any(map(labels.get, _WORKLOAD_LABELS))):
-            remedy = 'Use sum by (namespace, pod) (...{container!=""}).'
-            raise InputError(f"{origin}: the series {json.dumps(labels)} names no pod or workload. {remedy}")
-        name = _workload_name(labels if key == "workload" else {**labels, "workload": labels["pod"]}, origin)
-        series = _series(samples, origin)
-        columns = {key: name, "container": labels.get("container", ""), "time": series.index, "value": series.array}
-        frames.append(pd.DataFrame(columns))
-    frame = pd.concat(frames, ignore_index=True)
-    # Beside the containers, cAdvisor reports their sum as a series without that label.
-    is_sum = frame["container"] == ""
-    if frame[key][is_sum].isin(frame[key][~is_sum]).any():
-        raise InputError(f'{origin}: it has both containers and their sums. Select the series with container!="".')
-    return frame
+
+def compact_samples(item: dict[str, Any]) -> dict[str, Any]:
+    """An `object_hook` for `json` that turns valid samples into an array, which takes a tenth of the memory."""
+    if "metric" in item and isinstance(item.get("values"), list):
+        with suppress(InputError):  # `labeled_series` reports it, with the name of the input.
+            item["values"] = _sample_array(item["values"], "")
+    return item
+
+
+def _sample_array(samples: Any, origin: str) -> Floats:
+    """Return float64[n, 2]: the time and the value of each sample."""
+    if isinstance(samples, np.ndarray):
+        return samples
+    # This is five times faster than checking each sample.
+    with suppress(TypeError, ValueError, OverflowError):
+        if set(map(type, samples)) == {list} and set(map(len, samples)) == {2}:
+            array = np.fromiter(map(float, chain.from_iterable(samples)), np.float64).reshape(-1, 2)
+            if (np.abs(array[:, 0]) < _MAX_TIME_S).all():
+                return array
+    return np.array([_parse_sample(sample, origin) for sample in samples]).reshape(-1, 2)
 
 
 def _metric_name(labels: Any) -> str | None:
@@ -102,11 +124,11 @@ def _metric_name(labels: Any) -> str | None:
 
 
 def _workload_name(labels: Any, origin: str) -> str:
-    names = [labels[key] for key in _WORKLOAD_LABELS if labels.get(key)] if isinstance(labels, dict) else []
+    names = [labels[key] for key in WORKLOAD_LABELS if labels.get(key)] if isinstance(labels, dict) else []
     if not names:
         raise InputError(
             f"{origin}: the series {json.dumps(labels)} names no workload; expected one of the labels "
-            f"{', '.join(_WORKLOAD_LABELS)}. Use sum by (namespace, workload) (...)."
+            f"{', '.join(WORKLOAD_LABELS)}. Use sum by (namespace, workload) (...)."
         )
     return f"{labels['namespace']}/{names[0]}" if labels.get("namespace") else str(names[0])
 
@@ -119,7 +141,7 @@ def _samples_by_labels(responses: Iterable[Any], origin: str) -> dict[str, list[
             labels = json.dumps(series.get("metric", {}), sort_keys=True)
             samples_by_labels.setdefault(labels, []).extend(_samples_of(series, origin))
     if not any(samples_by_labels.values()):
-        raise InputError(f"{origin}: the result is empty. Check the metric name, its labels and the time range.")
+        raise InputError(f"{origin}: {_EMPTY}")
     return samples_by_labels
 
 
@@ -150,13 +172,13 @@ def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
     return response
 
 
-def _samples_of(series: Mapping[str, Any], origin: str) -> list[Any]:
+def _samples_of(series: Mapping[str, Any], origin: str) -> list[Any] | Floats:
     if series.get("histograms"):
         raise InputError(
             f"{origin}: the result has histograms; expected numbers. Use histogram_count or histogram_sum."
         )
     samples = series.get("values")
-    if not isinstance(samples, list):
+    if not isinstance(samples, list | np.ndarray):
         raise InputError(f'{origin}: a series has no list of "values"; {_EXPECTED}')
     return samples
 

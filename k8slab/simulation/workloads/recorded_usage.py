@@ -18,13 +18,13 @@ from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import emit_warnings
 from k8slab.domain.resources import GPU, is_gpu
 from k8slab.errors import InputError
-from k8slab.simulation.workloads.usage_series import Assignment, Track
+from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Assignment, Containers
+from k8slab.simulation.workloads.usage_tracks import ContainerRows, samples_of, sort_usage
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.datasets.tables.usage_samples import UsageSamples
     from k8slab.simulation.runtime.world import World
 
 UsageSource: TypeAlias = "str | PathLike[str] | pd.DataFrame | Mapping[str, Any]"
@@ -69,30 +69,44 @@ class RecordedUsage:
     <RecordedUsage: cpu of 1 workload in 2 samples, ...>
     """
 
+    # Older pickles have neither.
+    _container_rows: Mapping[str, Mapping[int, ContainerRows]] = {}
+    _is_dated = False
+
     def __init__(self, source: UsageSource, *, format: str | None = None, start: str | datetime | None = None) -> None:
         from k8slab.simulation.node_autoscaling.spot_prices import seconds_since_1970
         from k8slab.simulation.workloads.usage_sources import read_usage_samples
 
-        samples = read_usage_samples(source, format)
-        if not len(samples.codes):
-            raise InputError(f"{samples.origin} has no usage that can be read")
-        if start is not None and samples.clock != "date":
-            raise InputError(f"usage: start={start!r} needs dates by pod or workload, which {samples.origin} lacks")
-        start_s = samples.seconds.min() if samples.clock == "date" else 0.0
+        sources = read_usage_samples(source, format)
+        common = sources[0]
+        self._origin = " and ".join(dict.fromkeys(samples.origin for samples in sources))
+        self._sample_count = sum(len(samples.codes) for samples in sources)
+        if not self._sample_count:
+            raise InputError(f"{self._origin} has no usage that can be read")
+        if start is not None and common.clock != "date":
+            raise InputError(f"usage: start={start!r} needs dates by pod or workload, which {self._origin} lacks")
+        start_s = min(samples.seconds.min() for samples in sources) if common.clock == "date" else 0.0
         start_s = start_s if start is None else seconds_since_1970(start, "usage")
-        # Dates in float64 are exact to the microsecond.
-        at_ns = np.rint((samples.seconds - start_s) * 1e6).astype(np.int64) * 1000
-        tracks = {resource: _track(samples, resource, at_ns) for resource in samples.amounts}
-        self._tracks = {resource: track for resource, track in tracks.items() if len(track.value)}
+        notices = [notice for samples in sources for notice in samples.notices]
+        found = {name: sort_usage(samples, name, start_s) for samples in sources for name in samples.amounts}
+        self._tracks = {resource: usage.track for resource, usage in found.items() if len(usage.track.value)}
         if not self._tracks:
-            raise InputError(f"{samples.origin} has no usage: all its cells of {joined(samples.amounts)} are empty")
-        self._follows_age = samples.clock == "age"
-        self._origin = samples.origin
-        self._sample_count = len(at_ns)
-        self.subject = samples.subject
-        self.names = tuple(samples.names)
-        self.notices = tuple(samples.notices)
+            raise InputError(f"{self._origin} has no usage: all its cells of {joined(found)} are empty")
+        self._container_rows = {resource: usage.containers for resource, usage in found.items()}
+        self._follows_age = common.clock == "age"
+        self._is_dated = common.clock == "date"
+        self.subject = common.subject
+        self.names = tuple(common.names)
+        self.notices = (*notices, *(notice for usage in found.values() for notice in usage.notices))
         emit_warnings(self.notices)
+
+    def _containers(self, number: int, resource: str) -> Containers:
+        """Return the containers of `names[number]`, in the units of `frame`, or `NO_CONTAINERS`.
+
+        `resource` is "cpu", "memory" or "gpu". For a pod of a run, use `PodSeries.containers`.
+        """
+        rows = self._container_rows.get(resource, {}).get(number)
+        return NO_CONTAINERS if rows is None else rows.beside(samples_of(self._tracks[resource], number))
 
     @property
     def frame(self) -> pd.DataFrame:
@@ -114,6 +128,9 @@ class RecordedUsage:
             digest.update(f"{resource} {track.is_fraction}".encode())
             for array in (track.first, track.at_ns, track.value):
                 digest.update(array.tobytes())
+            for number, rows in self._container_rows.get(resource, {}).items():
+                if rows.values is not None:
+                    digest.update(repr((number, rows.names)).encode() + rows.values.tobytes())
         return digest.hexdigest()
 
     def __str__(self) -> str:
@@ -134,39 +151,6 @@ class RecordedUsage:
         return self
 
 
-def _track(samples: UsageSamples, resource: str, at_ns: Ints) -> Track:
-    """Sort the samples of a resource by name and time, and add up the containers of each name."""
-    values = samples.amounts[resource]
-    known = ~np.isnan(values)
-    codes, at_ns, values = samples.codes[known], at_ns[known], values[known]
-    keys = codes if samples.parts is None else codes * (samples.parts.max() + 1) + samples.parts[known]
-    order = _order(keys, at_ns)
-    keys, codes, at_ns, values = keys[order], codes[order], at_ns[order], values[order]
-    continues = np.diff(keys, prepend=-1) == 0
-    changes = values - np.where(continues, np.roll(values, 1), 0)
-    for row in np.flatnonzero(continues & (np.diff(at_ns, prepend=0) == 0) & (changes != 0))[:1].tolist():
-        raise InputError(
-            f"{samples.origin}: {samples.subject} {samples.names[codes[row]]!r} has different values of {resource} at "
-            "the same time. Add the column time, namespace or container, or aggregate the rows."
-        )
-    if samples.parts is not None:
-        import pandas as pd
-
-        order = _order(codes, at_ns)
-        codes, at_ns = codes[order], at_ns[order]
-        values = np.maximum(pd.Series(changes[order]).groupby(codes).cumsum().to_numpy(), 0)
-    is_last = (np.diff(codes, append=-1) != 0) | (np.diff(at_ns, append=0) != 0)
-    first = np.searchsorted(codes[is_last], np.arange(len(samples.names) + 1))
-    return Track(first, at_ns[is_last], values[is_last], resource in samples.fractions)
-
-
-def _order(keys: Ints, at_ns: Ints) -> Ints:
-    """Return the order by key and time. Most sources list the samples of each key in order, which saves one sort."""
-    order = np.argsort(keys.astype(np.min_scalar_type(keys.max(initial=0))), kind="stable")
-    goes_back = (np.diff(keys[order]) == 0) & (np.diff(at_ns[order]) < 0)
-    return np.lexsort((at_ns, keys)) if goes_back.any() else order
-
-
 class RecordedSeries:
     """A `RecordedUsage` in one run. Implements `SeriesSource`."""
 
@@ -184,6 +168,10 @@ class RecordedSeries:
         """The time until which there are samples, if the last one lasts as long as the one before it."""
         times_ns = np.unique(np.concatenate([track.at_ns for track in self.tracks.values()]))
         return int(times_ns[-1] + np.diff(times_ns[-2:]).sum())
+
+    def containers(self, series: int, resource: str) -> Containers:
+        """Return the containers of a series, or `NO_CONTAINERS`."""
+        return self.usage._containers(series, resource)
 
     def assign(self, world: World, pod_rows: Ints) -> Assignment:
         """Find the series of each pod by its own name, or by that of its job or workload."""

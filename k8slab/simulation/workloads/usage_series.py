@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import numpy as np
 
@@ -43,6 +43,22 @@ class Track(NamedTuple):
         peaks, has_samples = np.zeros(len(self.first) - 1), np.diff(self.first) > 0
         peaks[has_samples] = np.maximum.reduceat(self.value, self.first[:-1][has_samples])
         return peaks
+
+
+class Containers(NamedTuple):
+    """The usage of one resource by the C containers of a pod. It adds up to the pod's series, which has the same times.
+
+    names  : in alphabetical order. Empty if the source does not name containers
+    at_ns  : int64[T]       ascending. A sample holds until the next one, and the first also before its time
+    values : float64[C, T]  NaN while a container is not running. Do not modify it
+    """
+
+    names: tuple[str, ...]
+    at_ns: Ints
+    values: Floats
+
+
+NO_CONTAINERS: Final = Containers((), np.zeros(0, dtype=np.int64), np.zeros((0, 0)))
 
 
 class Assignment(NamedTuple):
@@ -128,6 +144,22 @@ class PodSeries:
         if is_gpu(name):
             covered &= state.pod_request[pod_rows, resource] > 0
         return covered
+
+    def containers(self, pod_row: int, resource: int) -> Containers:
+        """Return the samples of each container of any pod, in the unit of the state, or `NO_CONTAINERS`.
+
+        The times count from the start of the run, or from that of the pod's containers if `source.follows_age`. Pods
+        with the same entry in `of_pods` have the same containers and times. If a pod shares a load, its CPU samples
+        give only the proportions of its containers.
+        """
+        series = int(self.of_pods[pod_row])
+        # Generated usage has no containers.
+        containers_of = getattr(self.source, "containers", None)
+        if containers_of is None or series < 0 or resource not in self.resources:
+            return NO_CONTAINERS
+        name = self._world.state.schema.names[resource]
+        found: Containers = containers_of(series, GPU if is_gpu(name) else name)
+        return found._replace(values=found.values * self._scale(np.array([pod_row]), resource)[0])
 
     def current(self, pod_rows: Ints, resource: int, now_ns: int) -> Current:
         """Return the usage of running pods."""

@@ -80,7 +80,7 @@ def test_range_queries_add_up_the_containers_of_a_pod(tmp_path):
     pod = {"namespace": "shop", "pod": "web-0"}
     cpu = answer(
         (pod | {"container": "app"}, [[1.7e9, "0.5"], [1.7e9 + 60, "1"]]),
-        (pod | {"container": "proxy"}, [[1.7e9, "0.25"]]),
+        (pod | {"container": "proxy"}, [[1.7e9, "0.25"], [1.7e9 + 60, "0.25"]]),
     )
     source = {"cpu": written(tmp_path, "cpu.json", json.dumps(cpu)), "memory": answer((pod, [[1.7e9, str(GIB)]]))}
     frame = RecordedUsage(source).frame
@@ -92,7 +92,6 @@ def test_range_queries_add_up_the_containers_of_a_pod(tmp_path):
     ("labels", "message"),
     [
         ([{"pod": "a", "__name__": "container_cpu_usage_seconds_total"}], "is a counter"),
-        ([{"pod": "a"}, {"pod": "a", "container": "app"}], "both containers and their sums"),
         ([{"node": "a"}], "names no pod or workload"),
     ],
 )

@@ -1,0 +1,111 @@
+"""Read the series of pods and containers in the result of a range query, as cAdvisor and dcgm-exporter label them."""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.infrastructure.prometheus.responses import WORKLOAD_LABELS, LabeledSeries
+
+# Series of one container that differ in one of these are of two attempts to run it, or of two scrapes of one attempt.
+_COPY_LABELS: Final = (
+    "id", "name", "uid", "image", "container_id", "node", "instance", "job", "service", "endpoint", "metrics_path",
+    "prometheus", "prometheus_replica", "replica",
+)  # fmt: skip
+# Series that differ in one of these are never copies of each other.
+_SOURCE_LABELS: Final = ("__name__", "cluster")
+# A container has one series for each GPU or MIG instance, and in old versions of cAdvisor for each core.
+_DEVICE_LABELS: Final = ("UUID", "gpu", "GPU_I_ID", "cpu")
+
+
+class ContainerSeries(NamedTuple):
+    """The samples of one container, or of a whole pod if `container` is "". `name` is NAMESPACE/NAME or NAME."""
+
+    name: str
+    container: str
+    seconds: Floats
+    values: Floats
+
+
+class QueriedUsage(NamedTuple):
+    """The series of a query, what their names stand for, and what was skipped."""
+
+    subject: Literal["pod", "workload"]
+    series: list[ContainerSeries]
+    notices: list[Notice]
+
+
+def container_series(found: Sequence[LabeledSeries], origin: str) -> QueriedUsage:
+    """Return one series for each container. Raises InputError if the labels name no pod or workload, or are ambiguous.
+
+    >>> labels = {"namespace": "shop", "pod": "web-0"}
+    >>> container_series([LabeledSeries(labels, np.array([60.0]), np.array([1.5]))], "x").series[0].name
+    'shop/web-0'
+    """
+    # If an exporter has these labels itself, Prometheus renames them, and `pod` is the pod of the exporter.
+    prefix = "exported_" if any(item.labels.get("exported_pod") for item in found) else ""
+    # Kubernetes before 1.16 has pod_name and container_name.
+    pod_labels = [f"{prefix}pod", f"{prefix}pod_name"]
+    is_by_pod = any(_first(item.labels, pod_labels) for item in found)
+    groups: defaultdict[tuple[str, str], list[LabeledSeries]] = defaultdict(list)
+    unnamed = []
+    for item in found:
+        name = _first(item.labels, pod_labels if is_by_pod else WORKLOAD_LABELS)
+        namespace = _first(item.labels, [f"{prefix}namespace", "namespace"])
+        container = _first(item.labels, [f"{prefix}container", f"{prefix}container_name"])
+        if name:
+            groups[f"{namespace}/{name}" if namespace else name, container].append(item)
+        else:
+            unnamed.append(json.dumps(item.labels)[:200])
+    if not groups:
+        remedy = 'Use max by (namespace, pod, container) (...{container!=""}).'
+        raise InputError(f"{origin}: the series {unnamed[0]} names no pod or workload. {remedy}")
+    notices = []
+    if unnamed:
+        message = f"{origin}: skipped {len(unnamed):,} of {len(found):,} series without a pod"
+        notices.append(Notice("skipped-usage", f"{message} or workload, such as {unnamed[0]}", len(unnamed)))
+    series = [ContainerSeries(*key, *_merged(group, key[0], origin)) for key, group in groups.items()]
+    return QueriedUsage("pod" if is_by_pod else "workload", series, notices)
+
+
+def _first(labels: Mapping[str, Any], keys: Iterable[str]) -> str:
+    return next((str(labels[key]) for key in keys if labels.get(key)), "")
+
+
+def _merged(group: list[LabeledSeries], name: str, origin: str) -> tuple[Floats, Floats]:
+    """Return the times and the values of a container: the sum over its devices, of the highest of their copies.
+
+    Prometheus repeats the last value of a container for five minutes after a restart, so its attempts overlap.
+    """
+    if len(group) == 1:
+        return group[0].seconds, group[0].values
+    seconds = np.unique(np.concatenate([item.seconds for item in group]))
+    devices: defaultdict[tuple[Any, ...], list[LabeledSeries]] = defaultdict(list)
+    for item in group:
+        devices[_values(item, _DEVICE_LABELS)].append(item)
+    highest = np.full((len(devices), len(seconds)), np.nan)
+    for row, copies in zip(highest, devices.values(), strict=True):
+        are_copies = len({_values(item, _COPY_LABELS) for item in copies}) == len(copies)
+        are_copies &= len({_values(item, _SOURCE_LABELS) for item in copies}) == 1
+        for item in copies:
+            at = np.searchsorted(seconds, item.seconds)
+            if not are_copies and (np.abs(row[at] - item.values) > 0).any():
+                pairs = [{(key, str(value)) for key, value in copy.labels.items()} for copy in copies]
+                keys = {key for key, _ in set.union(*pairs) - set.intersection(*pairs)}
+                raise InputError(
+                    f"{origin}: {name!r} has different values at the same time, in series that differ in "
+                    f"{', '.join(sorted(keys))}. Select one of them in the query."
+                )
+            row[at] = np.fmax(row[at], item.values)
+    return seconds, np.where(np.isnan(highest).all(axis=0), np.nan, np.nansum(highest, axis=0))
+
+
+def _values(series: LabeledSeries, keys: Iterable[str]) -> tuple[str, ...]:
+    return tuple(str(series.labels.get(key, "")) for key in keys)

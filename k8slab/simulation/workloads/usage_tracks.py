@@ -1,0 +1,207 @@
+"""Sort measured samples into step functions, and combine series that begin and end at different times.
+
+A whole, such as a pod, has a sample whenever one of its parts has one. A part counts from its first sample until one
+step after its last, but not in its gaps. If no part has a sample, as when scrapes fail, the last sum holds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.domain.notices import Notice
+from k8slab.errors import InputError
+from k8slab.simulation.workloads.usage_series import Containers, Track
+
+if TYPE_CHECKING:
+    from k8slab.datasets.tables.usage_samples import UsageSamples
+
+# Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
+_GAP_STEPS: Final = 1.5
+# With fewer samples, the intervals of a series may all be gaps, so it gets the step of the source.
+_SAMPLES_FOR_OWN_STEP: Final = 5
+_SAMPLES_OF_A_MEASUREMENT: Final = 3
+# cAdvisor reports the total of a pod without a container, and its pause container either so or as "POD".
+_NOT_CONTAINERS: Final = ("", "POD")
+
+
+class Samples(NamedTuple):
+    """One series: ascending times, and a value for each."""
+
+    at_ns: Ints
+    value: Floats
+
+
+class Sampling(NamedTuple):
+    """How a source was sampled.
+
+    step_ns  : the usual time between two samples of a series, or 0 if all samples have the same time
+    is_dated : whether the times are dates, which means that they were measured
+    """
+
+    step_ns: int
+    is_dated: bool
+
+    @classmethod
+    def of(cls, first: Ints, at_ns: Ints, is_dated: bool) -> Sampling:
+        """Find the step of series that are laid out as in a `Track`."""
+        intervals = np.diff(at_ns, prepend=0)
+        intervals[first[first < len(at_ns)]] = 0
+        intervals = intervals[intervals > 0]
+        if not len(intervals):
+            intervals = np.diff(np.unique(at_ns))
+        return cls(_lower_median(intervals) if len(intervals) else 0, is_dated)
+
+    def expiry_ns(self, at_ns: Ints, is_replaced: bool) -> Ints:
+        """Return int64[n]: until when each sample of a series counts.
+
+        is_replaced : whether the series is over before the one that lasts longest begins, as an init container is
+        """
+        intervals = np.diff(at_ns)
+        expiry_ns = np.append(at_ns[1:], NEVER)
+        is_regular = len(at_ns) >= _SAMPLES_OF_A_MEASUREMENT and _lower_median(intervals) == self.step_ns
+        # A table that was written by hand has a row only where a value changes.
+        if not self.step_ns or not (self.is_dated or is_regular or is_replaced):
+            return expiry_ns
+        step_ns = _lower_median(intervals) if len(at_ns) >= _SAMPLES_FOR_OWN_STEP else self.step_ns
+        is_last = np.append((intervals > _GAP_STEPS * step_ns) & (self.is_dated or is_regular), True)
+        expiry_ns[is_last] = at_ns[is_last] + step_ns
+        return expiry_ns
+
+    def expiries_ns(self, parts: Sequence[Samples]) -> list[Ints]:
+        """Return `expiry_ns` for each part of a whole."""
+        latest = max(parts, key=lambda part: part.at_ns[-1])
+        # A single row that comes later than the others is a change, and does not replace them.
+        replaced_ns = latest.at_ns[0] if len(latest.at_ns) > 1 else -NEVER
+        return [self.expiry_ns(part.at_ns, bool(part.at_ns[-1] < replaced_ns)) for part in parts]
+
+
+def _lower_median(values: Ints) -> int:
+    middle = (len(values) - 1) // 2
+    return int(np.partition(values, middle)[middle])
+
+
+def common_times(parts: Sequence[Samples]) -> Ints:
+    """Return the ascending times at which any part has a sample."""
+    if all(np.array_equal(part.at_ns, parts[0].at_ns) for part in parts[1:]):
+        return parts[0].at_ns
+    return np.unique(np.concatenate([part.at_ns for part in parts]))
+
+
+def current_samples(at_ns: Ints, expiry_ns: Ints, times_ns: Ints) -> tuple[Ints, Ints]:
+    """Return the positions in `times_ns` at which a series counts, and its sample at each."""
+    positions = np.arange(*np.searchsorted(times_ns, [at_ns[0], expiry_ns[-1]]))
+    samples = np.searchsorted(at_ns, times_ns[positions], side="right") - 1
+    counts = times_ns[positions] < expiry_ns[samples]
+    return positions[counts], samples[counts]
+
+
+def samples_of(track: Track, series: int) -> Samples:
+    """Return a view of one series."""
+    rows = slice(track.first[series], track.first[series + 1])
+    return Samples(track.at_ns[rows], track.value[rows])
+
+
+def as_track(series: Sequence[Samples], is_fraction: bool) -> Track:
+    """Return the series in one set of arrays."""
+    first = np.cumsum([0, *(len(item.at_ns) for item in series)])
+    at_ns = np.concatenate([item.at_ns for item in series])
+    return Track(first, at_ns, np.concatenate([item.value for item in series]), is_fraction)
+
+
+class ContainerRows(NamedTuple):
+    """The containers of one series. `values` is as in `Containers`, or None if the series is that of one container."""
+
+    names: tuple[str, ...]
+    values: Floats | None
+
+    def beside(self, total: Samples) -> Containers:
+        """Return the containers with the times of their sum."""
+        return Containers(self.names, total.at_ns, total.value[None, :] if self.values is None else self.values)
+
+
+class SortedUsage(NamedTuple):
+    """The usage of one resource: a series for each name, the containers by series, and what was skipped."""
+
+    track: Track
+    containers: dict[int, ContainerRows]
+    notices: list[Notice]
+
+
+def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUsage:
+    """Sort the samples of a resource by name and time, and add up the containers of each name."""
+    width = len(samples.containers)
+    keys, track = _sorted_series(samples, resource, start_s)
+    if width == 1 and not samples.containers[0]:
+        first = track.first[np.searchsorted(keys, np.arange(len(samples.names) + 1))]
+        return SortedUsage(track._replace(first=first), {}, [])
+    sampling = Sampling.of(track.first, track.at_ns, samples.clock == "date")
+    parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
+    for series, key in enumerate(keys.tolist()):
+        parts_by_name[key // width][samples.containers[key % width]] = samples_of(track, series)
+    totals, containers, skipped = [], {}, 0
+    for number, parts in enumerate(parts_by_name):
+        named = {name: parts[name] for name in sorted(parts) if name not in _NOT_CONTAINERS}
+        if named:
+            total, containers[number] = _add_up(named, sampling)
+        else:
+            total = parts.get("") or parts.get("POD") or Samples(track.at_ns[:0], track.value[:0])
+        totals.append(total)
+        skipped += max(len(parts) - max(len(named), 1), 0)
+    notices = []
+    if skipped:
+        message = (
+            f"{samples.origin}: skipped {skipped:,} series of {resource} for pause containers and "
+            "whole pods, and added up the other containers"
+        )
+        notices.append(Notice("skipped-usage", message, skipped))
+    return SortedUsage(as_track(totals, track.is_fraction), containers, notices)
+
+
+def _add_up(parts: dict[str, Samples], sampling: Sampling) -> tuple[Samples, ContainerRows]:
+    series = list(parts.values())
+    if len(series) == 1:
+        return series[0], ContainerRows(tuple(parts), None)
+    times_ns = common_times(series)
+    values = np.full((len(series), len(times_ns)), np.nan)
+    for row, part, expiry_ns in zip(values, series, sampling.expiries_ns(series), strict=True):
+        positions, samples = current_samples(part.at_ns, expiry_ns, times_ns)
+        row[positions] = part.value[samples]
+    return Samples(times_ns, np.nansum(values, axis=0)), ContainerRows(tuple(parts), values)
+
+
+def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tuple[Ints, Track]:
+    """Return the ascending key of each series with samples, which is name * containers + container, and the series."""
+    width = len(samples.containers)
+    keys = samples.codes if samples.parts is None else samples.codes.astype(np.int64) * width + samples.parts
+    seconds, values = samples.seconds, samples.amounts[resource]
+    if not (known := ~np.isnan(values)).all():
+        keys, seconds, values = keys[known], seconds[known], values[known]
+    # Dates in float64 are exact to the microsecond.
+    at_ns = np.rint((seconds - start_s) * 1e6).astype(np.int64) * 1000
+    order = _order(keys, at_ns)
+    keys, at_ns, values = keys[order], at_ns[order], values[order]
+    repeats = np.flatnonzero((keys[1:] == keys[:-1]) & (at_ns[1:] == at_ns[:-1]))
+    conflicts = repeats[values[repeats] != values[repeats + 1]]
+    if len(conflicts):
+        name = samples.names[keys[conflicts[0]] // width]
+        raise InputError(
+            f"{samples.origin}: {samples.subject} {name!r} has different values of {resource} at the same time. "
+            "Add the column time, namespace or container, or aggregate the rows."
+        )
+    if len(repeats):
+        keys, at_ns, values = np.delete(keys, repeats), np.delete(at_ns, repeats), np.delete(values, repeats)
+    starts = np.flatnonzero(np.diff(keys, prepend=-1))
+    return keys[starts], Track(np.append(starts, len(keys)), at_ns, values, resource in samples.fractions)
+
+
+def _order(keys: Ints, at_ns: Ints) -> Ints:
+    """Return the order by key and time. Most sources list the samples of each key in order, which saves one sort."""
+    small_keys = keys.astype(np.min_scalar_type(keys.max(initial=0)))
+    order = np.argsort(small_keys, kind="stable")
+    goes_back = (np.diff(small_keys[order]) == 0) & (np.diff(at_ns[order]) < 0)
+    return np.lexsort((at_ns, keys)) if goes_back.any() else order
