@@ -15,7 +15,8 @@ from k8slab.errors import UnknownName
 from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.policies.node_plugins.inputs import reads_usage
 from k8slab.simulation.disruption.descheduling import Descheduler
-from k8slab.simulation.workloads.recorded_usage import RecordedSeries
+from k8slab.simulation.workloads.recorded_series import RecordedSeries
+from k8slab.simulation.workloads.workload_usage import MeasuredLoad
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:
@@ -81,7 +82,8 @@ def _whole_request_notices(run: RunRecord) -> list[Notice]:
 
 def _record_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints) -> list[Notice]:
     notices, usage, names = [], record.usage, run.world.state.schema.names
-    unmatched = np.setdiff1d(np.arange(len(usage.names)), series_of_pods)
+    members = [number for numbers in record.members.values() for number in numbers]
+    unmatched = np.setdiff1d(np.arange(len(usage.names)), np.append(series_of_pods, members))
     if len(unmatched):
         shown = ", ".join(repr(usage.names[number]) for number in unmatched[:_NAMES_SHOWN].tolist())
         message = (
@@ -94,14 +96,28 @@ def _record_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints
         notices.append(Notice("unmatched-usage", f"{record.origin}: its GPU usage is not used, as the run has no GPUs"))
     measured = [name for name in (CPU, MEMORY) if name in record.tracks] + (gpus if GPU in record.tracks else [])
     notices += [Notice("assumed-usage", sentence) for name in measured if (sentence := assumed_usage(run, name))]
-    series, loaded = run.world.usage.series, list(run.world.usage.loads_by_owner)
-    if series and CPU in record.tracks and (series_of_pods[np.isin(run.world.state.pod_owner, loaded)] >= 0).any():
-        message = f"{record.origin}: the CPU usage of workloads with a load is not used, as their pods share that load"
-        notices.append(Notice("unmatched-usage", message))
+    notices += _load_notices(run, record, series_of_pods)
     if not record.follows_age and run.until_ns > record.end_ns:
         message = (
             f"{record.origin}: its samples end after {format_duration(max(record.end_ns, 0))} of the run's "
             f"{format_duration(run.until_ns)}. The last ones hold from then on"
         )
         notices.append(Notice("assumed-usage", message))
+    return notices
+
+
+def _load_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints) -> list[Notice]:
+    notices = []
+    given = [owner for owner, load in run.world.usage.loads_by_owner.items() if not isinstance(load, MeasuredLoad)]
+    series = series_of_pods[np.isin(run.world.state.pod_owner, given) & (series_of_pods >= 0)]
+    if CPU in record.tracks and np.diff(record.tracks[CPU].first)[series].any():
+        message = f"{record.origin}: the CPU usage of workloads with a load is not used, as their pods share that load"
+        notices.append(Notice("unmatched-usage", message))
+    if record.multiplied:
+        message = (
+            f"{record.origin}: assumed that {counted(len(record.multiplied), 'autoscaled workload')}, such as "
+            f"{record.multiplied[0]!r}, always had the replicas of the dump, and spread their CPU over the simulated "
+            "replicas. Usage by pod gives the real total"
+        )
+        notices.append(Notice("assumed-usage", message, len(record.multiplied)))
     return notices

@@ -37,6 +37,7 @@ from k8slab.simulation.adoption.descheduler import adopt_descheduler, history_la
 from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, read_autoscaler
 from k8slab.simulation.adoption.node_pools import adopt_node_pools
 from k8slab.simulation.adoption.pod_ages import with_ages
+from k8slab.simulation.adoption.pod_owners import with_measured_cpu
 from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
 from k8slab.simulation.adoption.timers import is_unhealthy, own_grace_label, timer_labels
 from k8slab.simulation.adoption.workloads import AdoptedWorkload, adopt_workloads
@@ -48,7 +49,9 @@ from k8slab.simulation.node_autoscaling.karpenter import Karpenter
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
 from k8slab.simulation.workloads.imported import NOT_READY, READY_IN, ExistingPods
 from k8slab.simulation.workloads.overrides import loads_by_name
+from k8slab.simulation.workloads.recorded_usage import RecordedUsage
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
+from k8slab.simulation.workloads.usage_input import as_recorded
 
 Pods = TypeVar("Pods", bound=Workload)
 
@@ -107,6 +110,7 @@ def adopt(
     job_deadlines: bool = True,
     delays: bool = False,
     loaded: Collection[str] = (),
+    usage: RecordedUsage | None = None,
     descheduler: bool = False,
     earlier: Adoption | None = None,
     progress: Callable[[float], None] = lambda share: None,
@@ -115,6 +119,7 @@ def adopt(
 
     delays     : whether to read startup times, grace periods and running timers, which a steady state does not need
     loaded     : the workloads whose CPU demand the caller gives, so that nothing is assumed about it
+    usage      : measurements, which give that demand as well
     node_pools : whether to read Karpenter's NodePools and the configuration of cluster-autoscaler
     descheduler : whether to read the descheduler's policy, and the ages and restarts of pods that it depends on
     earlier    : the result for the dump before an edit. Only the workloads that the edit affects are converted again
@@ -154,7 +159,8 @@ def adopt(
     selection.report_unmodeled(waiting, nodes, dump.report)
     autoscalers: list[Any] = []
     if pod_autoscalers:
-        autoscalers, workloads = adopt_autoscalers(dump, workloads, loaded)
+        measured = () if usage is None else with_measured_cpu(usage, dump, workloads)
+        autoscalers, workloads = adopt_autoscalers(dump, workloads, {*loaded, *measured})
     parts = (*_waiting_parts(waiting, marker, dump.origin), *(item.part for item in workloads))
     if node_pools and dump.of("NodePool"):
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, catalogue)
@@ -177,6 +183,7 @@ def read_adoption(
     job_duration: Distribution | Duration = DEFAULT_JOB_DURATION,
     catalogue: InstanceCatalogue | str | None = None,
     loaded: Collection[str] = (),
+    usage: RecordedUsage | None = None,
 ) -> Adoption:
     """Read a dump and the manifests among `autoscalers`, and issue the warnings."""
     with gc_paused():
@@ -188,6 +195,7 @@ def read_adoption(
         job_duration=job_duration,
         delays=True,
         loaded=loaded,
+        usage=usage,
         descheduler=dump.descheduler_policy is not None or any(isinstance(item, Descheduler) for item in autoscalers),
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue", dump),
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
@@ -212,7 +220,10 @@ def simulation_arguments(
     """Read a dump, and merge it with the caller's settings. See `Simulation.from_kubernetes`."""
     given = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
     loads = loads_by_name(settings.get("loads"))
-    adoption = read_adoption(source, given, job_duration, catalogue, loads)
+    usage = as_recorded(settings.get("usage"))
+    if usage is not None:
+        settings = {**settings, "usage": usage}
+    adoption = read_adoption(source, given, job_duration, catalogue, loads, usage)
     merged = adoption.merged_settings({**settings, "autoscalers": [item for item in given if not is_manifest(item)]})
     return {**merged, "loads": loads, "cluster": adoption.cluster, "workload": (*adoption.parts, *extra_parts)}
 

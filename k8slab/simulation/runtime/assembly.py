@@ -140,9 +140,12 @@ def _starts_in_incident(world: World, inputs: RunInputs) -> bool:
 
 def _usage(world: World, inputs: RunInputs) -> None:
     if inputs.usage is not None:
+        from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler, ThresholdAutoscaler
         from k8slab.simulation.workloads.usage_input import build_usage
 
-        build_usage(world, inputs.usage)
+        kinds = HorizontalAutoscaler, ThresholdAutoscaler
+        scaled = {item.deployment for item in inputs.autoscalers if isinstance(item, kinds)}
+        build_usage(world, inputs.usage, inputs.parts, inputs.loads, scaled)
 
 
 def _health(world: World, inputs: RunInputs) -> None:

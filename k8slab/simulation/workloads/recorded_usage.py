@@ -1,9 +1,9 @@
-"""Measured usage of pods, jobs or workloads, and how it is matched to the pods of a run."""
+"""Measured usage of pods, jobs or workloads."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from datetime import datetime
 from functools import cached_property
 from os import PathLike
@@ -11,21 +11,16 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import emit_warnings
-from k8slab.domain.resources import GPU, is_gpu
 from k8slab.errors import InputError
-from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Assignment, Containers
-from k8slab.simulation.workloads.usage_tracks import ContainerRows, samples_of, sort_usage
+from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Containers
+from k8slab.simulation.workloads.usage_tracks import ContainerRows, Sampling, samples_of, sort_usage
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.simulation.runtime.world import World
 
 UsageSource: TypeAlias = "str | PathLike[str] | pd.DataFrame | Mapping[str, Any]"
 
@@ -108,6 +103,10 @@ class RecordedUsage:
         rows = self._container_rows.get(resource, {}).get(number)
         return NO_CONTAINERS if rows is None else rows.beside(samples_of(self._tracks[resource], number))
 
+    def _sampling(self, resource: str) -> Sampling:
+        """Return how the series of a resource were sampled."""
+        return Sampling.of(self._tracks[resource].first, self._tracks[resource].at_ns, self._is_dated)
+
     @property
     def frame(self) -> pd.DataFrame:
         """The samples as a table that this class reads, in cores, bytes and GPUs, or in fractions of the requests."""
@@ -149,81 +148,3 @@ class RecordedUsage:
     def __deepcopy__(self, memo: dict[int, Any]) -> RecordedUsage:
         # It is never modified, so the runs of an experiment can share its samples.
         return self
-
-
-class RecordedSeries:
-    """A `RecordedUsage` in one run. Implements `SeriesSource`."""
-
-    period_ns = 0
-
-    def __init__(self, usage: RecordedUsage) -> None:
-        self.usage = usage
-        self.tracks = usage._tracks
-        self.follows_age = usage._follows_age
-        self.origin = usage._origin
-        self._numbers = {name: number for number, name in enumerate(usage.names)}
-
-    @property
-    def end_ns(self) -> int:
-        """The time until which there are samples, if the last one lasts as long as the one before it."""
-        times_ns = np.unique(np.concatenate([track.at_ns for track in self.tracks.values()]))
-        return int(times_ns[-1] + np.diff(times_ns[-2:]).sum())
-
-    def containers(self, series: int, resource: str) -> Containers:
-        """Return the containers of a series, or `NO_CONTAINERS`."""
-        return self.usage._containers(series, resource)
-
-    def assign(self, world: World, pod_rows: Ints) -> Assignment:
-        """Find the series of each pod by its own name, or by that of its job or workload."""
-        pods, owners = world.state.pod_columns(pod_rows), world.state.pod_owner[pod_rows]
-        if self.usage.subject == "pod":
-            return Assignment(self._find(pods.names, pods), np.zeros_like(pod_rows), {})
-        if self.usage.subject == "workload":
-            return Assignment(self._find(_workloads(world, pod_rows), pods), np.zeros_like(pod_rows), {})
-        specs = {owner: world.workloads.spec(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
-        jobs = {owner: spec for owner, spec in specs.items() if spec.kind == "Job"}
-        listed = zip(owners.tolist(), _labels(pods, JOB), _labels(pods, GANG), pods.names, strict=True)
-        names = [jobs[owner].name if owner in jobs else job or gang or name for owner, job, gang, name in listed]
-        series = self._find(names, pods)
-        weights = {}
-        for row, name in enumerate(world.state.schema.names):
-            track = self.tracks.get(GPU if is_gpu(name) else name)
-            if track is not None and not track.is_fraction:
-                weights[row] = _shares(series, world.state.pod_request[pod_rows, row])
-                for owner, spec in jobs.items():
-                    weights[row][owners == owner] = 1 / max(spec.replicas, 1)
-        return Assignment(series, np.zeros_like(pod_rows), weights)
-
-    def _find(self, names: Iterable[str | None], pods: PodColumns) -> Ints:
-        """Return the series of each name, which the source may have with the pod's namespace or without it."""
-        numbers, namespaces = self._numbers, _texts(pods.namespaces)
-        found = []
-        for name, namespace in zip(names, namespaces, strict=True):
-            bare = (name or "").removeprefix(f"{namespace}/")
-            found.append(numbers.get(f"{namespace}/{bare}", numbers.get(bare, -1)) if name else -1)
-        return np.array(found, dtype=np.int64)
-
-
-def _texts(column: Codes[str]) -> list[str | None]:
-    return list(np.array([*column.values, None], dtype=object)[column.codes].tolist())
-
-
-def _labels(pods: PodColumns, key: str) -> Sequence[str | None]:
-    column = pods.labels.get(key)
-    return [None] * len(pods.names) if column is None else _texts(column)
-
-
-def _workloads(world: World, pod_rows: Ints) -> list[str | None]:
-    """Return the name of each pod's workload or stream."""
-    names = np.array([*world.workloads.names, None], dtype=object)[world.state.pod_owner[pod_rows]]
-    if pod_rows[0] == 0:
-        for source in world.jobs.bare:
-            if not source.is_trace:
-                names[source.rows] = world.state.pod_name(int(source.rows[0])).rpartition("-")[0]
-    return list(names.tolist())
-
-
-def _shares(series: Ints, requests: Ints) -> Floats:
-    """Return each pod's share of the requests of its series, or an equal share if its pods request nothing."""
-    totals = np.bincount(series + 1, requests)[series + 1]
-    return np.asarray(np.where(totals > 0, requests / np.maximum(totals, 1), 1 / np.bincount(series + 1)[series + 1]))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from numbers import Real
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -255,17 +255,33 @@ class PodUsage:
 
     def set_load(self, owner: int, load: Load | RecordedLoad) -> None:
         """Set the load that a Deployment's pods share."""
-        self.loads_by_owner[owner] = load
-        curve, first_sample = np.zeros(4), self._samples.shape[1]
-        if isinstance(load, RecordedLoad):
-            self._samples = np.concatenate([self._samples, np.stack([load.times_ns, load.cpu_milli])], axis=1)
-        else:
-            curve[:] = cpu_milli(load.cpu), load.swing, duration_ns(load.peak), duration_ns(load.period)
-        self._curve = np.concatenate([self._curve, curve[:, None]], axis=1)
-        self._spans = np.concatenate([self._spans, [[first_sample], [self._samples.shape[1]]]], axis=1)
-        if owner >= len(self._load_of):
-            self._load_of = np.concatenate([self._load_of, np.full(owner + 1 - len(self._load_of), -1)])
-        self._load_of[owner] = self._curve.shape[1] - 1
+        self.set_loads({owner: load})
+
+    def set_loads(self, loads: Mapping[int, Load | RecordedLoad]) -> None:
+        """Set the loads of several workloads, which copies the samples of the others only once."""
+        self.loads_by_owner.update(loads)
+        curves, spans = np.zeros((4, len(loads))), np.zeros((2, len(loads)), dtype=np.int64)
+        samples, count = [self._samples], self._samples.shape[1]
+        for column, load in enumerate(loads.values()):
+            first_sample = count
+            if isinstance(load, RecordedLoad):
+                samples.append(np.stack([load.times_ns, load.cpu_milli]))
+                count += len(load.times_ns)
+            else:
+                curves[:, column] = cpu_milli(load.cpu), load.swing, duration_ns(load.peak), duration_ns(load.period)
+            spans[:, column] = first_sample, count
+        missing = max(loads, default=-1) + 1 - len(self._load_of)
+        if missing > 0:
+            self._load_of = np.concatenate([self._load_of, np.full(missing, -1)])
+        self._load_of[list(loads)] = self._curve.shape[1] + np.arange(len(loads))
+        self._curve = np.concatenate([self._curve, curves], axis=1)
+        self._spans = np.concatenate([self._spans, spans], axis=1)
+        self._samples = np.concatenate(samples, axis=1)
+
+    def clear_load(self, owner: int) -> None:
+        """Let the pods of a workload follow their samples, or their fractions, instead of a load."""
+        if self.loads_by_owner.pop(owner, None) is not None:
+            self._load_of[owner] = -1
 
     def has_samples(self, resource: int) -> bool:
         """Return whether the argument `usage` has samples of a resource."""

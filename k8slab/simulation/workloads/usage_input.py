@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeGuard
 
 import numpy as np
 
 from k8slab.datasets import Workload
 from k8slab.domain.api_parsing import describe_type
 from k8slab.errors import InputError, UnknownName
+from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.random_usage import RandomSeries, RandomUsage
-from k8slab.simulation.workloads.recorded_usage import RecordedSeries, RecordedUsage
+from k8slab.simulation.workloads.recorded_series import RecordedSeries
+from k8slab.simulation.workloads.recorded_usage import RecordedUsage
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, PodStream, StatefulSet
 from k8slab.simulation.workloads.usage import Usage
 from k8slab.simulation.workloads.usage_series import PodSeries
@@ -44,9 +46,18 @@ def checked_usage(usage: UsageLike, parts: Sequence[Part]) -> GivenUsage:
         return WORKLOADS
     if isinstance(usage, str) and usage == TRACE:
         raise InputError('usage="trace" needs replay with the path of a trace. Pass that path as usage instead')
-    if isinstance(usage, str | os.PathLike) or hasattr(usage, "columns"):
-        return RecordedUsage(usage)
+    if (recorded := as_recorded(usage)) is not None:
+        return recorded
     raise InputError(f"usage is {describe_type(usage)}; expected a Usage, a RandomUsage, a data frame or a file")
+
+
+def as_recorded(usage: Any) -> RecordedUsage | None:
+    """Read the argument if it is a form of measured usage."""
+    if isinstance(usage, RecordedUsage):
+        return usage
+    if isinstance(usage, str) and usage in (WORKLOADS, TRACE):
+        return None
+    return RecordedUsage(usage) if isinstance(usage, str | os.PathLike) or hasattr(usage, "columns") else None
 
 
 def _by_workload(values: Mapping[str, Any], parts: Sequence[Part]) -> dict[str, Usage]:
@@ -90,14 +101,28 @@ def is_drawn(usage: GivenUsage | None) -> bool:
     return isinstance(usage, RandomUsage) or (isinstance(usage, Usage) and bool(usage.spread))
 
 
-def build_usage(world: World, usage: GivenUsage) -> None:
-    """Give the pods without a workload their fractions, and all pods their samples."""
+def build_usage(
+    world: World, usage: GivenUsage, parts: Sequence[Part], loaded: Collection[str], scaled: Collection[str]
+) -> None:
+    """Give the pods without a workload their fractions, and all pods their samples.
+
+    loaded : the workloads in the argument `loads`
+    scaled : the targets of horizontal autoscalers
+    """
     if common := _common(usage):
         world.usage.set_share(np.flatnonzero(world.state.pod_owner < 0), common, world.streams.generator("usage"))
     if isinstance(usage, RandomUsage):
         world.usage.series = PodSeries(world, RandomSeries(usage, world.streams.generator("usage-over-time")))
     elif isinstance(usage, RecordedUsage):
-        world.usage.series = PodSeries(world, RecordedSeries(usage))
+        source = RecordedSeries(usage)
+        source.add_workloads(world, parts)
+        source.share_cpu(world, parts, {part.name for part in parts if _has_assumed_load(part)} - {*loaded}, scaled)
+        world.usage.series = PodSeries(world, source)
+
+
+def _has_assumed_load(part: Part) -> TypeGuard[Deployment | StatefulSet]:
+    """Return whether a workload has a load that stands for the status of its autoscaler in a dump."""
+    return isinstance(part, Deployment | StatefulSet) and isinstance(part, Imported) and part.load is not None
 
 
 def usage_summary(usage: GivenUsage) -> str:

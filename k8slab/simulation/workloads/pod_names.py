@@ -1,0 +1,126 @@
+"""Find the workload of a pod from its name, which is all that measurements say about a pod that no longer exists.
+
+A StatefulSet names its pods NAME-ORDINAL. Other controllers cut a prefix to 58 characters and add five random ones.
+That prefix is NAME-HASH- for a Deployment, NAME-MINUTE- for a CronJob, NAME-INDEX- for an indexed Job, and else NAME-.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+_PREFIX_LENGTH: Final = 58
+_SUFFIX_LENGTH: Final = 5
+# Generated parts have no vowels, which tells web-x7k2p from web-debug, and web-5c8d7-x7k2p from web-agent-x7k2p.
+_SUFFIX: Final = r"[b-df-hj-np-tv-xz0-9]{5}"
+# The time for which a CronJob has scheduled a Job: minutes since 1970, or seconds before Kubernetes 1.21.
+_SCHEDULED: Final = r"(?:[23]\d{7}|1\d{9})"
+# Real hashes have only the characters of the first form. The others occur in old clusters and in edited dumps.
+_HASH: Final = r"(?![23]\d{7}-)(?:[4-9bcdf]{4,10}|(?=[a-z]*\d)(?:[b-df-hj-np-tv-xz0-9]{5,10}|[0-9a-f]{5,10}))"
+_CRON_JOB_RUN: Final = re.compile(rf"(.+)-{_SCHEDULED}")
+# What follows "NAME-" in the name of a pod.
+_ENDINGS: Final = {
+    "Deployment": re.compile(rf"{_HASH}-[a-z0-9]{{5}}"),
+    "StatefulSet": re.compile(r"0|[1-9]\d*"),
+    "Job": re.compile(rf"(?:\d{{1,5}}-)?{_SUFFIX}"),
+    "CronJob": re.compile(rf"{_SCHEDULED}-(?:\d{{1,5}}-)?[a-z0-9]{{5}}"),
+}
+_OTHER_ENDING: Final = re.compile(_SUFFIX)
+# What may be left of the hash or the time in a prefix that was cut.
+_CUT_ENDINGS: Final = {"Deployment": re.compile(r"[0-9bcdf]{0,10}"), "CronJob": re.compile(r"\d{0,10}")}
+_CUT_INDEXED: Final = re.compile(r"(.+)-\d{1,5}-")
+
+
+class PodOwner(NamedTuple):
+    """A workload that pods may belong to. `key` is its name in results, and `name` that of its object."""
+
+    key: str
+    kind: str
+    namespace: str
+    name: str
+
+
+def match_pods(names: Iterable[str], owners: Iterable[PodOwner], known: Mapping[str, str | None]) -> dict[str, str]:
+    """Return the key of the workload of each pod. A pod that matches no workload, or several, is left out.
+
+    names : NAMESPACE/NAME, or NAME for a pod of any namespace
+    known : the key for each existing pod by NAMESPACE/NAME, or None if it belongs to none of the owners
+
+    >>> owners = [PodOwner(name, "Deployment", "shop", name) for name in ("web", "web-api")]
+    >>> match_pods(["shop/web-api-5c8d7-x7k2p", "shop/web-migrate-x7k2p"], owners, {})
+    {'shop/web-api-5c8d7-x7k2p': 'web-api'}
+    """
+    index = _Index(owners, known)
+    matched = {}
+    for full_name in names:
+        namespace, _, name = full_name.rpartition("/")
+        for candidates in index.candidates(name):
+            keys = {match.key for match in candidates if namespace in ("", match.namespace)}
+            if len(keys) == 1 and (key := next(iter(keys))) is not None:
+                matched[full_name] = key
+            if keys:
+                break
+    return matched
+
+
+class _Match(NamedTuple):
+    namespace: str
+    key: str | None
+
+
+class _Index:
+    def __init__(self, owners: Iterable[PodOwner], known: Mapping[str, str | None]) -> None:
+        self._by_name: defaultdict[str, list[PodOwner]] = defaultdict(list)
+        self._pods: defaultdict[str, set[_Match]] = defaultdict(set)
+        self._prefixes: defaultdict[str, set[_Match]] = defaultdict(set)
+        for owner in _with_cron_jobs(list(owners)):
+            self._by_name[owner.name].append(owner)
+        # A hash has at most ten characters, so shorter names leave the prefix whole.
+        self._long = [
+            item for name, items in self._by_name.items() if len(name) + 12 > _PREFIX_LENGTH for item in items
+        ]
+        for full_name, key in known.items():
+            namespace, _, name = full_name.rpartition("/")
+            self._pods[name].add(_Match(namespace, key))
+            if key is not None and _OTHER_ENDING.fullmatch(name.rpartition("-")[2]):
+                self._prefixes[name[:-_SUFFIX_LENGTH]].add(_Match(namespace, key))
+
+    def candidates(self, name: str) -> Iterator[Iterable[_Match]]:
+        """Yield the workloads that a pod may belong to, from the best evidence to the weakest."""
+        yield self._pods.get(name, ())
+        prefix = name[:-_SUFFIX_LENGTH]
+        is_generated = bool(_OTHER_ENDING.fullmatch(name[-_SUFFIX_LENGTH:]))
+        if is_generated and len(prefix) == _PREFIX_LENGTH:
+            yield [_Match(owner.namespace, owner.key) for owner in self._long if _is_cut_prefix(prefix, owner)]
+        # The longest name comes first, so that web-api takes its pods before web is asked.
+        for dash in reversed([at for at, character in enumerate(name) if character == "-"]):
+            owners, ending = self._by_name.get(name[:dash], ()), name[dash + 1 :]
+            fitting = (owner for owner in owners if _ENDINGS.get(owner.kind, _OTHER_ENDING).fullmatch(ending))
+            yield [_Match(owner.namespace, owner.key) for owner in fitting]
+        # An existing pod also shows the prefix of a ReplicaSet that is not named after its Deployment.
+        if is_generated:
+            yield self._prefixes.get(prefix, ())
+
+
+def _with_cron_jobs(owners: list[PodOwner]) -> list[PodOwner]:
+    """Add each CronJob that has a Job among the owners. Its latest Job takes the pods of the Jobs that are gone."""
+    cron_jobs = {}
+    for owner in sorted(owners, key=lambda owner: owner.name):
+        if owner.kind == "Job" and (run := _CRON_JOB_RUN.fullmatch(owner.name)):
+            cron_jobs[owner.namespace, run[1]] = owner._replace(kind="CronJob", name=run[1])
+    return [*owners, *cron_jobs.values()]
+
+
+def _is_cut_prefix(prefix: str, owner: PodOwner) -> bool:
+    """Return whether a prefix of the greatest length can be that of a workload's pods."""
+    if owner.kind == "StatefulSet":
+        return False
+    start = f"{owner.name}-"
+    # An indexed Job cuts its name instead, to keep the index.
+    indexed = _CUT_INDEXED.fullmatch(prefix) if owner.kind == "Job" else None
+    if start.startswith(prefix) or (indexed and owner.name.startswith(indexed[1])):
+        return True
+    ending = _CUT_ENDINGS.get(owner.kind)
+    return bool(ending and prefix.startswith(start) and ending.fullmatch(prefix.removeprefix(start)))

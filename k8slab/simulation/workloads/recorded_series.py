@@ -1,0 +1,266 @@
+"""Match measured usage to the pods of a run."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.job_columns import GANG, JOB
+from k8slab.domain.resources import CPU, GPU, is_gpu
+from k8slab.simulation.workloads.imported import Imported
+from k8slab.simulation.workloads.pod_names import PodOwner, match_pods
+from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, StatefulSet
+from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Assignment, Containers, Track
+from k8slab.simulation.workloads.usage_tracks import Samples, Sampling, as_track, samples_of
+from k8slab.simulation.workloads.workload_usage import ONLY_MEAN, MeasuredLoad, Segment, WorkloadUsage
+from k8slab.units import parse_quantity
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
+    from k8slab.simulation.workloads.recorded_usage import RecordedUsage
+
+_KINDS: Final = {Deployment: "Deployment", StatefulSet: "StatefulSet", DaemonSet: "DaemonSet", Job: "Job"}
+_Controlled = Deployment | StatefulSet | DaemonSet | Job
+
+
+class _Derived(NamedTuple):
+    """A series that is made of those of a workload's pods: its workload, and its segments by resource."""
+
+    owner: int
+    segments: Mapping[str, Sequence[Segment]]
+
+
+class RecordedSeries:
+    """A `RecordedUsage` in one run. Implements `SeriesSource`.
+
+    Its first series are those of `usage.names`. With usage by pod, those of `workload_usage` follow.
+
+    members    : the series of the recorded pods of each workload
+    multiplied : the workloads whose load is their usage per pod times their replicas at the start
+    """
+
+    period_ns = 0
+
+    def __init__(self, usage: RecordedUsage) -> None:
+        self.usage = usage
+        self.tracks = usage._tracks
+        self.follows_age = usage._follows_age
+        self.origin = usage._origin
+        self._numbers = {name: number for number, name in enumerate(usage.names)}
+        self.members: dict[int, list[int]] = {}
+        self.multiplied: list[str] = []
+        self._workloads: dict[int, dict[str, WorkloadUsage]] = {}
+        self._derived: list[_Derived] = []
+        self._mean_series: dict[int, int] = {}
+        self._pod_series: dict[str, int] = {}
+
+    @property
+    def end_ns(self) -> int:
+        """The time until which there are samples, if the last one lasts as long as the one before it."""
+        times = [track.at_ns for track in self.usage._tracks.values()]
+        last_ns = max(int(at_ns.max()) for at_ns in times)
+        first_ns = min(int(at_ns.min()) for at_ns in times)
+        return 2 * last_ns - max(int(at_ns.max(where=at_ns < last_ns, initial=first_ns)) for at_ns in times)
+
+    def containers(self, series: int, resource: str) -> Containers:
+        """Return the containers of a series, or `NO_CONTAINERS`."""
+        containers_of = partial(self.usage._containers, resource=resource)
+        if series < len(self.usage.names):
+            return containers_of(series)
+        owner, segments = self._derived[series - len(self.usage.names)]
+        if resource not in segments:
+            return NO_CONTAINERS
+        return self._workloads[owner][resource].containers(segments[resource], containers_of)
+
+    def add_workloads(self, world: World, parts: Sequence[Part]) -> None:
+        """Find the workloads of the recorded pods, and derive their series. Call this once, before `assign`."""
+        controlled = {world.workloads.owner(part.name): part for part in parts if isinstance(part, _Controlled)}
+        if self.usage.subject != "pod" or not controlled:
+            return
+        rows = np.arange(world.state.pod_count)
+        pods = world.state.pod_columns(rows)
+        existing = dict(zip(_full_names(pods), world.state.pod_owner.tolist(), strict=True))
+        self.members = self._members(controlled, existing)
+        # These are the pods of the run that have a history of their own.
+        present: defaultdict[int, dict[str, int]] = defaultdict(dict)
+        for (name, owner), number in zip(existing.items(), self._find(pods.names, pods).tolist(), strict=True):
+            present[owner][name] = number
+        samplings = {name: self.usage._sampling(name) for name in self.tracks}
+        for owner, members in self.members.items():
+            self._derive(owner, members, present[owner], samplings)
+        if self._derived:
+            self.tracks = {resource: self._with_derived(resource, track) for resource, track in self.tracks.items()}
+
+    def _members(self, controlled: Mapping[int, _Controlled], existing: Mapping[str, int]) -> dict[int, list[int]]:
+        owners = [item for owner, part in controlled.items() for item in _pod_owners(str(owner), part)]
+        known = {name: str(owner) if owner >= 0 else None for name, owner in existing.items()}
+        members: defaultdict[int, list[int]] = defaultdict(list)
+        for name, key in match_pods(self.usage.names, owners, known).items():
+            members[int(key)].append(self._numbers[name])
+        return {
+            owner: numbers
+            for owner, numbers in members.items()
+            if not _singles_out(controlled[owner], [self.usage.names[number] for number in numbers])
+        }
+
+    def _derive(self, owner: int, members: list[int], present: dict[str, int], samplings: dict[str, Sampling]) -> None:
+        """Add the series of a workload's new pods, and of its present pods whose own samples are not enough."""
+        recorded = len(self.usage.names)
+        usages = self._workloads[owner] = {
+            resource: WorkloadUsage(track, members, samplings[resource])
+            for resource, track in self.tracks.items()
+            if any(track.first[number + 1] > track.first[number] for number in members)
+        }
+        self._mean_series[owner] = recorded + len(self._derived)
+        self._derived.append(_Derived(owner, dict.fromkeys(usages, ONLY_MEAN)))
+        if self.follows_age:
+            return  # Ages do not tell which pod came after which.
+        histories = {resource: usage.histories(list(present.values())) for resource, usage in usages.items()}
+        for position, (name, number) in enumerate(present.items()):
+            segments = {resource: found[position] for resource, found in histories.items()}
+            sources = {segment.source for found in segments.values() for segment in found}
+            if number < 0 or sources != {number}:
+                self._pod_series[name] = recorded + len(self._derived)
+                self._derived.append(_Derived(owner, segments))
+
+    def _with_derived(self, resource: str, track: Track) -> Track:
+        series = [samples_of(track, number) for number in range(len(self.usage.names))]
+        for owner, segments in self._derived:
+            if resource in segments:
+                series.append(self._workloads[owner][resource].samples(segments[resource]))
+            else:
+                series.append(Samples(track.at_ns[:0], track.value[:0]))
+        return as_track(series, track.is_fraction)
+
+    def share_cpu(self, world: World, parts: Sequence[Part], assumed: Collection[str], scaled: Collection[str]) -> None:
+        """Make the measured CPU of autoscaled workloads a load, so that more replicas each use less.
+
+        assumed : the workloads whose load was assumed from the status of an autoscaler. Measurements replace it
+        scaled  : the targets of horizontal autoscalers. Those that have another load keep it
+        """
+        if CPU not in self.tracks:
+            return
+        loads = {}
+        for part in parts:
+            if not isinstance(part, Deployment | StatefulSet):
+                continue
+            owner = world.workloads.owner(part.name)
+            is_free = part.name in scaled and owner not in world.usage.loads_by_owner and self.usage.subject == "pod"
+            if not (part.name in assumed or is_free) or (cores := self._total_cores(owner, part)) is None:
+                continue
+            if self.follows_age and len(cores.at_ns) > 1:
+                # A load cannot depend on the age of a pod, so each pod follows the samples.
+                world.usage.clear_load(owner)
+                continue
+            loads[owner] = MeasuredLoad(cores)
+            if self.usage.subject == "workload":
+                self.multiplied.append(part.name)
+        world.usage.set_loads(loads)
+
+    def _total_cores(self, owner: int, part: Deployment | StatefulSet) -> Samples | None:
+        """Return the CPU that all pods of a workload use, or None if that was not measured."""
+        track = self.usage._tracks[CPU]
+        scale = float(parse_quantity(part.requests.get(CPU, 0))) if track.is_fraction else 1.0
+        usage = self._workloads.get(owner, {}).get(CPU)
+        number = self._number(part.name, part.namespace) if self.usage.subject == "workload" else -1
+        if usage is not None and not self.follows_age:
+            return usage.total._replace(value=usage.total.value * scale)
+        if usage is None and number < 0:
+            return None
+        # Without times, it is unknown which of the recorded pods ran together.
+        per_pod = samples_of(track, number) if usage is None else usage.mean
+        return per_pod._replace(value=per_pod.value * scale * part.replicas) if len(per_pod.at_ns) else None
+
+    def assign(self, world: World, pod_rows: Ints) -> Assignment:
+        """Find the series of each pod by its own name, or by that of its job or workload."""
+        pods, owners = world.state.pod_columns(pod_rows), world.state.pod_owner[pod_rows]
+        if self.usage.subject == "pod":
+            return Assignment(self._series_of_pods(pods, owners), np.zeros_like(pod_rows), {})
+        if self.usage.subject == "workload":
+            return Assignment(self._find(_workloads(world, pod_rows), pods), np.zeros_like(pod_rows), {})
+        specs = {owner: world.workloads.spec(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
+        jobs = {owner: spec for owner, spec in specs.items() if spec.kind == "Job"}
+        listed = zip(owners.tolist(), _labels(pods, JOB), _labels(pods, GANG), pods.names, strict=True)
+        names = [jobs[owner].name if owner in jobs else job or gang or name for owner, job, gang, name in listed]
+        series = self._find(names, pods)
+        weights = {}
+        for row, name in enumerate(world.state.schema.names):
+            track = self.tracks.get(GPU if is_gpu(name) else name)
+            if track is not None and not track.is_fraction:
+                weights[row] = _shares(series, world.state.pod_request[pod_rows, row])
+                for owner, spec in jobs.items():
+                    weights[row][owners == owner] = 1 / max(spec.replicas, 1)
+        return Assignment(series, np.zeros_like(pod_rows), weights)
+
+    def _series_of_pods(self, pods: PodColumns, owners: Ints) -> Ints:
+        series = self._find(pods.names, pods)
+        if not self._mean_series:
+            return series
+        for position, (name, owner) in enumerate(zip(_full_names(pods), owners.tolist(), strict=True)):
+            own = series[position] if series[position] >= 0 else self._mean_series.get(owner, -1)
+            series[position] = self._pod_series.get(name, own)
+        return series
+
+    def _find(self, names: Iterable[str | None], pods: PodColumns) -> Ints:
+        listed = zip(names, _texts(pods.namespaces), strict=True)
+        return np.array([self._number(name, namespace) if name else -1 for name, namespace in listed], dtype=np.int64)
+
+    def _number(self, name: str, namespace: str | None) -> int:
+        """Return the series of a name, which the source may have with its namespace or without it, or -1."""
+        bare = name.removeprefix(f"{namespace}/")
+        return self._numbers.get(f"{namespace}/{bare}", self._numbers.get(bare, -1))
+
+
+def _full_names(pods: PodColumns) -> list[str]:
+    listed = zip(pods.names, _texts(pods.namespaces), strict=True)
+    return [f"{namespace}/{name.removeprefix(f'{namespace}/')}" for name, namespace in listed]
+
+
+def _pod_owners(key: str, part: _Controlled) -> list[PodOwner]:
+    """Return the forms in which a workload names its pods."""
+    kind = next(kind for base, kind in _KINDS.items() if isinstance(part, base))
+    # A workload of a dump has this ending if one of another kind has the same name.
+    name = part.name.removeprefix(f"{part.namespace}/").removesuffix(f".{kind.lower()}")
+    owner = PodOwner(key, kind, part.namespace, name)
+    # A run numbers the pods of any workload as a StatefulSet does, and a table may use these names.
+    return [owner] if isinstance(part, Imported) else [owner, owner._replace(kind="StatefulSet")]
+
+
+def _singles_out(part: _Controlled, names: list[str]) -> bool:
+    """Return whether the names are those of only some simulated pods, whose usage is then meant for them alone."""
+    prefix = f"{part.name.rpartition('/')[2]}-"
+    are_simulated = all(name.rpartition("/")[2].removeprefix(prefix).isdigit() for name in names)
+    if isinstance(part, Imported) or not are_simulated:
+        return False
+    return not isinstance(part, Deployment | StatefulSet) or len(names) < part.replicas
+
+
+def _texts(column: Codes[str]) -> list[str | None]:
+    return list(np.array([*column.values, None], dtype=object)[column.codes].tolist())
+
+
+def _labels(pods: PodColumns, key: str) -> Sequence[str | None]:
+    column = pods.labels.get(key)
+    return [None] * len(pods.names) if column is None else _texts(column)
+
+
+def _workloads(world: World, pod_rows: Ints) -> list[str | None]:
+    """Return the name of each pod's workload or stream."""
+    names = np.array([*world.workloads.names, None], dtype=object)[world.state.pod_owner[pod_rows]]
+    if pod_rows[0] == 0:
+        for source in world.jobs.bare:
+            if not source.is_trace:
+                names[source.rows] = world.state.pod_name(int(source.rows[0])).rpartition("-")[0]
+    return list(names.tolist())
+
+
+def _shares(series: Ints, requests: Ints) -> Floats:
+    """Return each pod's share of the requests of its series, or an equal share if its pods request nothing."""
+    totals = np.bincount(series + 1, requests)[series + 1]
+    return np.asarray(np.where(totals > 0, requests / np.maximum(totals, 1), 1 / np.bincount(series + 1)[series + 1]))

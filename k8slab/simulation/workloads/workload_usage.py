@@ -1,0 +1,181 @@
+"""The usage of a workload, from that of the pods that it had over time.
+
+A pod that exists at the start of a run follows its own samples. Before and after them, it follows the pods that it
+replaced or that replaced it, so that their peaks are kept. At other times it follows the mean of the pods that were
+running, as do all pods that the run creates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.columns import NEVER
+from k8slab.simulation.workloads.recorded_load import RecordedLoad
+from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Containers, Track
+from k8slab.simulation.workloads.usage_tracks import Samples, Sampling, common_times, current_samples, samples_of
+
+# In place of the number of a pod's series: the mean of the workload's pods.
+MEAN: Final = -1
+
+
+class Segment(NamedTuple):
+    """A series, or `MEAN`, that a pod follows from a time until its next segment."""
+
+    source: int
+    from_ns: int
+
+
+ONLY_MEAN: Final = (Segment(MEAN, -NEVER),)
+
+
+class _Life(NamedTuple):
+    series: int
+    from_ns: int
+    until_ns: int
+
+
+class MeasuredLoad(RecordedLoad):
+    """The CPU that the pods of a workload used together."""
+
+    def __init__(self, cores: Samples) -> None:
+        # A run may start before the samples, or among them.
+        first = max(int(np.searchsorted(cores.at_ns, 0, side="right")) - 1, 0)
+        self.times_ns = np.append(0, cores.at_ns[first + 1 :])
+        self.cpu_milli = np.rint(cores.value[first:] * 1000).astype(np.int64)
+        self.duration_ns = int(self.times_ns[-1] + np.diff(self.times_ns[-2:]).sum())
+
+
+class WorkloadUsage:
+    """The usage of one resource by the recorded pods of a workload, of which at least one has samples.
+
+    total, mean : over the pods that are running, at each time at which any is
+    """
+
+    def __init__(self, track: Track, members: Sequence[int], sampling: Sampling) -> None:
+        self._sampling = sampling
+        self._pods = {number: pod for number in members if len((pod := samples_of(track, number)).at_ns)}
+        pods = list(self._pods.values())
+        times_ns = _thinned(common_times(pods), sampling.step_ns, max(len(pod.at_ns) for pod in pods))
+        total, running = np.zeros((2, len(times_ns)))
+        self._lives = {}
+        for (number, pod), expiry_ns in zip(self._pods.items(), sampling.expiries_ns(pods), strict=True):
+            positions, samples = current_samples(pod.at_ns, expiry_ns, times_ns)
+            total[positions] += pod.value[samples]
+            running[positions] += 1
+            self._lives[number] = _Life(number, int(pod.at_ns[0]), int(expiry_ns[-1]))
+        self._running = running
+        self.total = Samples(times_ns, total)
+        self.mean = Samples(times_ns, total / running)
+
+    def histories(self, present: Sequence[int]) -> list[tuple[Segment, ...]]:
+        """Return the segments of pods of the run, given the series of each, or -1. No other pod is used twice."""
+        chains = [[self._lives[number]] if number in self._lives else [] for number in present]
+        taken = set(present)
+        gone = [life for number, life in self._lives.items() if number not in taken]
+        if self._sampling.step_ns and gone and chains:
+            gone = _prepend(chains, gone, self._sampling.step_ns)
+            # The same in reversed time finds the successors, for a dump that is older than the samples.
+            chains = [_reversed(chain) for chain in chains]
+            _prepend(chains, _reversed(gone), self._sampling.step_ns)
+            chains = [_reversed(chain) for chain in chains]
+        return [self._segments(chain) for chain in chains]
+
+    def _segments(self, chain: list[_Life]) -> tuple[Segment, ...]:
+        """Return the lives of a chain, with the mean wherever they leave out a whole step."""
+        if not chain:
+            return ONLY_MEAN
+        step_ns = max(self._sampling.step_ns, 1)
+        segments, covered_ns = [], int(self.mean.at_ns[0])
+        # In a table that was written by hand, the first row of a pod holds before its time.
+        if chain[0].until_ns == NEVER:
+            covered_ns = chain[0].from_ns
+        for life in chain:
+            if life.from_ns - covered_ns >= step_ns:
+                segments.append(Segment(MEAN, covered_ns))
+            segments.append(Segment(life.series, life.from_ns))
+            covered_ns = life.until_ns
+        if int(self.mean.at_ns[-1]) - covered_ns >= 0:
+            segments.append(Segment(MEAN, covered_ns))
+        return tuple(segments)
+
+    def samples(self, segments: Sequence[Segment]) -> Samples:
+        """Return the series of a pod with these segments."""
+        sources = [self.mean if item.source == MEAN else self._pods[item.source] for item in segments]
+        at_ns, rows = _splice([source.at_ns for source in sources], segments)
+        return Samples(at_ns, np.concatenate([item.value[at] for item, at in zip(sources, rows, strict=True)]))
+
+    def containers(self, segments: Sequence[Segment], containers_of: Callable[[int], Containers]) -> Containers:
+        """Return the containers that add up to `samples(segments)`, unless a pod's samples name none."""
+        numbers = {item.source for item in segments}
+        found = {number: containers_of(number) for number in numbers - {MEAN}}
+        if MEAN in numbers:
+            found[MEAN] = self._mean_containers(containers_of)
+        sources = [found[item.source] for item in segments]
+        if not all(source.names for source in sources):
+            return NO_CONTAINERS
+        names = sorted({name for source in sources for name in source.names})
+        at_ns, rows = _splice([source.at_ns for source in sources], segments)
+        parts = [_by_names(source, at, names) for source, at in zip(sources, rows, strict=True)]
+        return Containers(tuple(names), at_ns, np.concatenate(parts, axis=1))
+
+    def _mean_containers(self, containers_of: Callable[[int], Containers]) -> Containers:
+        found = [containers_of(number) for number in self._pods]
+        if not all(pod.names for pod in found):
+            return NO_CONTAINERS
+        names, times_ns = sorted({name for pod in found for name in pod.names}), self.mean.at_ns
+        totals = np.full((len(names), len(times_ns)), np.nan)
+        for pod, expiry_ns in zip(found, self._sampling.expiries_ns(list(self._pods.values())), strict=True):
+            positions, samples = current_samples(pod.at_ns, expiry_ns, times_ns)
+            before, added = totals[:, positions], _by_names(pod, samples, names)
+            totals[:, positions] = np.where(np.isnan(before), added, before + np.nan_to_num(added))
+        return Containers(tuple(names), times_ns, totals / self._running)
+
+
+def _thinned(times_ns: Ints, step_ns: int, longest: int) -> Ints:
+    """Keep the last time of each step if the pods were scraped at different moments, which gives a time per sample."""
+    if not step_ns or len(times_ns) <= 2 * longest:
+        return times_ns
+    return np.asarray(times_ns[np.diff((times_ns - times_ns[0]) // step_ns, append=-1) != 0])
+
+
+def _prepend(chains: list[list[_Life]], gone: list[_Life], step_ns: int) -> list[_Life]:
+    """Put each life before the chain that it extends the most, from the latest. Return the lives that extend none."""
+    starts_ns = np.array([chain[0].from_ns if chain else NEVER for chain in chains], dtype=np.float64)
+    left = []
+    for life in sorted(gone, key=lambda life: (-life.until_ns, life.from_ns)):
+        gains_ns = np.minimum(starts_ns, life.until_ns) - life.from_ns
+        # Of equal chains, the one that starts first leaves the smallest hole.
+        best = int(np.argmin(np.where(gains_ns == gains_ns.max(), starts_ns, np.inf)))
+        if gains_ns[best] < step_ns / 2:
+            left.append(life)
+            continue
+        until_ns = min(life.until_ns, chains[best][0].from_ns) if chains[best] else life.until_ns
+        chains[best].insert(0, life._replace(until_ns=until_ns))
+        starts_ns[best] = life.from_ns
+    return left
+
+
+def _reversed(lives: list[_Life]) -> list[_Life]:
+    return [_Life(life.series, -life.until_ns, -life.from_ns) for life in reversed(lives)]
+
+
+def _splice(times: Sequence[Ints], segments: Sequence[Segment]) -> tuple[Ints, list[Ints]]:
+    """Return the times of a series that is made of segments, and the rows that it takes from the source of each."""
+    ends_ns = [*(item.from_ns for item in segments[1:]), NEVER]
+    spliced, rows = [], []
+    for at_ns, segment, until_ns in zip(times, segments, ends_ns, strict=True):
+        first = max(int(np.searchsorted(at_ns, segment.from_ns, side="right")) - 1, 0)
+        rows.append(np.arange(first, np.searchsorted(at_ns, until_ns)))
+        spliced.append(np.maximum(at_ns[rows[-1]], segment.from_ns))
+    return np.concatenate(spliced), rows
+
+
+def _by_names(containers: Containers, samples: Ints, names: list[str]) -> Floats:
+    """Return float64[len(names), len(samples)], with NaN for the containers that a pod lacks."""
+    values = np.full((len(names), len(samples)), np.nan)
+    values[[names.index(name) for name in containers.names]] = containers.values[:, samples]
+    return values
