@@ -98,6 +98,7 @@ class Evictor:
     grace_ns : termination grace period of the pods without a GRACE_SECONDS label
     retry_ns : delay before a drain retries rejected evictions
     daemons  : int64[n] pod rows -> bool[n], the pods that drains skip
+    skips_backoff : whether a pod that waits for a restart ends at once, because it has no container to stop
 
     A workload's pod is terminating during the grace period and is then removed; the workload replaces it
     immediately. A bare pod is unbound after the grace period and becomes pending. On a node whose kubelet is
@@ -126,6 +127,7 @@ class Evictor:
         grace_ns: int = GRACE_NS,
         retry_ns: int = RETRY_NS,
         daemons: Callable[[Ints], Mask] | None = None,
+        skips_backoff: bool = False,
     ) -> None:
         if grace_ns < 0 or retry_ns <= 0:
             raise InputError(f"grace_ns={grace_ns:,}, retry_ns={retry_ns:,}; expected grace_ns >= 0 and retry_ns > 0")
@@ -135,6 +137,7 @@ class Evictor:
         self.grace_ns = grace_ns
         self._retry_ns = retry_ns
         self._daemons = daemons
+        self._skips_backoff = skips_backoff
         self._deadlines: list[tuple[int, int, Ints]] = []
         self._sequence = 0
         self._unreachable: set[int] = set()
@@ -156,6 +159,10 @@ class Evictor:
     def terminate(self, pod_rows: Ints, now_ns: int) -> None:
         """Terminate bound pods that their workload no longer needs. This is not recorded as an eviction."""
         self._begin_termination(pod_rows, now_ns)
+
+    def end_early(self, pod_rows: Ints) -> None:
+        """End the grace period of terminating pods whose containers have exited."""
+        self._finish(pod_rows[~self._on_unreachable_node(pod_rows)])
 
     def grace_periods_ns(self, pod_rows: Ints) -> Ints:
         """Return int64[n]: the termination grace periods of pods."""
@@ -384,6 +391,8 @@ class Evictor:
             return
         state.set_leaving(rows, cause)
         periods_ns = self.grace_periods_ns(rows) if grace_ns is None else np.full(len(rows), grace_ns)
+        if self._skips_backoff:
+            periods_ns[(state.pod_restarts[rows] > 0) & (state.pod_runs_ns[rows] > now_ns)] = 0
         for period_ns in sorted(set(periods_ns.tolist())):
             self._schedule_finish(rows[periods_ns == period_ns], now_ns + period_ns)
 

@@ -13,6 +13,7 @@ from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, restart_
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
+from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
 
 _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
@@ -27,6 +28,7 @@ class PodRestarts:
                  None means never, as in Kubernetes
     move       : called with pod rows, a reason and the time
     restarted  : called with the rows of pods that have restarted or will restart
+    stopped    : called with the rows of terminating pods whose containers have exited. These never restart
 
     No timers are needed: the restart time is known at the exit and is written to the state.
     """
@@ -41,6 +43,7 @@ class PodRestarts:
         move_after: int | None = None,
         move: Callable[[Ints, str, int], object] | None = None,
         restarted: Callable[[Ints], object] | None = None,
+        stopped: Callable[[Ints], object] | None = None,
     ) -> None:
         self._state = state
         self._sink = sink
@@ -49,23 +52,28 @@ class PodRestarts:
         self._move_after = move_after
         self._move = move
         self._restarted = restarted
+        self._stopped = stopped
         # Pod row -> (backoff entry, bind time). The backoff belongs to one kubelet, so rebinding resets it.
         self._entries: dict[int, tuple[BackoffEntry, int]] = {}
 
-    def exited(self, pod_rows: Ints, reason: str, now_ns: int, exit_code: int = 1) -> None:
-        """Handle the exit of these pods' containers. Pods that are not running are skipped."""
+    def exited(self, pod_rows: Ints, reason: str, now_ns: int, exit_code: int = 1, detail: str = "") -> None:
+        """Handle the exit of these pods' containers. Pods that are not running are skipped.
+
+        detail : text with which the detail of each event begins
+        """
         state = self._state
         rows = pod_rows[state.pod_alive[pod_rows] & (state.pod_node[pod_rows] >= 0)]
         rows = rows[state.pod_runs_ns[rows] <= now_ns]
         if self._move_after is not None and self._move is not None:
             counts = state.pod_restarts[rows].tolist()
             exhausted = np.array([should_reschedule(count, self._move_after) for count in counts], dtype=np.bool_)
+            exhausted &= ~is_terminating(state, rows)
             if exhausted.any():
                 self._move(rows[exhausted], reason, now_ns)
             rows = rows[~exhausted]
         policies = self._policy_of(rows) if self._policy_of is not None else ["Always"] * len(rows)
         at = [self._decide(row, policy, exit_code, now_ns) for row, policy in zip(rows.tolist(), policies, strict=True)]
-        self._apply(rows, np.array(at, dtype=np.int64), reason, now_ns, exit_code)
+        self._apply(rows, np.array(at, dtype=np.int64), reason, now_ns, exit_code, detail)
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the backoff entries."""
@@ -92,21 +100,28 @@ class PodRestarts:
             self._entries[row] = decision.entry, bound_ns
         return decision.at_ns
 
-    def _apply(self, rows: Ints, at_ns: Ints, reason: str, now_ns: int, exit_code: int) -> None:
+    def _apply(self, rows: Ints, at_ns: Ints, reason: str, now_ns: int, exit_code: int, detail: str) -> None:
         state = self._state
         finished = at_ns == NEVER
+        # The kubelet does not restart the containers of a pod that is being deleted.
+        stopped = ~finished & is_terminating(state, rows)
+        restarts = ~finished & ~stopped
         nodes = state.pod_node[rows].astype(np.int64)
-        for at in np.unique(at_ns[~finished]).tolist():
-            selected = at_ns == at
+        for at in np.unique(at_ns[restarts]).tolist():
+            selected = restarts & (at_ns == at)
             state.restart(rows[selected], at)
             wait = (at - now_ns) / SECOND_NS
-            detail = f"CrashLoopBackOff, {wait:g} s" if wait else ""
-            self._emit("restart", reason, rows[selected], nodes[selected], detail, now_ns)
+            backoff = f"CrashLoopBackOff, {wait:g} s" if wait else ""
+            self._emit("restart", reason, rows[selected], nodes[selected], _joined(detail, backoff), now_ns)
         if self._restarted is not None:
-            self._restarted(rows[~finished])
+            self._restarted(rows[restarts])
         if finished.any():
             state.finish(rows[finished], _SUCCEEDED if exit_code == 0 else _FAILED)
-            self._emit("end", reason, rows[finished], nodes[finished], f"exit code {exit_code}", now_ns)
+        if not restarts.all():
+            ended = _joined(detail, f"exit code {exit_code}")
+            self._emit("end", reason, rows[~restarts], nodes[~restarts], ended, now_ns)
+        if stopped.any() and self._stopped is not None:
+            self._stopped(rows[stopped])
 
     def _emit(self, action: str, reason: str, rows: Ints, nodes: Ints, detail: str, now_ns: int) -> None:
         self._sink.emit(
@@ -119,3 +134,7 @@ class PodRestarts:
             success=True,
             detail=detail,
         )
+
+
+def _joined(first: str, second: str) -> str:
+    return ", ".join(filter(None, (first, second)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import numpy as np
 
@@ -18,7 +19,8 @@ def ensure_evictor(world: World) -> tuple[Evictor, DisruptionBudgets]:
     """Return the run's evictor and budgets, first creating them from the cluster's budgets if needed."""
     if world.parts.evictor is None:
         budgets = budgets_of(world)
-        evictor = Evictor(world.state, world.sink, budgets=budgets, daemons=lambda rows: node_bound_pods(world, rows))
+        daemons = partial(node_bound_pods, world)
+        evictor = Evictor(world.state, world.sink, budgets=budgets, daemons=daemons, skips_backoff=True)
         world.calendar.add(evictor)
         world.parts.evictor = evictor
     return world.parts.evictor, world.parts.evictor.budgets

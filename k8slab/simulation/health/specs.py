@@ -308,6 +308,7 @@ class _HealthControllers:
             grace_ns=duration_ns(settings.pod_grace),
             retry_ns=duration_ns(settings.drain_retry),
             daemons=self._daemons,
+            skips_backoff=True,
         )
         self.restarts = PodRestarts(
             state,
@@ -316,6 +317,7 @@ class _HealthControllers:
             move_after=settings.move_after,
             move=self.evictor.delete,
             restarted=lambda rows: monitor.restarted(rows),
+            stopped=self.evictor.end_early,
         )
         self._startup_ns: dict[int, int] = {}
         self._probes = self._register_probes(settings.probes)

@@ -10,6 +10,7 @@ import numpy as np
 from k8slab.application.health.pod_restarts import PodRestarts
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.policies.engine.node_plugins import node_plugins_of
+from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.health.specs import restart_policies
 from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_pods
 from k8slab.simulation.overcommit.limits import PodLimits
@@ -28,7 +29,9 @@ def build_overcommit(world: World, inputs: RunInputs) -> None:
     if node_plugins_of(world.policy):
         state.set_measurements(RunMeasurements(state, world.clock, world.kubelets, world.delivered))
     if _may_lack_memory(world, inputs, memory_limits):
-        restarts = world.restarts or PodRestarts(state, world.sink, policy_of=partial(restart_policies, world))
+        policy_of = partial(restart_policies, world)
+        evictor, _ = ensure_evictor(world)
+        restarts = world.restarts or PodRestarts(state, world.sink, policy_of=policy_of, stopped=evictor.end_early)
         world.memory = MemoryEnforcer(world, memory_limits, restarts)
         world.calendar.add(world.memory)
 

@@ -5,7 +5,17 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputWarning
-from k8slab.simulation import DaemonSet, Deployment, Health, Job, ListedFailures, RandomUsage, Usage, VerticalAutoscaler
+from k8slab.simulation import (
+    DaemonSet,
+    Deployment,
+    Health,
+    Job,
+    ListedFailures,
+    RandomUsage,
+    Usage,
+    VerticalAutoscaler,
+    WorkloadUpdate,
+)
 from tests.support.simulation.overcommit import events, memory_samples, nodes
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*its samples end after")
@@ -174,3 +184,24 @@ def test_run_without_usage_warns_of_the_memory_that_it_does_not_enforce():
     assert "oom_kills" not in run.metrics
     unlimited = Deployment("web", {"memory": "2Gi"}, replicas=3, usage=Usage(memory=1.5))
     assert not k8slab.Simulation(nodes(2), unlimited).run(9).notices
+
+
+def scaled_down(jump_s, **options):
+    """One of two pods is deleted at 100 s, with a grace period of 30 s."""
+    web = Deployment("web", {"memory": "1Gi"}, replicas=2, limits={"memory": "1Gi"})
+    usage = pd.DataFrame({"workload": "web", "time": [0, jump_s], "memory": ["500Mi", "2Gi"]})
+    fewer = WorkloadUpdate("web", at=100, replicas=1)
+    run = k8slab.Simulation(nodes(), web, usage=usage, updates=[fewer], **options).run(140)
+    (deleted,) = run.frames.pods.nsmallest(1, "ended_s").itertuples()
+    return deleted, [at for at, pod in healed(run, "OOMKilled") if pod == deleted.pod]
+
+
+@pytest.mark.parametrize("health", [None, Health(), Health(move_after=0)])
+def test_terminating_pod_ends_at_its_first_kill(health):
+    deleted, kills_s = scaled_down(105, health=health)
+    assert (kills_s, deleted.restarts, deleted.ended_s) == ([105], 0, 105)
+
+
+def test_pod_that_is_deleted_during_its_backoff_ends_at_once():
+    deleted, kills_s = scaled_down(95)
+    assert (kills_s, deleted.ended_s) == ([95, 96], 100)
