@@ -86,6 +86,22 @@ ELASTIC: Final[dict[str, tuple[Column, ...]]] = {
         Column("cpu_milli_before", "int64", "milli", "previous CPU request"),
         Column("memory_bytes_before", "int64", "bytes", "previous memory request"),
     ),
+    # Run.frames.recommendations, in a run with a vertical autoscaler: a row for a container whenever its target changes
+    # or a bound has moved by over 1 %, and one at the last minute.
+    "run_recommendations": (
+        Column("time_ns", "int64", "ns", "simulated time"),
+        Column("autoscaler", "string", "", "autoscaler name"),
+        Column("workload", "string", "", "deployment name"),
+        Column("container", "string", "", "container name; empty if the pod is sized as a whole"),
+        Column("target_cpu_milli", "int64", "milli", "recommended CPU request, before limit ranges"),
+        Column("lower_cpu_milli", "int64", "milli", "lower bound: a smaller CPU request should be raised"),
+        Column("upper_cpu_milli", "int64", "milli", "upper bound: a larger CPU request should be lowered"),
+        Column("uncapped_cpu_milli", "int64", "milli", "CPU target without min_allowed and max_allowed"),
+        Column("target_memory_bytes", "int64", "bytes", "recommended memory request, before limit ranges"),
+        Column("lower_memory_bytes", "int64", "bytes", "lower bound: a smaller memory request should be raised"),
+        Column("upper_memory_bytes", "int64", "bytes", "upper bound: a larger memory request should be lowered"),
+        Column("uncapped_memory_bytes", "int64", "bytes", "memory target without min_allowed and max_allowed"),
+    ),
     # Run.frames.node_scaling: one row per node autoscaler action and per node that joined.
     "run_node_scaling": (
         Column("time_ns", "int64", "ns", "simulated time"),

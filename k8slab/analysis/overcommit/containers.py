@@ -9,6 +9,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.simulation.overcommit.container_shares import Moments
 from k8slab.simulation.overcommit.limits import PodLimits
 from k8slab.simulation.runtime.history import Resizes
 from k8slab.simulation.workloads.availability import PodIntervals, ready_intervals, serving_intervals
@@ -27,6 +28,8 @@ _RELEASES: Final = tuple(EVENT_TYPES.index(name) for name in ("UNBOUND", "FINISH
 # A load that follows a cosine is taken as constant for this part of its period, or of the run if that is longer.
 _STEPS_PER_PERIOD: Final = 1440
 _STEPS_PER_RUN: Final = 20_000
+# The number of pods whose demand is split among their containers at once, which bounds the memory.
+_SPLIT_AT_ONCE: Final = 200
 
 
 class Steps(NamedTuple):
@@ -110,7 +113,9 @@ class Containers:
         self._world = run.world
         self._edges_ns = np.zeros(1, dtype=np.int64) if edges_ns is None else edges_ns
         self.pod, self.node, self.start_ns, self.end_ns = container_runs(run.world)
-        self._limits = {resource: PodLimits(run.world, run.simulation, resource) for resource in (CPU, MEMORY)}
+        self._parts = None if run.world.delivered is None else run.world.delivered.containers
+        self._limits = {name: PodLimits(run.world, run.simulation, name, self._parts) for name in (CPU, MEMORY)}
+        self._may_exceed: dict[str, Mask] = {}
 
     def by_whole_nodes(self, chosen_nodes: Mask, batch_size: int = 2000) -> list[Ints]:
         """Split the containers on some nodes, bool[N], into batches of whole nodes, to bound the memory of steps."""
@@ -144,9 +149,32 @@ class Containers:
         return merged([Steps(container, at_ns, by_pod.at(self.pod[container], at_ns))])
 
     def limits(self, chosen: Ints, resource: str) -> Steps:
-        """Return the limits of CPU or memory, which are infinite if there are none."""
+        """Return the limits of CPU or memory, which are infinite if there are none.
+
+        While one container of a pod is held to its own limit, the pod's limit is what all of them may use together.
+        """
         requests = self.requests(chosen, resource)
-        return requests._replace(amount=self._limits[resource].of(self.pod[requests.container], requests.amount))
+        limits = requests._replace(amount=self._limits[resource].of(self.pod[requests.container], requests.amount))
+        if self._parts is None or not self._parts.may_exceed(self.pod[chosen], resource).any():
+            return limits
+        if resource not in self._may_exceed:
+            self._may_exceed[resource] = self.peak_demand(resource) > self._parts.safe_demand(self.pod, resource)
+        held = chosen[self._may_exceed[resource][chosen]]
+        parts = [Steps(*(column[~np.isin(limits.container, held)] for column in limits))]
+        for start in range(0, len(held), _SPLIT_AT_ONCE):
+            parts.append(self._held_limits(held[start : start + _SPLIT_AT_ONCE], resource, limits))
+        return merged(parts)
+
+    def _held_limits(self, chosen: Ints, resource: str, pod_limits: Steps) -> Steps:
+        assert self._parts is not None
+        demand, requests = self.demand(chosen, resource), self.requests(chosen, resource)
+        container, at_ns, _ = merged([demand, requests])
+        wanted, requested = demand.at(container, at_ns), requests.at(container, at_ns).astype(np.int64)
+        moments = Moments(self.pod[container], at_ns, self.start_ns[container], requested)
+        excess = self._parts.excess(moments, resource, wanted).sum(axis=1)
+        limits = np.minimum(pod_limits.at(container, at_ns), np.where(excess > 0, wanted - excess, np.inf))
+        changes = (np.diff(container, prepend=-1) != 0) | (limits != np.roll(limits, 1))
+        return Steps(container[changes], at_ns[changes], limits[changes])
 
     def serving(self, chosen: Ints) -> Steps:
         """Return 1 while a container is ready and not terminating, and otherwise 0."""

@@ -86,6 +86,12 @@ class Delivery:
         np.maximum.at(highest, node[holds], level[holds])
         return highest
 
+    def pod_peaks(self) -> Floats:
+        """Return float64[P]: a bound on the demand of each pod, or 0 if it never ran."""
+        peaks = np.zeros(self._state.pod_count)
+        np.maximum.at(peaks, self._containers.pod, self._peaks)
+        return peaks
+
     def by_node(self, edges_ns: Ints) -> Floats:
         """Return float64[N, B]: what the pods on `nodes` got in each bin, in amount * ns. Other rows are 0."""
         total = np.zeros((len(self.nodes), len(edges_ns) - 1))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import numpy as np
 
+from k8slab.analysis.overcommit.limit_notices import unchecked_limit_notices
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.domain.columns import NEVER
@@ -48,7 +49,8 @@ class OvercommitReporter(Reporter):
     def notices(self, run: RunRecord) -> list[Notice]:
         if run.world.delivered is None:
             return _unenforced_memory_notices(run)
-        return [*_failure_notices(run), *_unrelieved_notices(run), *_full_speed_notices(run)]
+        unchecked = unchecked_limit_notices(run, run.world.delivered.containers)
+        return [*_failure_notices(run), *_unrelieved_notices(run), *_full_speed_notices(run), *unchecked]
 
 
 def summary(values: Mapping[Any, float], bound: str = "") -> str:

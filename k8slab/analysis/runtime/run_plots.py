@@ -13,6 +13,7 @@ from k8slab.analysis.jobs import job_plots
 from k8slab.analysis.kueue.reporter import quota_usage
 from k8slab.analysis.node_autoscaling import node_plots
 from k8slab.analysis.plot_namespace import PlotNamespace, bind
+from k8slab.analysis.pod_autoscaling.plots import recommendations
 from k8slab.analysis.raft import store_plots
 from k8slab.analysis.runtime import autoscaling_plots, failure_plots
 from k8slab.analysis.runtime.outage_marks import shade_outages
@@ -113,6 +114,7 @@ class RunPlots(PlotNamespace):
     pending = bind(pending)
     autoscaling = bind(autoscaling_plots.autoscaling)
     elasticity = bind(autoscaling_plots.elasticity)
+    recommendations = bind(recommendations)
     failures = bind(failure_plots.failures)
     recoveries = bind(failure_plots.recoveries)
     detectors = bind(failure_plots.detectors)

@@ -7,14 +7,23 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab.application.admission.controller import AdmissionController
 from k8slab.application.disruption.evictor import Evictor
+from k8slab.application.pod_autoscaling.recommendation_log import LOWER, TARGET, UNCAPPED, UPPER, RecommendationLog
+from k8slab.application.pod_autoscaling.vertical_containers import (
+    CPU_AXIS,
+    MEMORY_AXIS,
+    MemoryKill,
+    SizedContainers,
+    WholePod,
+    apportioned,
+    exceeded_memory,
+)
 from k8slab.application.pod_autoscaling.vertical_recommender import Recommendations, VerticalRecommender
 from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.application.workloads.controller import WorkloadSpec
-from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, UsagePort
@@ -48,7 +57,7 @@ class SizedWorkloads(Protocol):
 
 @dataclass(frozen=True)
 class SizedWorkload:
-    """A workload to right-size. `min_allowed` and `max_allowed` are (mCPU, bytes)."""
+    """A workload to right-size. `min_allowed` and `max_allowed` are (mCPU, bytes), for each container."""
 
     name: str
     owner: int
@@ -58,33 +67,43 @@ class SizedWorkload:
 
 
 def needs_update(requested: Ints, target: Ints, lower: Ints, upper: Ints, age_ns: Ints) -> Mask:
-    """Return bool[n]: the pods whose requests, int64[n, 2], need an update.
+    """Return bool[n]: the pods whose requests, int64[n, 2] or int64[n, C, 2] by container, need an update.
 
     A pod needs one if a request is outside the recommended range, or if the pod is old and differs significantly from
-    the target. As in upstream's updater, the relative CPU and memory differences are added.
+    the target. As in upstream's updater, the relative differences of the pod's total CPU and memory are added.
     """
-    outside = ((requested < lower) | (requested > upper)).any(axis=1)
+    outside = _any_by_pod((requested < lower) | (requested > upper))
     return np.asarray(outside | ((_relative_difference(requested, target) >= MIN_CHANGE) & (age_ns >= MIN_POD_AGE_NS)))
 
 
 def update_order(requested: Ints, target: Ints) -> Ints:
     """Return the update order, int64[n]: pods that scale up first, then larger differences, then input order."""
-    grows = (target > requested).any(axis=1)
+    grows = _any_by_pod(target > requested)
     return np.asarray(np.lexsort((-_relative_difference(requested, target), ~grows)))
 
 
-def _relative_difference(requested: Ints, target: Ints) -> npt.NDArray[np.float64]:
+def _any_by_pod(values: Mask) -> Mask:
+    return np.asarray(values.any(axis=tuple(range(1, values.ndim))))
+
+
+def _relative_difference(requested: Ints, target: Ints) -> Floats:
+    if requested.ndim == 3:
+        requested, target = requested.sum(axis=1), target.sum(axis=0)
     return np.asarray((np.abs(requested - target) / np.maximum(requested, 1)).sum(axis=1))
 
 
 class VerticalAutoscaler:
     """Samples usage every minute and applies recommendations to new pods, by eviction or in place.
 
-    `kills` returns the pod rows and times of the OOM kills since its previous call.
+    kills         : returns the kills and evictions for memory since its previous call, in order
+    containers_of : takes a workload and its first pods. Returns their containers, or None to size each pod as a whole
 
     Evictions respect disruption budgets. In both eviction and in-place modes, at most half of a workload's replicas are
     updated at once, and none if fewer than two are bound. Pending pods are not updated. A resize that exceeds the
     node's capacity or a quota is retried later.
+
+    containers : by workload, what is sized
+    log        : the recommendations so far
     """
 
     name = "vertical-autoscaler"
@@ -101,27 +120,41 @@ class VerticalAutoscaler:
         sized: Sequence[SizedWorkload],
         evictor: Evictor,
         *,
-        kills: Callable[[], tuple[Ints, Ints]],
+        kills: Callable[[], Sequence[MemoryKill]],
+        containers_of: Callable[[int, Ints], SizedContainers | None] | None = None,
         period_ns: int = 60 * SECOND_NS,
     ) -> None:
         self._state = state
         self._sink = sink
         self._usage = usage
         self._workloads = workloads
-        self._sized = tuple(sized)
+        self.sized = tuple(sized)
         self._evictor = evictor
         self._kills = kills
+        self._containers_of = containers_of
         self._ticks = Ticks(period_ns, period_ns)
-        self._recommender = VerticalRecommender(len(self._sized), state.pod_count)
         self._resources = [state.schema.index(name) for name in (CPU, MEMORY)]
-        self._index_by_owner = {workload.owner: number for number, workload in enumerate(self._sized)}
+        self._index_by_owner = {workload.owner: number for number, workload in enumerate(self.sized)}
+        self._min_allowed = np.array([workload.min_allowed for workload in self.sized])
+        self._max_allowed = np.array([workload.max_allowed for workload in self.sized])
+        self.containers: list[SizedContainers] = [WholePod(state, self._resources)] * len(self.sized)
+        self.log = RecommendationLog(len(self.sized))
+        # The first recommender has the first container of each workload, and so on.
+        self._recommenders = [VerticalRecommender(len(self.sized), state.pod_count)]
+        # Per workload: how many containers have a recommendation, and how many share the minimum.
+        self._counts = np.zeros(len(self.sized), dtype=np.int64)
+        self._shares = np.ones(len(self.sized), dtype=np.int64)
+        self._by_container: list[int] = []
         # Per pod: the container start time at the last sample, and whether it was OOM-killed soon after starting.
         self._started_ns = np.zeros(0, dtype=np.int64)
         self._quick_oom = np.zeros(0, dtype=np.bool_)
 
     def recommendations(self) -> Recommendations:
-        """Return the current recommendations, before limit ranges, minAllowed and maxAllowed are applied."""
-        return self._recommender.recommend()
+        """Return the current sums over containers, before limit ranges, minAllowed and maxAllowed are applied."""
+        # A workload without a recommendation shows the minimum.
+        is_used = np.arange(len(self._recommenders)) < np.maximum(self._counts, 1)[:, None]
+        sums = (self._estimates() * is_used[:, :, None, None]).sum(axis=1)
+        return Recommendations(*(sums[:, kind, axis] for axis in range(2) for kind in (TARGET, LOWER, UPPER)))
 
     def next_ns(self, now_ns: int) -> int | None:
         return self._ticks.next_ns
@@ -129,90 +162,146 @@ class VerticalAutoscaler:
     def run_once(self, now_ns: int) -> None:
         self._ticks.take(now_ns)
         self._sample(now_ns)
-        recommendations, sampled = self._recommender.recommend(), self._recommender.sampled()
-        for number, workload in enumerate(self._sized):
-            if workload.mode != "off" and sampled[number]:
-                self._apply(workload, *self._bounds(workload, recommendations, number), now_ns)
+        estimates = self._estimates()
+        allowed = estimates.clip(self._min_allowed[:, None, None], self._max_allowed[:, None, None])
+        allowed[:, :, UNCAPPED] = estimates[:, :, TARGET]
+        self.log.add(now_ns, np.arange(len(self._recommenders)) < self._counts[:, None], allowed)
+        for number, (workload, count) in enumerate(zip(self.sized, self._counts.tolist(), strict=True)):
+            if workload.mode != "off" and count:
+                bounds = self._within_limit_ranges(workload, estimates[number, :count])
+                bounds = bounds.clip(self._min_allowed[number], self._max_allowed[number])
+                self._apply(workload, self.containers[number], bounds, now_ns)
 
     # -- sampling ------------------------------------------------------------------------
 
     def _sample(self, now_ns: int) -> None:
         state = self._state
-        self._recommender.grow(state.pod_count)
         missing = state.pod_count - len(self._quick_oom)
         if missing > 0:
             self._started_ns = np.concatenate([self._started_ns, np.full(missing, NEVER)])
             self._quick_oom = np.concatenate([self._quick_oom, np.zeros(missing, dtype=np.bool_)])
-        pods, indices = self._pods()
-        rows = pods
-        running = (state.pod_node[rows] >= 0) & (state.pod_runs_ns[rows] <= now_ns)
-        rows, indices = rows[running], indices[running]
-        if len(rows):
-            used = self._usage.usage(rows, now_ns)[:, self._resources]
-            at = np.full(len(rows), now_ns)
-            self._recommender.add_cpu(indices, used[:, 0] / 1000.0, at)
-            self._recommender.add_memory(rows, indices, used[:, 1].astype(np.float64), at)
-        killed, at = self._kills()
-        tracked = np.isin(state.pod_owner[killed], list(self._index_by_owner))
-        killed, at = killed[tracked], at[tracked]
-        if len(killed):
-            numbers = np.array(
-                [self._index_by_owner[owner] for owner in state.pod_owner[killed].tolist()], dtype=np.int64
-            )
-            self._recommender.add_oom(killed, numbers, state.pod_request[killed, self._resources[1]], at)
-            for row, at_ns in zip(killed.tolist(), at.tolist(), strict=True):
-                # A container that started after the last sample ran for even less time.
-                self._quick_oom[row] = at_ns - self._started_ns[row] < QUICK_OOM_NS
-                self._started_ns[row] = at_ns
+        pods, numbers = self._pods()
+        kills = [kill for kill in self._kills() if self._is_observed(kill)]
+        if not self._counts.all():
+            self._find_containers(np.append(pods[state.pod_node[pods] >= 0], [kill.pod_row for kill in kills]))
+        for recommender in self._recommenders:
+            recommender.grow(state.pod_count)
+        running = (state.pod_node[pods] >= 0) & (state.pod_runs_ns[pods] <= now_ns)
+        if running.any():
+            self._add_usage(pods[running], numbers[running], now_ns)
+        for kill in kills:
+            self._add_kill(kill)
         self._started_ns[pods] = state.pod_runs_ns[pods]
 
     def _pods(self) -> tuple[Ints, Ints]:
-        parts = [self._workloads.pods(workload.owner) for workload in self._sized]
+        parts = [self._workloads.pods(workload.owner) for workload in self.sized]
         indices = np.repeat(np.arange(len(parts)), [len(part) for part in parts])
         return (np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)), indices
 
-    def _bounds(
-        self, workload: SizedWorkload, recommendations: Recommendations, number: int
-    ) -> tuple[Ints, Ints, Ints]:
-        """Return the target, lower bound and upper bound, clamped to limit ranges, minAllowed and maxAllowed.
+    def _is_observed(self, kill: MemoryKill) -> bool:
+        # The recommender has already forgotten a deleted pod. One that its node evicts remains as a failed pod.
+        exists = kill.evicted_bytes is not None or bool(self._state.pod_alive[kill.pod_row])
+        return exists and self._state.pod_owner.item(kill.pod_row) in self._index_by_owner
 
-        Each is int64[2]: CPU and memory.
-        """
-        min_allowed, max_allowed = np.array(workload.min_allowed), np.array(workload.max_allowed)
+    def _find_containers(self, pod_rows: Ints) -> None:
+        """Begin to recommend for the workloads of these pods. As upstream, this does not wait for a usage sample."""
+        pod_rows = pod_rows.astype(np.int64)
+        owners = self._state.pod_owner[pod_rows]
+        for number in np.flatnonzero(self._counts == 0).tolist():
+            owner = self.sized[number].owner
+            own = pod_rows[owners == owner]
+            if not len(own):
+                continue
+            if self._containers_of is not None and (found := self._containers_of(owner, own)) is not None:
+                self.containers[number] = found
+                self._by_container.append(number)
+            self._counts[number] = len(self.containers[number].names)
+            self._shares[number] = self.containers[number].shares
+        while len(self._recommenders) < self._counts.max():
+            self._recommenders.append(VerticalRecommender(len(self.sized), self._state.pod_count))
+
+    def _add_usage(self, rows: Ints, numbers: Ints, now_ns: int) -> None:
+        """Add a sample for each container of these running pods. `numbers` holds their workloads, in order."""
+        by_pod = self._usage.usage(rows, now_ns)[:, self._resources]
+        used = np.full((len(rows), len(self._recommenders), 2), np.nan)
+        used[:, 0] = by_pod
+        for number in self._by_container:
+            own = slice(*numbers.searchsorted([number, number + 1]))
+            used[own, : self._counts[number]] = self.containers[number].usage(rows[own], by_pod[own], now_ns)
+        at_ns = np.full(len(rows), now_ns)
+        for position, recommender in enumerate(self._recommenders):
+            cpu, memory = used[:, position, CPU_AXIS], used[:, position, MEMORY_AXIS]
+            has_cpu, has_memory = ~np.isnan(cpu), ~np.isnan(memory)
+            recommender.add_cpu(numbers[has_cpu], cpu[has_cpu] / 1000.0, at_ns[has_cpu])
+            recommender.add_memory(rows[has_memory], numbers[has_memory], memory[has_memory], at_ns[has_memory])
+
+    def _add_kill(self, kill: MemoryKill) -> None:
+        row = kill.pod_row
+        number = self._index_by_owner[self._state.pod_owner.item(row)]
+        exceeded = exceeded_memory(kill, self.containers[number])
+        for position, memory_bytes in exceeded.items():
+            self._recommenders[position].add_oom(*np.array([[row], [number], [memory_bytes], [kill.at_ns]]))
+        if exceeded and kill.evicted_bytes is None:
+            # A container that started after the last sample ran for even less time.
+            self._quick_oom[row] = kill.at_ns - self._started_ns[row] < QUICK_OOM_NS
+            self._started_ns[row] = kill.at_ns
+
+    # -- recommending --------------------------------------------------------------------
+
+    def _estimates(self) -> Ints:
+        """Return int64[W, C, 4, 2]: the `ESTIMATES` of each container, without any bounds."""
+        estimates = np.empty((len(self.sized), len(self._recommenders), 4, 2), dtype=np.int64)
+        for position, recommender in enumerate(self._recommenders):
+            found = recommender.recommend(self._shares)
+            by_kind = {
+                TARGET: (found.target_cpu_milli, found.target_memory_bytes),
+                LOWER: (found.lower_cpu_milli, found.lower_memory_bytes),
+                UPPER: (found.upper_cpu_milli, found.upper_memory_bytes),
+                UNCAPPED: (found.target_cpu_milli, found.target_memory_bytes),
+            }
+            for kind, (cpu, memory) in by_kind.items():
+                estimates[:, position, kind, CPU_AXIS] = cpu
+                estimates[:, position, kind, MEMORY_AXIS] = memory
+        return estimates
+
+    def _within_limit_ranges(self, workload: SizedWorkload, estimates: Ints) -> Ints:
+        """Clamp the estimates of a workload, int64[C, 4, 2], to the limit ranges of its namespace."""
         spec, gate = self._workloads.spec(workload.owner), self._workloads.gate
-        target = np.array([recommendations.target_cpu_milli[number], recommendations.target_memory_bytes[number]])
-        lower = np.array([recommendations.lower_cpu_milli[number], recommendations.lower_memory_bytes[number]])
-        upper = np.array([recommendations.upper_cpu_milli[number], recommendations.upper_memory_bytes[number]])
-        if gate is not None:
-            low, high = (
-                bound[self._resources] for bound in gate.request_range(spec.namespace, spec.request, spec.priority)
-            )
-            target, lower, upper = (np.clip(values, low, high) for values in (target, lower, upper))
-        first, second, third = (np.clip(values, min_allowed, max_allowed) for values in (target, lower, upper))
-        return first, second, third
+        if gate is None:
+            return estimates
+        low, high = (
+            bound[self._resources] for bound in gate.request_range(spec.namespace, spec.request, spec.priority)
+        )
+        clamped = estimates.clip(low, high)
+        # Admission takes a simulated pod for one container, so the maximum also applies to the sum.
+        for kind, axis in np.argwhere(clamped.sum(axis=0) > high).tolist():
+            clamped[:, kind, axis] = apportioned(int(high[axis]), clamped[:, kind, axis])
+        return np.asarray(clamped)
 
     # -- updating ------------------------------------------------------------------------
 
-    def _apply(self, workload: SizedWorkload, target: Ints, lower: Ints, upper: Ints, now_ns: int) -> None:
+    def _apply(self, workload: SizedWorkload, containers: SizedContainers, bounds: Ints, now_ns: int) -> None:
         state = self._state
-        rows = self._workloads.pods(workload.owner)
+        target, lower, upper = bounds[:, TARGET], bounds[:, LOWER], bounds[:, UPPER]
+        pod_target = containers.pod_request(target)
+        containers.set_requests(target)
         request = self._workloads.request(workload.owner).copy()
-        if (request[self._resources] != target).any():
-            request[self._resources] = target
+        if (request[self._resources] != pod_target).any():
+            request[self._resources] = pod_target
             self._workloads.set_request(workload.owner, request)
-        if workload.mode == "initial" or not len(rows):
+        if workload.mode == "initial":
             return
         # Upstream's updater ignores pending pods.
+        rows = self._workloads.pods(workload.owner)
         rows = rows[~is_terminating(state, rows) & (state.pod_node[rows] >= 0)]
-        requested = state.pod_request[rows][:, self._resources]
-        outdated = needs_update(requested, target, lower, upper, now_ns - state.pod_started[rows])
-        outdated |= self._quick_oom[rows] & (requested != target).any(axis=1)
-        candidates = rows[outdated]
-        if not len(candidates):
-            return
-        candidates = candidates[update_order(requested[outdated], target)]
         if len(rows) < MIN_REPLICAS:
             return
+        requested = containers.requests(rows)
+        outdated = needs_update(requested, target, lower, upper, now_ns - state.pod_started[rows])
+        outdated |= self._quick_oom[rows] & (_relative_difference(requested, target) > 0)
+        if not outdated.any():
+            return
+        candidates = rows[outdated][update_order(requested[outdated], target)]
         replicas = self._workloads.replicas(workload.owner)
         max_updates = len(rows) - (replicas - int(replicas * EVICTION_TOLERANCE))
         change, action = (self._resize, "resize") if workload.mode == "in-place" else (self._evict, "evict")
@@ -222,12 +311,14 @@ class VerticalAutoscaler:
             # A failed update does not count toward the limit.
             if len(done) >= max_updates:
                 break
-            if change(workload, row, target, now_ns):
+            if change(workload, row, pod_target, now_ns):
                 done.append(position)
         if done and workload.mode == "in-place":
+            for row in candidates[done].tolist():
+                containers.set_requests(target, row)
             # The resizes may have freed quota that other workloads need.
             self._workloads.retry_rejected()
-        self._emit(workload, action, candidates[done], target, before[done], now_ns)
+        self._emit(workload, action, candidates[done], pod_target, before[done], now_ns)
 
     def _evict(self, workload: SizedWorkload, row: int, target: Ints, now_ns: int) -> bool:
         return bool(self._evictor.evict(np.array([row]), "right-sizing", now_ns)[0])

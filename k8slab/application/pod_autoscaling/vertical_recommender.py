@@ -35,7 +35,7 @@ _QUANTILES: Final = np.array([TARGET, LOWER, UPPER])
 
 @dataclass(frozen=True, eq=False)
 class Recommendations:
-    """Recommendations for W single-container workloads. Each field is int64[W].
+    """Recommendations for one container, or the whole pod, of W workloads. Each field is int64[W].
 
     See domain.pod_autoscaling.vertical.estimates.Recommendation.
     """
@@ -94,7 +94,7 @@ class _Histograms:
 
 
 class VerticalRecommender:
-    """Records pod usage and recommends requests per workload.
+    """Records the usage of one container in each pod, and recommends its requests per workload.
 
     workloads : number of workloads, W
     pods      : number of pod rows, P; memory peaks are tracked per pod
@@ -159,29 +159,28 @@ class VerticalRecommender:
         rows = out[:count]
         self._memory.add(rows[:, 0].astype(np.int64), rows[:, 1].copy(), rows[:, 2].copy(), rows[:, 3].astype(np.int64))
 
-    def sampled(self) -> Mask:
-        """Return bool[W]: the workloads that have samples. Upstream gives no recommendation for the others."""
-        return self._samples > 0
-
     def confidence(self) -> Floats:
         """Return float64[W]: days of history, the lesser of the time span and the CPU samples at one per minute."""
-        known = self.sampled()
+        known = self._samples > 0
         span = np.where(known, self._last_ns - np.where(known, self._first_ns, 0), 0)
         return np.minimum(span / CONFIDENCE_INTERVAL_NS, self._samples / (CONFIDENCE_INTERVAL_NS / (60 * 10**9)))
 
-    def recommend(self) -> Recommendations:
-        """Return the recommendation for each workload's single container."""
+    def recommend(self, shares: Ints | int = 1) -> Recommendations:
+        """Return the recommendation for one container of each workload.
+
+        shares : int64[W]  the number of containers that share the minimum of a pod
+        """
         confidence_days = self.confidence()
         cpu, memory = self._cpu.percentiles() * 1000.0, self._memory.percentiles()
         parts = [
-            _estimate(_to_amounts(values[:, k]), confidence_days, multiplier, exponent, minimum)
+            _estimate(_to_amounts(values[:, k]), confidence_days, multiplier, exponent, minimum // shares)
             for values, minimum in ((cpu, POD_MIN_CPU_MILLI), (memory, POD_MIN_MEMORY_BYTES))
             for k, multiplier, exponent in ((0, 0.0, 1.0), (1, 0.001, -2.0), (2, 1.0, 1.0))
         ]
         return Recommendations(*parts)
 
 
-def _estimate(amount: Ints, confidence_days: Floats, multiplier: float, exponent: float, minimum: int) -> Ints:
+def _estimate(amount: Ints, confidence_days: Floats, multiplier: float, exponent: float, minimum: Ints | int) -> Ints:
     """Apply the safety margin, confidence factor and minimum, truncating at each step as upstream does."""
     amount = amount + _to_amounts(amount * SAFETY_MARGIN)
     if multiplier:

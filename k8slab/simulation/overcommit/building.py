@@ -15,6 +15,7 @@ from k8slab.simulation.health.specs import restart_policies
 from k8slab.simulation.overcommit.delivered import DeliveredUsage, capacity_for_pods
 from k8slab.simulation.overcommit.limits import PodLimits
 from k8slab.simulation.overcommit.memory import MemoryEnforcer
+from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.simulation.runtime.engine import RunMeasurements
 
 if TYPE_CHECKING:
@@ -24,25 +25,28 @@ if TYPE_CHECKING:
 
 def build_overcommit(world: World, inputs: RunInputs) -> None:
     """Let all readers of usage see what pods get, and enforce memory."""
-    state, memory_limits = world.state, PodLimits(world, inputs, MEMORY)
-    world.delivered = DeliveredUsage(state, world.usage, PodLimits(world, inputs, CPU), memory_limits)
+    state, containers = world.state, PodContainers(world, inputs)
+    cpu_limits, memory_limits = (PodLimits(world, inputs, resource, containers) for resource in (CPU, MEMORY))
+    world.delivered = DeliveredUsage(state, world.usage, cpu_limits, memory_limits, containers)
     if node_plugins_of(world.policy):
         state.set_measurements(RunMeasurements(state, world.clock, world.kubelets, world.delivered))
-    if _may_lack_memory(world, inputs, memory_limits):
+    if _may_lack_memory(world, inputs, memory_limits, containers):
         policy_of = partial(restart_policies, world)
         evictor, _ = ensure_evictor(world)
         restarts = world.restarts or PodRestarts(state, world.sink, policy_of=policy_of, stopped=evictor.end_early)
-        world.memory = MemoryEnforcer(world, memory_limits, restarts)
+        world.memory = MemoryEnforcer(world, memory_limits, containers, restarts)
         world.calendar.add(world.memory)
 
 
-def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits) -> bool:
+def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits, containers: PodContainers) -> bool:
     """Return False if no pod can be killed or evicted. Without a `MemoryEnforcer`, a run keeps its compiled loops."""
     if world.workloads.names:  # Their pods do not exist yet.
         return True
+    rows, column = np.arange(world.state.pod_count), world.state.schema.index(MEMORY)
+    if containers.may_exceed(rows, MEMORY).any():
+        return True
     if not may_exceed_requests(world, MEMORY):
         return False
-    rows, column = np.arange(world.state.pod_count), world.state.schema.index(MEMORY)
     peaks = world.usage.peak(rows, column)
     if inputs.autoscalers or inputs.controllers or inputs.namespaces or (peaks > limits.of(rows)).any():
         return True

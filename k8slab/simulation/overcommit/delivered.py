@@ -9,6 +9,7 @@ import numpy as np
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.overcommit.limits import PodLimits
+from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.simulation.workloads.usage import PodUsage
 from k8slab.state import ClusterState
 
@@ -28,11 +29,19 @@ def capacity_for_pods(state: ClusterState, resource: int) -> Floats:
 class DeliveredUsage:
     """The demand of pods, cut to their limits and to their shares of their nodes' CPU. Implements `UsagePort`."""
 
-    def __init__(self, state: ClusterState, demand: PodUsage, cpu_limits: PodLimits, memory_limits: PodLimits) -> None:
+    def __init__(
+        self,
+        state: ClusterState,
+        demand: PodUsage,
+        cpu_limits: PodLimits,
+        memory_limits: PodLimits,
+        containers: PodContainers,
+    ) -> None:
         self._state = state
         self._demand = demand
         self.cpu_limits = cpu_limits
         self.memory_limits = memory_limits
+        self.containers = containers
         self._cpu = state.schema.index(CPU)
         self._memory = state.schema.index(MEMORY)
 
@@ -45,11 +54,22 @@ class DeliveredUsage:
         used = self._demand.by_resource(pod_rows, resources, now_ns)
         for amounts, resource in zip(used, resources, strict=True):
             if resource == self._memory:
-                amounts[:] = np.minimum(amounts, self.memory_limits.of(pod_rows))
+                amounts[:] = np.minimum(
+                    self._within_containers(pod_rows, MEMORY, amounts, now_ns), self.memory_limits.of(pod_rows)
+                )
             elif resource == self._cpu:
                 is_bound = self._state.pod_node[pod_rows] >= 0
                 amounts[is_bound] = self._cpu_shares(pod_rows[is_bound], now_ns)
         return used
+
+    def _within_containers(self, pod_rows: Ints, resource: str, demand: Ints | Floats, now_ns: int) -> Floats:
+        """Return float64[n]: the demand of pods, without what each container wants above its own limit."""
+        allowed = demand.astype(np.float64)
+        chosen = demand > self.containers.safe_demand(pod_rows, resource)
+        if chosen.any():
+            moments = self.containers.now(pod_rows[chosen], resource, now_ns)
+            allowed[chosen] -= self.containers.excess(moments, resource, allowed[chosen]).sum(axis=1)
+        return allowed
 
     def _cpu_shares(self, pod_rows: Ints, now_ns: int) -> Floats:
         """Return float64[n]: the CPU that bound pods get in competition with all pods on their nodes."""
@@ -64,6 +84,7 @@ class DeliveredUsage:
         order = state.pod_node[rows].argsort(kind="stable")
         by_node = rows[order]
         demand = self._demand.by_resource(by_node, [self._cpu], now_ns)[0].astype(np.float64)
+        demand = self._within_containers(by_node, CPU, demand, now_ns)
         requests = state.pod_request[by_node, self._cpu].astype(np.float64)
         capacity, nodes = capacity_for_pods(state, self._cpu), state.pod_node[by_node].astype(np.int64)
         shares = np.empty(len(rows))

@@ -6,11 +6,10 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from k8slab.application.runtime.labels import REVISION
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.simulation.overcommit.pod_containers import PodContainers, imported_workloads, templates_of
 from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler
-from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.simulation.workloads.specs import Deployment
 from k8slab.state.tables import Column
 from k8slab.units import amount
@@ -28,8 +27,10 @@ class PodLimits:
     A vertical autoscaler keeps the ratio of limit to request, as it does by default. No limit is below its request.
     """
 
-    def __init__(self, world: World, inputs: RunInputs, resource: str) -> None:
+    def __init__(self, world: World, inputs: RunInputs, resource: str, containers: PodContainers | None = None) -> None:
+        self._world = world
         self._state = world.state
+        self._containers = containers
         self._resource = resource
         self._column = world.state.schema.index(resource)
         self._initial_pods = len(world.cluster.bound or ())
@@ -41,7 +42,7 @@ class PodLimits:
                     default = float(item.default[resource] * _UNITS_PER_QUANTITY[resource])
                     self._defaults.setdefault(namespace.name, default)
         parts, workloads = world.workload_parts, world.workloads
-        self._imported = {workloads.owner(part.name): part for part in parts if isinstance(part, ImportedWorkload)}
+        self._imported = imported_workloads(world)
         sized = {item.deployment for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)}
         # By workload with a vertical autoscaler, the request that belongs to its declared limit.
         self._scaled_from = {
@@ -60,6 +61,12 @@ class PodLimits:
             scaled = (self._state.pod_owner[pod_rows] == owner) & (requests > 0)
             if declared_request:
                 limits[scaled] *= requests[scaled] / declared_request
+            if self._containers is not None and self._containers.has_sized_limits(owner):
+                # Each container keeps its own ratio, so the pod's ratio changes.
+                for index in np.flatnonzero(scaled).tolist():
+                    row, request = pod_rows.item(index), int(requests[index])
+                    if row in self._containers.declared:
+                        limits[index] = self._containers.pod_limit(row, self._resource, request)
         return np.asarray(np.where(limits > 0, np.maximum(limits, requests), np.inf))
 
     def _read_new_pods(self) -> None:
@@ -75,15 +82,7 @@ class PodLimits:
             defaults = np.array([*(self._defaults.get(name, 0.0) for name in namespaces.values), 0.0])
             # Admission does not change the pods that the cluster starts with.
             limits = np.where((limits > 0) | (rows < self._initial_pods), limits, defaults[namespaces.codes])
-        if self._imported:
-            revisions = state.pod_columns(rows).labels.get(REVISION)
-            for index, owner in enumerate(state.pod_owner[rows].tolist()):
-                if owner in self._imported:
-                    limits[index] = self._imported_limit(owner, None if revisions is None else revisions[index])
+        for index, template in templates_of(self._world, self._imported, rows).items():
+            capped = {name: limit for name, limit in template.own.constraints.limits if name in template.own.capped}
+            limits[index] = (capped | template.workload.limit_amounts()).get(self._resource, 0)
         self._declared.extend(len(rows), limits)
-
-    def _imported_limit(self, owner: int, revision: str | None) -> int:
-        part = self._imported[owner]
-        template = next((item for item in part.earlier if item.revision == (revision or "")), part)
-        limits = {name: limit for name, limit in template.constraints.limits if name in template.capped}
-        return (limits | part.limit_amounts()).get(self._resource, 0)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import numpy as np
 
 from k8slab.application.health.pod_restarts import PodRestarts
+from k8slab.application.pod_autoscaling.vertical_containers import MemoryKill
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, Taint
@@ -23,6 +24,7 @@ from k8slab.domain.resources import MEMORY
 from k8slab.simulation.disruption.evictor import ensure_evictor, pods_of_kind
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
 from k8slab.simulation.overcommit.limits import PodLimits
+from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.state.columns import FAILED
 from k8slab.state.tables import Column
 from k8slab.units import format_amount
@@ -69,6 +71,7 @@ class MemoryEnforcer:
     it also checked at each of their samples.
 
     kills, evictions : their number by pod row
+    stops            : each kill and eviction, by its pod row, time and reason in the table `healing`
     given_up         : the pods without a workload that failed after their last retry
     unrelieved       : the nodes that remained short, because the kubelet does not evict critical pods
     highest_overuse  : the highest ratio of usage to requests on a node that was short and had requests
@@ -78,10 +81,11 @@ class MemoryEnforcer:
     name = "kubelet-memory"
     rank: int = Rank.KUBELET
 
-    def __init__(self, world: World, limits: PodLimits, restarts: PodRestarts) -> None:
+    def __init__(self, world: World, limits: PodLimits, containers: PodContainers, restarts: PodRestarts) -> None:
         self._world = world
         self._state = world.state
         self._limits = limits
+        self._containers = containers
         self._restarts = restarts
         self._evictor, _ = ensure_evictor(world)
         self._memory = world.state.schema.index(MEMORY)
@@ -94,6 +98,7 @@ class MemoryEnforcer:
         self.pressures: list[Pressure] = []
         self.kills: Counter[int] = Counter()
         self.evictions: Counter[int] = Counter()
+        self.stops: dict[tuple[int, int, str], MemoryKill] = {}
         self.given_up: list[int] = []
         self.unrelieved: set[int] = set()
         self.highest_overuse = 0.0
@@ -148,7 +153,7 @@ class MemoryEnforcer:
         rows = state.pods_on(nodes)
         limits, peaks, node = self._limits.of(rows), usage.peak(rows, self._memory), state.pod_node[rows]
         is_at_risk = np.bincount(node, peaks, len(capacity)) > capacity
-        is_at_risk[node[peaks > limits]] = True
+        is_at_risk[node[(peaks > limits) | self._containers.may_exceed(rows, MEMORY)]] = True
         chosen = is_at_risk[node]
         if not chosen.any():
             return
@@ -158,8 +163,12 @@ class MemoryEnforcer:
         self._check_by(rows[is_young], allocated_ns[is_young])
         self._check_by(rows[~is_young], usage.next_change_ns(rows[~is_young], self._memory, now_ns))
         used = np.where(is_young, 0.0, usage.by_resource(rows, [self._memory], now_ns)[0])
-        if (is_killed := used > limits).any():
-            self._kill(rows[is_killed], now_ns)
+        is_killed = used > limits
+        if (is_watched := self._containers.may_exceed(rows, MEMORY) & ~is_young).any():
+            moments = self._containers.now(rows[is_watched], MEMORY, now_ns)
+            is_killed[is_watched] |= self._containers.excess(moments, MEMORY, used[is_watched]).any(axis=1)
+        if is_killed.any():
+            self._kill(rows[is_killed], used[is_killed], now_ns)
             rows, used, node = rows[~is_killed], used[~is_killed], node[~is_killed]
         for short in np.flatnonzero(np.bincount(node, used, len(capacity)) > capacity).tolist():
             if now_ns % MONITORING_NS == 0:
@@ -169,12 +178,20 @@ class MemoryEnforcer:
 
     # -- Kills and evictions ---------------------------------------------------------------
 
-    def _kill(self, rows: Ints, now_ns: int) -> None:
+    def _kill(self, rows: Ints, used: Floats, now_ns: int) -> None:
         self.kills.update(rows.tolist())
-        gives_up = self._count_retry(rows, now_ns)
-        self._fail(rows[gives_up], "end", OOM_KILLED, f"exit code {_OOM_EXIT_CODE}", now_ns)
-        if not gives_up.all():
-            self._restarts.exited(rows[~gives_up], OOM_KILLED, now_ns, _OOM_EXIT_CODE)
+        by_detail: dict[str, list[int]] = {}
+        for row, amount in zip(rows.tolist(), used.tolist(), strict=True):
+            killed = self._containers.killed(row, amount, now_ns)
+            self.stops[row, now_ns, OOM_KILLED] = MemoryKill(row, now_ns, None, killed)
+            by_detail.setdefault(", ".join(f"container {name}" for name in killed), []).append(row)
+        for detail, listed in by_detail.items():
+            own = np.array(listed)
+            gives_up = self._count_retry(own, now_ns)
+            ended = ", ".join(filter(None, (detail, f"exit code {_OOM_EXIT_CODE}")))
+            self._fail(own[gives_up], "end", OOM_KILLED, ended, now_ns)
+            if not gives_up.all():
+                self._restarts.exited(own[~gives_up], OOM_KILLED, now_ns, _OOM_EXIT_CODE, detail)
 
     def _relieve(self, node: int, rows: Ints, used: Floats, capacity: float, now_ns: int) -> None:
         """Taint a node, and evict its pods in order until the others fit."""
@@ -188,9 +205,13 @@ class MemoryEnforcer:
         excess = used.sum() - capacity
         if used[order].sum() < excess:
             self.unrelieved.add(node)
-        victims = rows[order[np.cumsum(used[order]) - used[order] < excess]]
+        order = order[np.cumsum(used[order]) - used[order] < excess]
         # A terminating pod frees its memory without being evicted again.
-        victims = victims[~is_terminating(state, victims)]
+        order = order[~is_terminating(state, rows[order])]
+        victims = rows[order]
+        for row, amount in zip(victims.tolist(), used[order].tolist(), strict=True):
+            by_container = self._containers.memory_by_name(row, amount, now_ns)
+            self.stops[row, now_ns, LOW_ON_MEMORY] = MemoryKill(row, now_ns, int(amount), by_container)
         self.evictions.update(victims.tolist())
         # An evicted pod has failed, which counts against the backoff limit of its Job.
         fails = self._count_retry(victims, now_ns) | pods_of_kind(self._world, "Job", victims)

@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-import numpy as np
-
 from k8slab.application.pod_autoscaling.vertical_autoscaler import MODES, SizedWorkload
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
+from k8slab.application.pod_autoscaling.vertical_containers import MemoryKill
 from k8slab.domain.api_parsing import check_field_types
-from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
@@ -28,6 +26,13 @@ _MANIFEST_MODES = {"Off": "off", "Initial": "initial", "Recreate": "recreate", "
 class VerticalAutoscaler:
     """A VerticalPodAutoscaler, which adjusts a Deployment's pod requests to match usage.
 
+    If the simulation's `usage` names containers, each gets its own recommendation, as in Kubernetes. Otherwise a pod
+    is sized as one container. Init containers, including sidecars, keep their requests. A Deployment that is not from
+    a dump has no requests by container, so those of its first pods are split in proportion to the mean usage.
+
+    In every mode, ``run.frames.recommendations`` has the targets and bounds, and ``run.plot.recommendations()`` draws
+    them.
+
     Parameters
     ----------
     deployment : str
@@ -37,7 +42,7 @@ class VerticalAutoscaler:
         enough free capacity. "initial" sizes only new pods. "off" only computes recommendations. A manifest's
         "Auto", "Recreate", "Initial" and "Off" work too.
     min_allowed, max_allowed : mapping of str to quantity, optional
-        Bounds on the recommendation, such as ``{"cpu": "100m", "memory": "256Mi"}``. Unbounded by default.
+        Bounds for each container, such as ``{"cpu": "100m", "memory": "256Mi"}``. Unbounded by default.
     name : str, optional
         The name of the autoscaler. The default is the Deployment's name followed by "-size".
 
@@ -119,21 +124,35 @@ def build_vertical(autoscalers: Sequence[VerticalAutoscaler], world: World) -> C
     """Build one controller for all vertical autoscalers."""
     evictor, _ = ensure_evictor(world)
     sized = [autoscaler.sized(world) for autoscaler in autoscalers]
-    usage = world.delivered or world.usage
     return VerticalAutoscalerLoop(
-        world.state, world.sink, usage, world.workloads, sized, evictor, kills=_oom_kill_reader(world)
+        world.state,
+        world.sink,
+        world.delivered or world.usage,
+        world.workloads,
+        sized,
+        evictor,
+        kills=_kill_reader(world),
+        containers_of=None if world.delivered is None else world.delivered.containers.sized,
     )
 
 
-def _oom_kill_reader(world: World) -> Callable[[], tuple[Ints, Ints]]:
-    """Return a function that reads new OOM kills from the `healing` table, as pod rows and times."""
+def _kill_reader(world: World) -> Callable[[], list[MemoryKill]]:
+    """Return a function that reads the new kills and evictions for memory from the `healing` table."""
     seen = 0
 
-    def read_new() -> tuple[Ints, Ints]:
+    def read_new() -> list[MemoryKill]:
         nonlocal seen
         events = world.sink.since("healing", seen)
         seen += len(events["time_ns"])
-        killed = events["reason"] == "OOMKilled"
-        return events["pod_row"][killed].astype(np.int64), events["time_ns"][killed].astype(np.int64)
+        stops = {} if world.memory is None else world.memory.stops
+        kills = []
+        for row, at_ns, reason in zip(
+            *(events[name].tolist() for name in ("pod_row", "time_ns", "reason")), strict=True
+        ):
+            if (row, at_ns, reason) in stops:
+                kills.append(stops[row, at_ns, reason])
+            elif reason == "OOMKilled":  # by the fault `OomKills`
+                kills.append(MemoryKill(row, at_ns, None, {}))
+        return kills
 
     return read_new

@@ -13,6 +13,7 @@ from k8slab.application.workloads.spec import JobRules, Strategy, WorkloadSpec
 from k8slab.datasets.workload import Workload
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import ResourceSchema
+from k8slab.simulation.workloads.declared_containers import DeclaredPod
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, StatefulSet
 from k8slab.units import Quantity
 
@@ -48,6 +49,7 @@ class Imported:
     rollout       : the state of that rollout, without the templates
     node_selectors : if Kueue has assigned different nodes to its new pods, the node selector of each
     capped        : the resources whose limits in `constraints` bound the whole pod, because every container has one
+    declared      : the requests and limits of each container
     """
 
     constraints: PodSpec = field(repr=False)
@@ -61,6 +63,7 @@ class Imported:
     rollout: Rollout | None = field(default=None, repr=False)
     node_selectors: tuple[tuple[tuple[str, str], ...], ...] = field(default=(), repr=False)
     capped: tuple[str, ...] = field(default=(), repr=False)
+    declared: DeclaredPod | None = field(default=None, repr=False)
     limits: Mapping[str, Quantity] | None = field(default=None, repr=False)
 
     @property

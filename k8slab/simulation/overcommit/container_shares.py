@@ -1,0 +1,94 @@
+"""How the usage of a pod divides among its containers, over time."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.state.tables import Column
+
+if TYPE_CHECKING:
+    from k8slab.simulation.runtime.world import World
+    from k8slab.simulation.workloads.usage_series import Containers
+
+
+class Moments(NamedTuple):
+    """n pods, each at some time. All fields are int64[n].
+
+    started_ns : when its containers last started
+    requests   : the pod's request of the resource in question at that time
+    """
+
+    pod_rows: Ints
+    at_ns: Ints
+    started_ns: Ints
+    requests: Ints
+
+
+def shares_of(values: Floats) -> Floats:
+    """Return each container's share of the samples float64[C, T]. It is NaN while the container is not running."""
+    totals = np.nansum(values, axis=0)
+    return np.asarray(values / np.where(totals > 0, totals, 1))
+
+
+class ContainerShares:
+    """The shares of one resource, as one step function for each container of each series that has been asked for.
+
+    Shares also apply to a pod that takes its CPU from a load, whose samples give only the proportions.
+    """
+
+    def __init__(self, world: World, resource: str) -> None:
+        self._series = world.usage.series
+        self._resource = world.state.schema.index(resource)
+        self._names: dict[int, tuple[str, ...]] = {}
+        self._first_function: dict[int, int] = {}
+        self._first, self._at_ns, self._shares = Column(np.int64), Column(np.int64), Column(np.float64)
+        self._first.extend(1, 0)
+
+    def samples(self, pod_row: int) -> Containers | None:
+        """Return the samples of a pod's containers, if its usage names any."""
+        found = None if self._series is None else self._series.containers(pod_row, self._resource)
+        return found if found is not None and found.names else None
+
+    def names(self, pod_row: int) -> tuple[str, ...]:
+        """Return the containers that a pod's usage names."""
+        if self._series is None:
+            return ()
+        series = self._series.of_pods.item(pod_row)
+        if series not in self._names:
+            samples = self.samples(pod_row)
+            self._names[series] = () if samples is None else samples.names
+        return self._names[series]
+
+    def at(self, moments: Moments) -> Floats:
+        """Return float64[n, C]: the shares of each pod's containers in the order of `names`, and then NaN."""
+        from k8slab.kernels.runtime.usage_samples import current_samples
+
+        if self._series is None:
+            return np.zeros((len(moments.pod_rows), 0))
+        series, example, inverse = np.unique(self._series.of_pods[moments.pod_rows], True, True)
+        listed = zip(series.tolist(), moments.pod_rows[example].tolist(), strict=True)
+        first, counts = np.array([self._functions(*pair) for pair in listed], dtype=np.int64).reshape(-1, 2)[inverse].T
+        shares = np.full((len(counts), counts.max(initial=0)), np.nan)
+        pod, position = (np.arange(shares.shape[1]) < counts[:, None]).nonzero()
+        # The kernel takes one time for all, so each pod's own time becomes 0.
+        origin_ns = (moments.started_ns if self._series.source.follows_age else 0) - moments.at_ns
+        sample, until_ns = np.empty((2, len(pod)), dtype=np.int64)
+        current_samples(
+            self._first.view, self._at_ns.view, 0, first[pod] + position, origin_ns[pod], 0, sample, until_ns
+        )
+        shares[pod, position] = self._shares.view[sample]
+        return shares
+
+    def _functions(self, series: int, pod_row: int) -> tuple[int, int]:
+        """Return the first step function of a series, and their number. The pod is one that follows the series."""
+        if series not in self._first_function:
+            self._first_function[series] = len(self._first.view) - 1
+            if (samples := self.samples(pod_row)) is not None:
+                for shares in shares_of(samples.values):
+                    self._at_ns.extend(len(shares), samples.at_ns)
+                    self._shares.extend(len(shares), shares)
+                    self._first.extend(1, len(self._at_ns.view))
+        return self._first_function[series], len(self.names(pod_row))

@@ -1,0 +1,236 @@
+"""The containers of simulated pods: their requests and limits from a dump, joined by name with their usage."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from k8slab.application.runtime.labels import REVISION
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.simulation.overcommit.container_shares import ContainerShares, Moments, shares_of
+from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler
+from k8slab.simulation.workloads.declared_containers import AXES, CONTAINERS, DeclaredPod
+from k8slab.simulation.workloads.imported import ImportedWorkload
+from k8slab.state.tables import Column
+
+if TYPE_CHECKING:
+    from k8slab.simulation.overcommit.sized_containers import WorkloadContainers
+    from k8slab.simulation.runtime.settings import RunInputs
+    from k8slab.simulation.runtime.world import World
+
+
+class Template(NamedTuple):
+    """The workload of a pod from a dump, and that workload with the pod's own template, which may be an earlier one."""
+
+    workload: ImportedWorkload
+    own: ImportedWorkload
+
+
+def imported_workloads(world: World) -> dict[int, ImportedWorkload]:
+    """Return the workloads from a dump, by owner."""
+    parts = [part for part in world.workload_parts if isinstance(part, ImportedWorkload)]
+    return {world.workloads.owner(part.name): part for part in parts}
+
+
+def templates_of(world: World, workloads: Mapping[int, ImportedWorkload], pod_rows: Ints) -> dict[int, Template]:
+    """Return the template of each pod of these workloads, by its position in `pod_rows`."""
+    if not workloads:
+        return {}
+    revisions = world.state.pod_columns(pod_rows).labels.get(REVISION)
+    templates = {}
+    for index, owner in enumerate(world.state.pod_owner[pod_rows].tolist()):
+        if (part := workloads.get(owner)) is not None:
+            revision = "" if revisions is None else revisions[index] or ""
+            templates[index] = Template(part, next((item for item in part.earlier if item.revision == revision), part))
+    return templates
+
+
+class PodContainers:
+    """Applies the limit of each container to its share of a pod's usage.
+
+    Arrays [n, C] list the containers that each pod's usage names, and are padded to the largest number.
+
+    shares : by resource, how the usage of pods divides
+    """
+
+    def __init__(self, world: World, inputs: RunInputs) -> None:
+        self._world = world
+        self._state = world.state
+        self.shares = {resource: ContainerShares(world, resource) for resource in AXES}
+        self._imported = imported_workloads(world)
+        scalers = [item for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)]
+        resized = {item.deployment for item in scalers if item.update_mode != "off"}
+        self._resized_owners = {owner for owner, part in self._imported.items() if part.name in resized}
+        self._sized: dict[int, WorkloadContainers] = {}
+        self._declared: dict[int, DeclaredPod] = {}
+        self._safe_demand = {resource: Column(np.float64, math.inf) for resource in AXES}
+        # By pod, resource and the pod's request.
+        self._limits: dict[int, dict[tuple[str, int], list[float]]] = {}
+
+    @property
+    def declared(self) -> Mapping[int, DeclaredPod]:
+        """By pod row, the containers that a dump declares."""
+        self._read_new_pods()
+        return self._declared
+
+    def safe_demand(self, pod_rows: Ints, resource: str) -> Floats:
+        """Return float64[n]: the demand of each pod up to which none of its containers exceeds its own limit."""
+        self._read_new_pods()
+        return np.asarray(self._safe_demand[resource].view[pod_rows])
+
+    def may_exceed(self, pod_rows: Ints, resource: str) -> Mask:
+        """Return bool[n]: the pods of which a container may exceed its own limit at some time."""
+        return np.isfinite(self.safe_demand(pod_rows, resource))
+
+    def now(self, pod_rows: Ints, resource: str, now_ns: int) -> Moments:
+        """Return running pods at the current time."""
+        state = self._state
+        requests = state.pod_request[pod_rows, state.schema.index(resource)]
+        return Moments(pod_rows, np.full(len(pod_rows), now_ns), state.pod_runs_ns[pod_rows], requests)
+
+    def demand(self, moments: Moments, resource: str, pod_demand: Floats) -> Floats:
+        """Return float64[n, C]: the demand of each container, or NaN."""
+        return np.asarray(np.rint(self.shares[resource].at(moments) * pod_demand[:, None]))
+
+    def excess(self, moments: Moments, resource: str, pod_demand: Floats) -> Floats:
+        """Return float64[n, C]: what each container wants above its limit."""
+        demand = self.demand(moments, resource, pod_demand)
+        # The steps of one pod follow each other, and share their limits.
+        is_first = (np.diff(moments.pod_rows, prepend=-1) != 0) | (np.diff(moments.requests, prepend=-1) != 0)
+        limits = np.full((is_first.sum(), demand.shape[1]), np.inf)
+        listed = zip(moments.pod_rows[is_first].tolist(), moments.requests[is_first].tolist(), strict=True)
+        for index, (row, request) in enumerate(listed):
+            own = self._measured_limits(row, resource, request)
+            limits[index, : len(own)] = own
+        return np.asarray(np.fmax(demand - limits[is_first.cumsum() - 1], 0))
+
+    def memory_by_name(self, pod_row: int, used: float, now_ns: int) -> dict[str, int]:
+        """Split the memory of a pod among its running containers. The result is empty if its usage names none."""
+        if not (names := self.shares[MEMORY].names(pod_row)):
+            return {}
+        (amounts,) = self.demand(self.now(np.array([pod_row]), MEMORY, now_ns), MEMORY, np.array([used])).tolist()
+        return {name: int(amount) for name, amount in zip(names, amounts, strict=True) if not math.isnan(amount)}
+
+    def killed(self, pod_row: int, used: float, now_ns: int) -> dict[str, int]:
+        """Return the usage of the containers that an OOM kill hits, if the pod's usage names several."""
+        names = self.shares[MEMORY].names(pod_row)
+        if len(names) < 2 and not self.may_exceed(np.array([pod_row]), MEMORY)[0]:
+            return {}
+        by_name = self.memory_by_name(pod_row, used, now_ns)
+        request = self._state.pod_request.item(pod_row, self._state.schema.index(MEMORY))
+        limits = dict(zip(names, self._measured_limits(pod_row, MEMORY, request), strict=True))
+        above = [name for name, amount in by_name.items() if amount > limits[name]]
+        # Above the limit of the whole pod, the kernel chooses the largest process.
+        return {name: by_name[name] for name in above or sorted(by_name, key=by_name.__getitem__)[-1:]}
+
+    # -- Requests and limits ---------------------------------------------------------------
+
+    def requests(self, pod_row: int, resource: str, pod_request: int) -> dict[str, int]:
+        """Return the requests of a pod's declared containers, at a time when the pod requested `pod_request`."""
+        declared, axis = self.declared[pod_row], AXES[resource]
+        sized = self._sized.get(self._state.pod_owner.item(pod_row))
+        given = None if sized is None else sized.given_requests(pod_row, axis, pod_request)
+        # A pod may differ from its template, as after an update. Its containers then differ by the same factor.
+        factor = pod_request / declared.requests[axis] if given is None and declared.requests[axis] else 1
+        return {item.name: round(item.requests[axis] * factor) for item in declared.containers} | (given or {})
+
+    def limits(self, pod_row: int, resource: str, pod_request: int) -> dict[str, float]:
+        """Return the limits of those containers of a pod that have one. They follow the rules of `PodLimits`."""
+        if pod_row not in self.declared:
+            return {}
+        requests, axis = self.requests(pod_row, resource, pod_request), AXES[resource]
+        keeps_ratio = self._state.pod_owner.item(pod_row) in self._resized_owners
+        limits = {}
+        for item in self._declared[pod_row].containers:
+            limit, request = float(item.limits[axis]), requests[item.name]
+            if keeps_ratio and item.requests[axis] and request:
+                limit *= request / item.requests[axis]
+            if limit > 0:
+                limits[item.name] = max(limit, request)
+        return limits
+
+    def _measured_limits(self, pod_row: int, resource: str, pod_request: int) -> list[float]:
+        known = self._limits.setdefault(pod_row, {})
+        if (resource, pod_request) not in known:
+            limits = self.limits(pod_row, resource, pod_request)
+            known[resource, pod_request] = [limits.get(name, math.inf) for name in self.shares[resource].names(pod_row)]
+        return known[resource, pod_request]
+
+    def forget_limits(self, pod_row: int) -> None:
+        """Note that a pod's containers were resized. Their sum may be the same."""
+        self._limits.pop(pod_row, None)
+
+    def has_sized_limits(self, owner: int) -> bool:
+        """Return whether a vertical autoscaler changes the limits of a workload container by container."""
+        return owner in self._sized and owner in self._resized_owners
+
+    def pod_limit(self, pod_row: int, resource: str, pod_request: int) -> float:
+        """Return the limit of a whole pod from a dump, or 0. A vertical autoscaler does not change a pod-level one."""
+        declared, limits = self.declared[pod_row], self.limits(pod_row, resource, pod_request)
+        if own := declared.limits[AXES[resource]]:
+            return own
+        is_capped = all(item.name in limits for item in declared.running)
+        return sum(limits[item.name] for item in declared.running) if is_capped else 0.0
+
+    def sized(self, owner: int, pod_rows: Ints) -> WorkloadContainers | None:
+        """Return the containers of a workload for its vertical autoscaler, if the usage of these pods names any."""
+        from k8slab.simulation.overcommit.sized_containers import WorkloadContainers
+
+        names = sorted(
+            {name for shares in self.shares.values() for row in pod_rows.tolist() for name in shares.names(row)}
+        )
+        declared = self._imported[owner].declared if owner in self._imported else None
+        if declared is not None:
+            names = [item.name for item in declared.containers if item.kind == "regular" and item.name in names]
+        if not names:
+            return None
+        self._sized[owner] = WorkloadContainers(self._world, self, tuple(names), declared, pod_rows)
+        return self._sized[owner]
+
+    # -- New pods ----------------------------------------------------------------------------
+
+    def _read_new_pods(self) -> None:
+        known, count = len(self._safe_demand[CPU].view), self._state.pod_count
+        if known == count:
+            return
+        rows = np.arange(known, count)
+        found = self._declared_of(rows)
+        self._declared |= found
+        for resource, column in self._safe_demand.items():
+            column.extend(len(rows))
+            for row, declared in found.items():
+                column.view[row] = self._find_safe_demand(row, declared, resource)
+
+    def _declared_of(self, rows: Ints) -> dict[int, DeclaredPod]:
+        found = {}
+        labels = self._state.pod_columns(rows).labels.get(CONTAINERS)
+        if labels is not None:
+            by_code = [DeclaredPod.from_label(text) for text in labels.values]
+            found = {rows.item(index): by_code[labels.codes[index]] for index in np.flatnonzero(labels.codes >= 0)}
+        for index, template in templates_of(self._world, self._imported, rows).items():
+            # Limits that the user has set for the whole pod replace those of the dump.
+            if template.own.declared is not None and not template.workload.limits:
+                found[rows.item(index)] = template.own.declared
+        return found
+
+    def _find_safe_demand(self, row: int, declared: DeclaredPod, resource: str) -> float:
+        names, axis = self.shares[resource].names(row), AXES[resource]
+        by_name = {item.name: item.limits[axis] for item in declared.containers if item.limits[axis] > 0}
+        # The limit of an only container is that of its pod.
+        if by_name.keys().isdisjoint(names) or len(names) == len(declared.containers) == 1:
+            return math.inf
+        owner = self._state.pod_owner.item(row)
+        if owner in self._resized_owners:
+            return 0.0
+        samples = self.shares[resource].samples(row)
+        assert samples is not None
+        limits = np.array([by_name.get(name, math.inf) for name in names], dtype=np.float64)
+        has_load = resource == CPU and owner in self._world.usage.loads_by_owner
+        if not has_load and not (samples.values > limits[:, None]).any():
+            return math.inf
+        highest = np.nan_to_num(shares_of(samples.values)).max(axis=1)
+        return float((limits[highest > 0] / highest[highest > 0]).min(initial=math.inf))

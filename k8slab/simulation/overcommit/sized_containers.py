@@ -1,0 +1,118 @@
+"""The containers of a workload that a vertical autoscaler sizes one by one."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import TYPE_CHECKING, NamedTuple
+
+import numpy as np
+
+from k8slab.application.pod_autoscaling.vertical_containers import apportioned
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.simulation.workloads.declared_containers import AXES, DeclaredPod
+
+if TYPE_CHECKING:
+    from k8slab.simulation.overcommit.pod_containers import PodContainers
+    from k8slab.simulation.runtime.world import World
+
+
+class _Size(NamedTuple):
+    """The requests that the autoscaler gave to the containers of a pod, int64[C, 2], and to the pod, int64[2]."""
+
+    containers: Ints
+    pod: Ints
+
+
+class WorkloadContainers:
+    """Implements `SizedContainers`.
+
+    declared : the containers of the workload's template, if it is from a dump
+    pod_rows : the first pods of the workload
+    """
+
+    def __init__(
+        self, world: World, pods: PodContainers, names: tuple[str, ...], declared: DeclaredPod | None, pod_rows: Ints
+    ) -> None:
+        self._world = world
+        self._pods = pods
+        self._declared = declared
+        self.names = names
+        self.shares = len(names) if declared is None else sum(item.kind == "regular" for item in declared.containers)
+        self._columns = [world.state.schema.index(resource) for resource in AXES]
+        self._fractions = [self._usual_fractions(resource, pod_rows) for resource in AXES]
+        # The pods from each of these rows on were created with the size at the same index.
+        self._first_rows: list[int] = []
+        self._created: list[_Size] = []
+        self._resized: dict[int, list[_Size]] = {}
+
+    def _usual_fractions(self, resource: str, pod_rows: Ints) -> Floats:
+        """Return float64[C]: each container's part of a pod, by the declared requests or else by the mean usage."""
+        if self._declared is None:
+            amounts = dict.fromkeys(self.names, 0.0)
+            for row in pod_rows.tolist():
+                if (samples := self._pods.shares[resource].samples(row)) is not None:
+                    for name, mean in zip(samples.names, np.nan_to_num(samples.values).mean(axis=1), strict=True):
+                        amounts[name] += mean
+        else:
+            amounts = {item.name: item.requests[AXES[resource]] for item in self._declared.running}
+        if not (total := sum(amounts.values())):
+            return np.full(len(self.names), 1 / len(amounts))
+        return np.array([amounts[name] / total for name in self.names])
+
+    def usage(self, pod_rows: Ints, used: Ints, now_ns: int) -> Floats:
+        split = np.full((len(pod_rows), len(self.names), len(AXES)), np.nan)
+        for resource, axis in AXES.items():
+            measured = self._measured(pod_rows, resource, used[:, axis].astype(np.float64), now_ns).tolist()
+            for index, row in enumerate(pod_rows.tolist()):
+                if by_name := dict(zip(self._pods.shares[resource].names(row), measured[index], strict=False)):
+                    split[index, :, axis] = [by_name.get(name, np.nan) for name in self.names]
+                else:
+                    split[index, :, axis] = np.rint(used[index, axis] * self._fractions[axis])
+        return split
+
+    def _measured(self, pod_rows: Ints, resource: str, used: Floats, now_ns: int) -> Floats:
+        """Return what the containers that each pod's usage names get of the pod's `used`."""
+        pods, moments = self._pods, self._pods.now(pod_rows, resource, now_ns)
+        if not pods.may_exceed(pod_rows, resource).any():
+            return pods.demand(moments, resource, used)
+        wanted = self._world.usage.by_resource(pod_rows, [self._columns[AXES[resource]]], now_ns)[0].astype(np.float64)
+        allowed = pods.demand(moments, resource, wanted) - pods.excess(moments, resource, wanted)
+        # A node that lacks CPU slows all containers of a pod alike.
+        return np.asarray(np.rint(allowed * (used / np.maximum(np.nansum(allowed, axis=1), 1))[:, None]))
+
+    def requests(self, pod_rows: Ints) -> Ints:
+        requests = np.empty((len(pod_rows), len(self.names), len(AXES)), dtype=np.int64)
+        for resource, axis in AXES.items():
+            totals = self._world.state.pod_request[pod_rows, self._columns[axis]].tolist()
+            for index, (row, total) in enumerate(zip(pod_rows.tolist(), totals, strict=True)):
+                by_name = self.given_requests(row, axis, total)
+                if by_name is None and row in self._pods.declared:
+                    by_name = self._pods.requests(row, resource, total)
+                if by_name is None:
+                    requests[index, :, axis] = apportioned(total, self._fractions[axis])
+                else:
+                    requests[index, :, axis] = [by_name.get(name, 0) for name in self.names]
+        return requests
+
+    def given_requests(self, pod_row: int, axis: int, pod_request: int) -> dict[str, int] | None:
+        """Return the requests that the autoscaler last gave to the containers of a pod with this request, if any."""
+        created = bisect_right(self._first_rows, pod_row)
+        sizes = [*self._created[max(created - 1, 0) : created], *self._resized.get(pod_row, ())]
+        for size in reversed(sizes):
+            if size.pod[axis] == pod_request:
+                return dict(zip(self.names, size.containers[:, axis].tolist(), strict=True))
+        return None
+
+    def pod_request(self, requests: Ints) -> Ints:
+        if self._declared is None:
+            return np.asarray(requests.sum(axis=0))
+        by_axis = [dict(zip(self.names, amounts, strict=True)) for amounts in requests.T.tolist()]
+        return np.array([self._declared.request_with(axis, changed) for axis, changed in enumerate(by_axis)])
+
+    def set_requests(self, requests: Ints, pod_row: int | None = None) -> None:
+        if pod_row is not None:
+            self._resized.setdefault(pod_row, []).append(_Size(requests.copy(), self.pod_request(requests)))
+            self._pods.forget_limits(pod_row)
+        elif not self._created or (self._created[-1].containers != requests).any():
+            self._first_rows.append(self._world.state.pod_count)
+            self._created.append(_Size(requests.copy(), self.pod_request(requests)))

@@ -1,0 +1,105 @@
+"""The requests and limits of each container of a pod in a dump. Pairs of amounts are (mCPU, bytes)."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Final, Literal, NamedTuple
+
+from k8slab.datasets.kubernetes.fields import ApiObject, ExactAmounts, Fields
+from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
+from k8slab.datasets.kubernetes.requests import container_fields, effective_requests, is_sidecar, pod_total
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.units import amount
+
+# The `DeclaredPod` of a pod without a workload, as JSON, if it has several containers and any limit.
+CONTAINERS: Final = "k8slab.io/containers"
+AXES: Final = {CPU: 0, MEMORY: 1}
+
+
+class DeclaredContainer(NamedTuple):
+    """One container. A sidecar is an init container that keeps running, and a limit of 0 means none."""
+
+    name: str
+    kind: Literal["regular", "sidecar", "init"]
+    requests: tuple[int, ...]
+    limits: tuple[int, ...]
+
+
+class DeclaredPod(NamedTuple):
+    """The containers of a pod, with init containers first.
+
+    requests : those of the whole pod
+    overhead : the part of them that its runtime class adds
+    limits   : the pod-level limits, or 0
+    """
+
+    containers: tuple[DeclaredContainer, ...]
+    requests: tuple[int, ...]
+    overhead: tuple[int, ...]
+    limits: tuple[int, ...]
+
+    @property
+    def running(self) -> list[DeclaredContainer]:
+        """The containers that run as long as the pod."""
+        return [container for container in self.containers if container.kind != "init"]
+
+    def request_with(self, axis: int, changed: Mapping[str, int]) -> int:
+        """Return the pod's request of one resource after some containers have changed theirs."""
+        running = peak = 0
+        for container in self.containers:
+            request = changed.get(container.name, container.requests[axis])
+            if container.kind == "init":
+                peak = max(peak, running + request)
+            else:
+                running += request
+        return max(running, peak) + self.overhead[axis]
+
+    @classmethod
+    def from_label(cls, text: str) -> DeclaredPod:
+        """Read the value of the label `CONTAINERS`."""
+        containers, *amounts = json.loads(text)
+        listed = (DeclaredContainer(name, kind, tuple(low), tuple(high)) for name, kind, low, high in containers)
+        return cls(tuple(listed), *map(tuple, amounts))
+
+
+_DECLARED: Final[ResultsByContent[DeclaredPod]] = ResultsByContent()
+
+
+def declared_pod(pod: ApiObject) -> DeclaredPod:
+    """Return the containers of a pod."""
+    containers = container_fields(pod, "name", "resources", "restartPolicy")
+    inputs = containers, pod.spec.get("resources"), pod.spec.get("overhead"), pod.has_uid
+    return _DECLARED.get(inputs, lambda: _read_pod(pod))
+
+
+def containers_label(pod: ApiObject) -> str | None:
+    """Return the label `CONTAINERS`, or None if the limits of the whole pod say all."""
+    if sum(map(len, container_fields(pod, "name"))) < 2:
+        return None
+    declared = declared_pod(pod)
+    has_limits = any(any(container.limits) for container in declared.containers)
+    return json.dumps(declared, separators=(",", ":")) if has_limits else None
+
+
+def _read_pod(pod: ApiObject) -> DeclaredPod:
+    first = [
+        _read_container(item, "sidecar" if is_sidecar(item) else "init") for item in pod.spec.items("initContainers")
+    ]
+    regular = [_read_container(item, "regular") for item in pod.spec.items("containers")]
+    return DeclaredPod(
+        containers=(*first, *regular),
+        requests=_pair(pod_total(pod)),
+        overhead=_pair(pod.spec.quantities("overhead")),
+        limits=_pair(pod.spec.inside("resources").quantities("limits")),
+    )
+
+
+def _read_container(container: Fields, kind: Literal["regular", "sidecar", "init"]) -> DeclaredContainer:
+    resources = container.inside("resources")
+    requests, limits = _pair(effective_requests(resources)), _pair(resources.quantities("limits"))
+    return DeclaredContainer(container.text("name"), kind, requests, limits)
+
+
+def _pair(amounts: ExactAmounts) -> tuple[int, ...]:
+    return tuple(amount(name, amounts[name]) if name in amounts else 0 for name in AXES)
