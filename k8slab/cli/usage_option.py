@@ -20,7 +20,7 @@ UsageOption = Annotated[
         "--usage",
         metavar="SOURCE",
         help="What pods use: a file or folder, trace (in a replay), random, or workloads. Or, once for each resource, "
-        "a fraction of the request as in cpu=0.4, or a saved Prometheus range query as in cpu=FILE.",
+        "a fraction of the request as in cpu=0.4, or a saved Prometheus range query or Grafana export as in cpu=FILE.",
     ),
 ]
 

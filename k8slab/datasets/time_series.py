@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
 
@@ -22,6 +23,8 @@ from k8slab.units import counted
 
 if TYPE_CHECKING:
     import pandas as pd
+
+Parser: TypeAlias = Callable[[str, NumberFormat], float]
 
 _TIME_HEADING: Final = re.compile(r"(?:date|time|timestamp|datetime|ts)(?:utc|(s|ms|us|ns|seconds|min|minutes))?")
 _NAME_HEADINGS: Final = ("series", "metric")
@@ -70,14 +73,20 @@ def read_series(content: bytes, name: str, column: str | None = None, time_unit:
     return series
 
 
-def read_all_series(content: bytes, name: str, time_unit: str | None = None) -> pd.DataFrame:
-    """Like `read_series`, but return every series, as columns with a common index."""
+def read_all_series(
+    content: bytes, name: str, time_unit: str | None = None, *, parse: Parser | None = None, expected: str = _EXPECTED
+) -> pd.DataFrame:
+    """Like `read_series`, but return every series, as columns with a common index.
+
+    parse    : converts a cell with a unit, or raises ValueError. The default reads the units of a load
+    expected : what the error for such a cell says that it should be
+    """
     import pandas as pd
 
     table = _Table.read(content, name, time_unit)
     columns = {}
     for column in _series_names(table.values):
-        series = table.series(column)
+        series = table.series(column, parse, expected)
         by_time = series.groupby(level=0)
         if (by_time.max() > by_time.min()).any():
             raise InputError(f"{name}: {column!r} has different values at the same time. Sum or average them.")
@@ -110,7 +119,7 @@ class _Table(NamedTuple):
         values = frame.drop(columns=frame.columns[timed[0]])
         return cls(name, frame.iloc[:, timed[0]], values, separator, time_unit, notices)
 
-    def series(self, column: str | None) -> pd.Series[Any]:
+    def series(self, column: str | None, parse: Parser | None = None, expected: str = _EXPECTED) -> pd.Series[Any]:
         import pandas as pd
 
         values = _select(self.values, self.name, column, self.notices)
@@ -123,7 +132,11 @@ class _Table(NamedTuple):
 
         read = read_times([cells(times)], self.time_unit or _unit_of(times), "time_unit={!r}")
         cells(times).reject(~(np.abs(read.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
-        samples = _read_values(cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE))), self.notices)
+        given = cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE)))
+        if parse is None:
+            samples = _read_values(given, self.notices)
+        else:
+            samples = given.numbers(lambda text: parse(text, numbers), expected)
         cells(values).reject(samples < 0, "0 or more")
         self.notices.extend(read.notices)
         return pd.Series(samples, index=read.seconds[0], name=values.name)

@@ -57,7 +57,7 @@ class Prometheus:
         """Store eight days of `http_requests_total`, whose rate is a daily cosine between 200 and 1,000 per second."""
         times_s = int(time.time()) + np.arange(-8 * DAY_S, 300, 60)
         rates = 600 + 400 * np.cos(2 * np.pi * (times_s - times_s[0]) / DAY_S)
-        self._write("http_requests_total", times_s, np.cumsum(rates * 60))
+        self.write("http_requests_total", times_s, np.cumsum(rates * 60))
         self._store_cpu_usage(times_s, rates)
 
     def _store_cpu_usage(self, times_s, rates):
@@ -65,15 +65,15 @@ class Prometheus:
         for pod, kind in (("web-a", "deployment"), ("web-b", "deployment"), ("db-0", "statefulset")):
             labels = {"namespace": "shop", "pod": pod}
             for container in ("main", ""):  # The series without a container is the pod's total.
-                self._write(
+                self.write(
                     "container_cpu_usage_seconds_total", times_s, np.cumsum(rates * 0.06), container=container, **labels
                 )
             owner = {"workload": pod.partition("-")[0], "workload_type": kind}
-            self._write(
+            self.write(
                 "namespace_workload_pod:kube_pod_owner:relabel", times_s, np.ones(len(times_s)), **labels, **owner
             )
 
-    def _write(self, name, times_s, values, **labels):
+    def write(self, name, times_s, values, **labels):
         """Send one series in the remote write protocol: a protocol buffer in a Snappy block of one literal."""
         pairs = sorted({"__name__": name, **labels}.items())
         series = [_field(1, _field(1, key.encode()) + _field(2, value.encode())) for key, value in pairs if value]

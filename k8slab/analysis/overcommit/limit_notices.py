@@ -10,7 +10,7 @@ from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
 from k8slab.simulation.overcommit.pod_containers import PodContainers
 from k8slab.simulation.workloads.declared_containers import AXES, DeclaredPod
-from k8slab.simulation.workloads.recorded_usage import RecordedSeries
+from k8slab.simulation.workloads.recorded_series import RecordedSeries
 from k8slab.units import counted, format_amount, joined
 
 if TYPE_CHECKING:

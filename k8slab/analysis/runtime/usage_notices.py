@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
+from k8slab.analysis.overcommit.usage_doubts import doubtful_usage_notices
 from k8slab.analysis.runtime.reporter import Reporter
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -32,7 +33,7 @@ class UsageReporter(Reporter):
     def notices(self, run: RunRecord) -> list[Notice]:
         series = run.world.usage.series
         if series is not None and isinstance(series.source, RecordedSeries):
-            return _record_notices(run, series.source, series.of_pods)
+            return doubtful_usage_notices(run) + _record_notices(run, series.source, series.of_pods)
         return _whole_request_notices(run) if run.simulation.usage is None else []
 
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 WHAT: Final = "the usage table"
 _EXPECTED: Final = "expected the columns workload or pod, and cpu or memory, and optionally namespace and container"
 _MIN_MEMORY_BYTES: Final = 2**20
+_MIN_WORKING_SET_BYTES: Final = 2**15
 # The units of the columns cpu_milli, memory_bytes and gpu_milli.
 _SUFFIXES: Final = {column_of(CPU): "m", column_of(MEMORY): "", column_of(GPU): "m"}
 
@@ -116,6 +117,7 @@ def _amounts(table: Table, column: str, resource: str) -> list[Fraction | None]:
 def read_amounts(table: Table, column: str, resource: str) -> Numbers:
     """Return a column in cores, bytes or GPUs, with NaN for empty cells. Raises InputError for an invalid cell."""
     suffix, amounts = _suffix(table, column), _plain_numbers(table, column)
+    is_plain = amounts is not None
     if amounts is None:
         found = read_quantities(table, column, resource, suffix)
         amounts = np.array([*(float(parse_quantity(quantity)) for quantity in found.values), np.nan])[found.codes]
@@ -126,7 +128,11 @@ def read_amounts(table: Table, column: str, resource: str) -> Numbers:
             remedy = "Name the column 'cpu (m)' for millicores, or else 'cpu (cores)'."
             message = f"{table.origin}, {table.locate(row)}: read {amounts[row]:,g} as cores. {remedy}"
             table.notices.append(Notice("doubtful-unit", message))
-    _check_amounts(table, column, resource, amounts)
+    # A container that sleeps or starts uses less than 1Mi. Plain numbers share a unit, which the highest one shows.
+    is_credible = amounts >= _MIN_WORKING_SET_BYTES
+    if is_plain and not suffix:
+        is_credible = (amounts > 0) & (amounts >= _MIN_MEMORY_BYTES).any()
+    _check_amounts(table, column, resource, np.where(is_credible, np.nan, amounts))
     return amounts
 
 

@@ -37,7 +37,10 @@ _LAYOUT: Final = replace(
         **{f"{resource}_fraction": "" for resource in RESOURCES},
     },
 )
-_EXPECTED: Final = "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age"
+_EXPECTED: Final = (
+    "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age. For a column "
+    "per pod, name the resource, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
+)
 
 
 @dataclass(frozen=True)

@@ -97,6 +97,14 @@ def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]
     return [LabeledSeries(json.loads(labels), *np.concatenate(parts.pop(labels)).T) for labels in list(parts)]
 
 
+def listed_series(responses: Iterable[Any], origin: str) -> list[Mapping[str, Any]]:
+    """Return the series of several responses as one response. Raises InputError if there are none."""
+    listed = [series for response in responses for series in _result_of(response, origin)]
+    if not listed:
+        raise InputError(f"{origin}: {_EMPTY}")
+    return listed
+
+
 def compact_samples(item: dict[str, Any]) -> dict[str, Any]:
     """An `object_hook` for `json` that turns valid samples into an array, which takes a tenth of the memory."""
     if "metric" in item and isinstance(item.get("values"), list):

@@ -8,7 +8,7 @@ import ssl
 import urllib.error
 import urllib.request
 from base64 import b64encode
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import date
 from http.client import HTTPException
@@ -21,7 +21,8 @@ from k8slab.domain.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError, QuantityError
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.clocks import WallClock
-from k8slab.infrastructure.prometheus.responses import series_of, workloads_of
+from k8slab.infrastructure.prometheus.responses import compact_samples, listed_series, series_of, workloads_of
+from k8slab.infrastructure.prometheus.usage_replies import UsageReplies, usage_query
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive, is_number
 
@@ -29,9 +30,12 @@ if TYPE_CHECKING:
     import pandas as pd
 
 Time = date | str | float
+_Hook = Callable[[dict[str, Any]], Any]
 
 # Prometheus rejects a range query with more steps than this.
 POINTS_PER_REQUEST: Final = 11_000
+# With thousands of series, more points could exceed the timeout or the 50 million samples that a query may load.
+_POINTS_PER_USAGE_REQUEST: Final = 288
 MAX_POINTS: Final = 5_000_000
 _NS_PER_MS: Final = 1_000_000
 
@@ -149,6 +153,57 @@ class PrometheusSource:
         frame: pd.DataFrame = self._evaluate(query, start, end, step, workloads_of)
         return frame
 
+    def usage(
+        self,
+        start: Time,
+        end: Time | None = None,
+        step: str | float = "5m",
+        *,
+        selector: str = "",
+        resources: Sequence[str] = ("cpu", "memory"),
+    ) -> UsageReplies:
+        """Fetch the usage of each container over a time range. See `query_range` for the errors.
+
+        CPU is the mean rate over a step, or over five minutes if that is longer, and memory is the highest working set
+        in a step. Both come from cAdvisor. GPU usage is the mean utilization from dcgm-exporter.
+
+        Parameters
+        ----------
+        start : datetime, str or float
+            The first time, or a duration before `end`, such as "7d".
+        end : datetime, str or float, optional
+            The last time. The default is the current time.
+        step : str or float, default "5m"
+            The time between samples, as a duration or in seconds.
+        selector : str, optional
+            Label matchers, such as ``namespace="shop"``. A server that holds several clusters needs one for the
+            cluster, since pods of the same name would be mixed up.
+        resources : sequence of {"cpu", "memory", "gpu"}, default ("cpu", "memory")
+            What to fetch.
+
+        Returns
+        -------
+        mapping
+            The series by resource. Pass it as the argument `usage`, or to `k8slab.simulation.RecordedUsage`.
+        """
+        names = [resources] if isinstance(resources, str) else list(resources)
+        if not names or not isinstance(selector, str):
+            raise InputError("expected at least one of resources, and a selector such as 'namespace=\"shop\"'")
+        step_ms = duration_ns(step, "step", least_ns=_NS_PER_MS) // _NS_PER_MS
+        times_ms = _evaluation_times(start, end, step_ms)
+        queries = {resource: usage_query(resource, step_ms, selector) for resource in names}
+        series = {}
+        for resource, query in queries.items():
+            responses = self._responses(query, times_ms, _POINTS_PER_USAGE_REQUEST, compact_samples)
+            series[resource] = listed_series(responses, f"query {query!r} on {self.url}")
+        return UsageReplies(self.url, series)
+
+    def _responses(self, query: str, times_ms: range, points: int, hook: _Hook | None = None) -> Iterator[Any]:
+        """Yield the responses for consecutive parts of a range. `hook` is applied to each JSON object."""
+        for first in range(0, len(times_ms), points):
+            part = times_ms[first : first + points]
+            yield self._request(query, part[0], part[-1], times_ms.step, hook)
+
     def _evaluate(
         self, query: str, start: Time, end: Time | None, step: str | float, read: Callable[[Iterable[Any], str], Any]
     ) -> Any:
@@ -157,22 +212,21 @@ class PrometheusSource:
 
         step_ms = duration_ns(step, "step", least_ns=_NS_PER_MS) // _NS_PER_MS
         times_ms = _evaluation_times(start, end, step_ms)
-        parts = (times_ms[first : first + POINTS_PER_REQUEST] for first in range(0, len(times_ms), POINTS_PER_REQUEST))
-        responses = (self._request(query, part[0], part[-1], step_ms) for part in parts)
+        responses = self._responses(query, times_ms, POINTS_PER_REQUEST)
         values = read(responses, f"query {query!r} on {self.url}")
         index = pd.to_datetime(np.array(times_ms), unit="ms", utc=True).as_unit("ns")
         # Caching proxies move the times to multiples of the step.
         unique = values[~values.index.duplicated()].sort_index()
         return unique.reindex(index, method="ffill", tolerance=pd.Timedelta(milliseconds=step_ms - 1))
 
-    def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int) -> Any:
+    def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int, hook: _Hook | None) -> Any:
         times = {"start": f"{start_ms / 1000:.3f}", "end": f"{end_ms / 1000:.3f}", "step": f"{step_ms}ms"}
         request = urllib.request.Request(f"{self.url}/api/v1/query_range?{urlencode({'query': query, **times})}")
         if self._authorization:
             request.add_unredirected_header("Authorization", self._authorization)
         try:
             with self._opener.open(request, timeout=self._timeout_s) as response:
-                return json.load(response)
+                return json.load(response, object_hook=hook)
         except urllib.error.HTTPError as error:
             with error:
                 raise self._explain(error, query) from None

@@ -212,7 +212,7 @@ class RecordedLoad(metaclass=SuggestsConstructors):
         from k8slab.datasets.time_series import read_series
 
         name, content = source_name(file), read_bytes(file, "a load")
-        if not _is_range_query(content, name):
+        if not is_range_query(content, name):
             return cls(read_series(content, name, column, time_unit), cpu_per_unit=cpu_per_unit, gaps=gaps)
         if column is not None or time_unit is not None:
             raise InputError(f"{name}: column and time_unit apply to tables, not to the result of a range query")
@@ -319,7 +319,8 @@ class RecordedLoad(metaclass=SuggestsConstructors):
         )
 
 
-def _is_range_query(content: bytes, name: str) -> bool:
+def is_range_query(content: bytes, name: str) -> bool:
+    """Return whether a file holds the answer of Prometheus, and not a table."""
     is_json = content[:1024].lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
     return is_json or name.lower().endswith((".json", ".yaml", ".yml"))
 
@@ -338,7 +339,7 @@ def _frame_of(source: pd.DataFrame | TextSource | Mapping[str, Any], time_unit: 
     else:
         name = source_name(source)
         content = read_bytes(source, "loads")
-        if not _is_range_query(content, name):
+        if not is_range_query(content, name):
             return read_all_series(content, name, time_unit)
         frame = workloads_of(parse_documents(read_text(io.BytesIO(content), "a range query"), name), name)
     if time_unit is not None:

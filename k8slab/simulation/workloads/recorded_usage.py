@@ -32,12 +32,17 @@ class RecordedUsage:
     the pod ends. The rows of a workload apply to each of its pods. Those of a job are totals, which its pods share in
     proportion to their requests.
 
+    The containers of a name are added up, without the pause container and the total of the pod. If the samples have
+    dates or a regular step, a container counts only while it has samples. Usage by pod also applies to the other pods
+    of its workload, and the CPU of a workload with a horizontal autoscaler is a total that its replicas share.
+
     Parameters
     ----------
     source : path, pandas.DataFrame or mapping
         A table with the column `pod`, `job` or `workload`, any of `cpu`, `memory` and `gpu`, and optionally `time` or
         `age`. It may also be a file in one of the named formats, or a mapping of "cpu", "memory" and "gpu" to the
-        answers of Prometheus range queries.
+        answers of Prometheus range queries, or to CSV files with a column for each series, as Grafana exports them. A
+        series has the labels namespace, pod and optionally container, or it is the mean of a pod by workload.
     format : {"table", "opendc", "prometheus", "google-2011", "sacct", "swf"}, optional
         The format of the source. By default it is detected.
     start : str or datetime, optional

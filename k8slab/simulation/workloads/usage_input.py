@@ -12,6 +12,7 @@ import numpy as np
 from k8slab.datasets import Workload
 from k8slab.domain.api_parsing import describe_type
 from k8slab.errors import InputError, UnknownName
+from k8slab.infrastructure.prometheus.usage_replies import UsageReplies
 from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.random_usage import RandomSeries, RandomUsage
 from k8slab.simulation.workloads.recorded_series import RecordedSeries
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 GivenUsage: TypeAlias = Usage | RandomUsage | RecordedUsage | dict[str, Usage] | Literal["workloads"]
-UsageLike: TypeAlias = "GivenUsage | Mapping[str, Usage] | pd.DataFrame | str | os.PathLike[str]"
+UsageLike: TypeAlias = "GivenUsage | Mapping[str, Usage] | UsageReplies | pd.DataFrame | str | os.PathLike[str]"
 _Named: TypeAlias = Deployment | StatefulSet | Job | DaemonSet | PodStream
 
 # The value of `usage` that keeps the usage of each workload.
@@ -38,16 +39,16 @@ TRACE: Final = "trace"
 
 def checked_usage(usage: UsageLike, parts: Sequence[Part]) -> GivenUsage:
     """Read any form of the argument. Raises InputError if it is invalid."""
-    if isinstance(usage, Usage | RandomUsage | RecordedUsage):
+    if isinstance(usage, Usage | RandomUsage):
         return usage
+    if (recorded := as_recorded(usage)) is not None:
+        return recorded
     if isinstance(usage, Mapping):
         return _by_workload(usage, parts) or WORKLOADS
     if isinstance(usage, str) and usage == WORKLOADS:
         return WORKLOADS
     if isinstance(usage, str) and usage == TRACE:
         raise InputError('usage="trace" needs replay with the path of a trace. Pass that path as usage instead')
-    if (recorded := as_recorded(usage)) is not None:
-        return recorded
     raise InputError(f"usage is {describe_type(usage)}; expected a Usage, a RandomUsage, a data frame or a file")
 
 
@@ -57,7 +58,8 @@ def as_recorded(usage: Any) -> RecordedUsage | None:
         return usage
     if isinstance(usage, str) and usage in (WORKLOADS, TRACE):
         return None
-    return RecordedUsage(usage) if isinstance(usage, str | os.PathLike) or hasattr(usage, "columns") else None
+    is_source = isinstance(usage, str | os.PathLike | UsageReplies) or hasattr(usage, "columns")
+    return RecordedUsage(usage) if is_source else None
 
 
 def _by_workload(values: Mapping[str, Any], parts: Sequence[Part]) -> dict[str, Usage]:

@@ -1,25 +1,48 @@
-"""Read measured usage from the results of one query for each resource."""
+"""Read usage from the result of one query for each resource: the JSON of Prometheus, or an export of Grafana."""
 
 from __future__ import annotations
 
 import json
 import math
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from os import PathLike
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 
+from k8slab.datasets.tables.amounts import MAX_PLAUSIBLE_POD_CORES
 from k8slab.datasets.tables.usage_samples import RESOURCES, UsageSamples
+from k8slab.datasets.usage_export import read_export
+from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_documents
-from k8slab.files.text import read_text, source_name
+from k8slab.files.text import decode, read_bytes, source_name
 from k8slab.infrastructure.prometheus.pod_series import ContainerSeries, QueriedUsage, container_series
 from k8slab.infrastructure.prometheus.responses import LabeledSeries, compact_samples, labeled_series
+from k8slab.infrastructure.prometheus.usage_replies import usage_query
+from k8slab.simulation.workloads.recorded_load import is_range_query
 from k8slab.units import counted
+
+_CPU_REMEDY: Final = "Query cores with rate(container_cpu_usage_seconds_total[5m])"
+_OTHER_METRICS: Final = {
+    CPU: re.compile(r"memory|_bytes|^DCGM_|^container_spec_|^kube_pod_"),
+    MEMORY: re.compile(r"cpu|^DCGM_|^container_spec_|^kube_pod_"),
+    GPU: re.compile(r"cpu|memory|_bytes|^kube_pod_|^DCGM_(?!FI_DEV_GPU_UTIL$|FI_PROF_\w+_ACTIVE$)"),
+}
+_GPU_PERCENT: Final = re.compile(r"(?i)DCGM_FI_DEV_GPU_UTIL|dcgm_gpu_utilization|\w*duty_cycle")
+# Even a pause container has a larger working set.
+_LEAST_MEMORY_BYTES: Final = 2**15
+_PLAUSIBLE: Final = {CPU: MAX_PLAUSIBLE_POD_CORES, GPU: 16}
+_MOST_CORES_OR_GPUS: Final = 2000
+# A sum of counters has no name. It rises in most steps, and falls when a container restarts.
+_COUNTER_RISING_SHARE: Final = 0.8
+# Memory may keep rising too, but by more than this number of bytes.
+_MOST_CPU_SECONDS_PER_SAMPLE: Final = 100_000
 
 
 def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
@@ -30,28 +53,82 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
             raise UnknownName("resource", str(resource), RESOURCES, "In usage, give one range query by resource.")
         is_file = isinstance(answer, str | PathLike)
         origin = origins[resource] = source_name(answer) if is_file else f"the query of {resource}"
-        found = _read_file(answer, origin) if is_file else labeled_series([answer], origin)
-        for series in found:
-            if (metric := str(series.labels.get("__name__"))).endswith("_total"):
-                raise InputError(f"{origin}: {metric} is a counter. Use sum by (namespace, pod) (rate(...)).")
-        results[resource] = container_series(found, origin)
+        found, skipped = _read_file(answer, origin, resource) if is_file else (labeled_series([answer], origin), [])
+        results[resource] = container_series(_in_units(found, resource, origin), origin)
+        results[resource].notices.extend(skipped)
     if len({result.subject for result in results.values()}) != 1:
         raise InputError("usage: expected range queries that are all by pod, or all by workload")
     names = list(dict.fromkeys(series.name for result in results.values() for series in result.series))
     return [_as_samples(results.pop(resource), resource, names, origin) for resource, origin in origins.items()]
 
 
-def _read_file(path: str | PathLike[str], origin: str) -> list[LabeledSeries]:
-    text = read_text(path, "a range query")
+def _read_file(path: str | PathLike[str], origin: str, resource: str) -> tuple[list[LabeledSeries], list[Notice]]:
+    content = read_bytes(path, "a range query")
+    if not is_range_query(content, origin):
+        exported, notices = read_export(content, origin, resource)
+        return [LabeledSeries(*series) for series in exported], notices
+    text = decode(content, origin)
+    del content  # It may take hundreds of megabytes.
     responses = None
     # The general parser also reads several documents and explains errors, but needs 1 GB for 6 million samples.
     with suppress(ValueError, RecursionError):
         responses = [json.loads(text, object_hook=compact_samples)]
-    return labeled_series(responses or parse_documents(text, origin), origin)
+    return labeled_series(responses or parse_documents(text, origin), origin), []
+
+
+def _in_units(found: list[LabeledSeries], resource: str, origin: str) -> list[LabeledSeries]:
+    """Return the series in cores, bytes or GPUs. Raises InputError if their metric measures something else."""
+    metrics = {str(series.labels.get("__name__", "")) for series in found}
+    for metric in sorted(metrics):
+        if metric.endswith("_total"):
+            raise InputError(f"{origin}: {metric} is a counter. {_CPU_REMEDY}")
+        if _OTHER_METRICS[resource].search(metric):
+            raise InputError(f"{origin}: {metric} is not the usage of {resource}. Use {usage_query(resource, 300_000)}")
+    if resource != GPU:
+        return found
+    # A function such as avg_over_time drops the name of the metric. No single GPU can be used more than once.
+    exceeds_one = any("UUID" in series.labels and (series.values > 1).any() for series in found)
+    if exceeds_one or any(map(_GPU_PERCENT.fullmatch, metrics)):
+        return [series._replace(values=series.values / 100) for series in found]
+    return found
+
+
+def _unit_notices(found: Sequence[ContainerSeries], resource: str, origin: str) -> list[Notice]:
+    """Return a notice if the highest value is doubtful for a pod. Raises InputError if it is impossible."""
+    peaks = [float(np.fmax.reduce(series.values, initial=0)) for series in found]
+    peak = max(peaks)
+    highest = found[peaks.index(peak)]
+    if resource == MEMORY:
+        if 0 < peak < _LEAST_MEMORY_BYTES:
+            raise InputError(f"{origin}: its highest memory usage is {peak:g} bytes. Is it CPU, or in MiB or percent?")
+        return []
+    if peak <= _PLAUSIBLE[resource]:
+        return []
+    unit = "cores" if resource == CPU else "GPUs"
+    message = f"{origin}: {highest.name!r} uses {peak:,.0f} {unit}. {likely_mistake(resource, highest.values)}"
+    if peak > _MOST_CORES_OR_GPUS:
+        raise InputError(message)
+    return [Notice("doubtful-unit", message)]
+
+
+def likely_mistake(resource: str, values: Floats) -> str:
+    """Return a sentence on why a series in cores, bytes or GPUs may be far too high."""
+    values = values[~np.isnan(values)]
+    if resource == GPU:
+        return "It may be a percentage, as DCGM_FI_DEV_GPU_UTIL is. Divide that by 100"
+    if resource == MEMORY:
+        return "It may be a sum over several pods, or count pods and their containers twice"
+    increases = np.diff(values)
+    is_rising = len(values) > 2 and np.mean(increases > 0) >= _COUNTER_RISING_SHARE
+    if is_rising and np.median(increases) < _MOST_CPU_SECONDS_PER_SAMPLE:
+        return f"It keeps rising, so it may be a counter of seconds. {_CPU_REMEDY}"
+    if values.max() >= 2**20:
+        return "It may be memory in bytes, given as CPU"
+    return f"It may be in millicores or percent, a sum over several pods, or a counter. {_CPU_REMEDY}"
 
 
 def _as_samples(result: QueriedUsage, resource: str, names: list[str], origin: str) -> UsageSamples:
-    notices = [*result.notices, *_nan_notices(result.series, origin)]
+    notices = [*result.notices, *_nan_notices(result.series, origin), *_unit_notices(result.series, resource, origin)]
     if result.subject == "workload":
         remedy = "Aggregate with avg by (namespace, workload), and not with sum"
         notices.append(Notice("assumed-unit", f"{origin}: read each series as the usage of one pod. {remedy}"))

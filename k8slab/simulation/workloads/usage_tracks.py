@@ -13,7 +13,9 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
+from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
+from k8slab.domain.resources import MEMORY
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_series import Containers, Track
 
@@ -25,6 +27,8 @@ _GAP_STEPS: Final = 1.5
 # With fewer samples, the intervals of a series may all be gaps, so it gets the step of the source.
 _SAMPLES_FOR_OWN_STEP: Final = 5
 _SAMPLES_OF_A_MEASUREMENT: Final = 3
+# Prometheus repeats the last sample of a container for this long.
+_LOOKBACK_NS: Final = 300 * SECOND_NS
 # cAdvisor reports the total of a pod without a container, and its pause container either so or as "POD".
 _NOT_CONTAINERS: Final = ("", "POD")
 
@@ -147,7 +151,7 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
     for number, parts in enumerate(parts_by_name):
         named = {name: parts[name] for name in sorted(parts) if name not in _NOT_CONTAINERS}
         if named:
-            total, containers[number] = _add_up(named, sampling)
+            total, containers[number] = _add_up(named, sampling, lingers=resource == MEMORY and sampling.is_dated)
         else:
             total = parts.get("") or parts.get("POD") or Samples(track.at_ns[:0], track.value[:0])
         totals.append(total)
@@ -162,15 +166,20 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
     return SortedUsage(as_track(totals, track.is_fraction), containers, notices)
 
 
-def _add_up(parts: dict[str, Samples], sampling: Sampling) -> tuple[Samples, ContainerRows]:
+def _add_up(parts: dict[str, Samples], sampling: Sampling, lingers: bool) -> tuple[Samples, ContainerRows]:
+    """Add up the containers of a pod. `lingers` says that the last value of one may be repeated after its end."""
     series = list(parts.values())
     if len(series) == 1:
         return series[0], ContainerRows(tuple(parts), None)
     times_ns = common_times(series)
     values = np.full((len(series), len(times_ns)), np.nan)
+    main = max(series, key=lambda part: (part.at_ns[-1], part.at_ns[0])).at_ns
     for row, part, expiry_ns in zip(values, series, sampling.expiries_ns(series), strict=True):
         positions, samples = current_samples(part.at_ns, expiry_ns, times_ns)
         row[positions] = part.value[samples]
+        # An init container has freed its memory before the next container starts, but seems to overlap with it.
+        if lingers and part.at_ns[0] <= main[0] and part.at_ns[-1] < min(main[0] + _LOOKBACK_NS, main[-1]):
+            row[np.isin(times_ns, main)] = np.nan
     return Samples(times_ns, np.nansum(values, axis=0)), ContainerRows(tuple(parts), values)
 
 

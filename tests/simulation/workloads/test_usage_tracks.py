@@ -99,3 +99,9 @@ def test_pod_of_a_run_has_the_samples_of_its_containers():
     assert (found.names, (found.at_ns // 10**9).tolist()) == (("main", "setup"), [0, 300, 600])
     np.testing.assert_array_equal(found.values / MIB, [[np.nan, 1300, 1300], [900, np.nan, np.nan]])
     assert run.metrics["oom_kills"][0] == 0
+
+
+def test_memory_of_an_init_container_does_not_overlap_with_the_next_container():
+    setup = series([900 * MIB] * 2, pod="a", container="setup")
+    main = series([1300 * MIB] * 2, 1, pod="a", container="main")
+    assert (RecordedUsage({"memory": reply(setup, main)}).frame["memory"] / MIB).tolist() == [900, 1300, 1300]

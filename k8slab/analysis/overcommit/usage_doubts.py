@@ -1,0 +1,117 @@
+"""Say where measured usage exceeds what the pods can have used, which is the sign of a wrong query."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, GPU, MEMORY, is_gpu
+from k8slab.simulation.workloads.declared_containers import AXES
+from k8slab.simulation.workloads.recorded_series import RecordedSeries
+from k8slab.simulation.workloads.usage_queries import likely_mistake
+from k8slab.simulation.workloads.usage_series import PodSeries
+from k8slab.simulation.workloads.usage_tracks import samples_of
+from k8slab.units import format_amount
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+    from k8slab.simulation.runtime.world import World
+
+# A node has more than its allocatable amount, and Prometheus extrapolates rates.
+_ABOVE_CAPACITY: Final = 1.25
+_ABOVE_LIMIT: Final = {CPU: 1.25, MEMORY: 1.0}
+_LABELS: Final = {CPU: "CPU", MEMORY: "memory"}
+
+
+class _Excess(NamedTuple):
+    """The highest usage of a pod, or of one of its containers, and the bound that it exceeds."""
+
+    pod_row: int
+    peak: float
+    bound: float
+    container: str = ""
+
+
+def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
+    """Return at most one notice for each resource."""
+    world, series = run.world, run.world.usage.series
+    if series is None or not isinstance(record := series.source, RecordedSeries) or record.usage.subject == "job":
+        return []
+    # A table without dates may be an experiment with more demand than fits.
+    is_measured = record.usage._is_dated
+    rows = np.flatnonzero(series.of_pods >= 0)
+    # The new pods of a workload all have the same series.
+    rows = rows[np.unique(series.of_pods[rows], return_index=True)[1]]
+    notices = []
+    for column, track in series.resources.items():
+        name, peaks = world.state.schema.names[column], series.peaks(rows, column)
+        label, is_device = _LABELS.get(name, "GPU"), is_gpu(name)
+        found = _above_capacity(world, rows, peaks, column) if is_measured or is_device else []
+        if found:
+            worst = max(found, key=lambda excess: excess.peak / excess.bound)
+            mistake = likely_mistake(GPU if is_device else name, samples_of(track, series.of_pods[worst.pod_row]).value)
+            bound = "the request" if is_device else "the largest node"
+        elif is_measured and not is_device and run.simulation.continues_dump:
+            found = _above_limits(world, series, rows, peaks, name)
+            mistake = (
+                "Unless the limit was higher then, the query counts a pause container, the total of a pod or both "
+                'attempts of a restart. Use max by (namespace, pod, container) (...{container!="",container!="POD"})'
+            )
+            bound = "a limit in the dump"
+        if found:
+            subjects = {_subject(world, excess.pod_row) for excess in found}
+            count = f"{len(subjects):,} workloads or pods, such as " if len(subjects) > 1 else ""
+            where = f"{count}{_describe(world, found, name)}"
+            message = f"{record.origin}: {label} usage exceeds {bound}, in {where}. {mistake}"
+            notices.append(Notice("doubtful-usage", message, len(subjects)))
+    return notices
+
+
+def _above_capacity(world: World, rows: Ints, peaks: Floats, column: int) -> list[_Excess]:
+    state, name = world.state, world.state.schema.names[column]
+    bounds = np.full(len(rows), float(state.allocatable[column].max(initial=0)))
+    if is_gpu(name):
+        # A pod with a share of a GPU may use all of it.
+        per_device = 1000 if name == GPU else 1
+        bounds = np.ceil(state.pod_request[rows, column] / per_device) * per_device
+    exceeds = np.flatnonzero((bounds > 0) & (peaks > _ABOVE_CAPACITY * bounds))
+    return [_Excess(rows.item(at), peaks.item(at), bounds.item(at)) for at in exceeds.tolist()]
+
+
+def _above_limits(world: World, series: PodSeries, rows: Ints, peaks: Floats, resource: str) -> list[_Excess]:
+    assert world.delivered is not None
+    axis, column, margin = AXES[resource], world.state.schema.index(resource), _ABOVE_LIMIT[resource]
+    declared = world.delivered.containers.declared
+    pod_limits = (world.delivered.cpu_limits if resource == CPU else world.delivered.memory_limits).of(rows)
+    found = []
+    for row, peak, pod_limit in zip(rows.tolist(), peaks.tolist(), pod_limits.tolist(), strict=True):
+        limits = {}
+        if (pod := declared.get(row)) is not None:
+            limits = {item.name: item.limits[axis] for item in pod.containers if item.limits[axis]}
+            # A vertical autoscaler may have changed the pod's limit since the dump.
+            pod_limit = pod.limits[axis] or sum(limits.get(item.name, np.inf) for item in pod.running)
+        own = []
+        if peak > margin * min(limits.values(), default=np.inf):
+            containers = series.containers(row, column)
+            for name, values in zip(containers.names, containers.values, strict=True):
+                own.append(_Excess(row, float(np.fmax.reduce(values, initial=0)), limits.get(name, np.inf), name))
+        # The sum of the limits does not apply to init containers, so named containers are judged by their own.
+        if not own or (pod is not None and pod.limits[axis]):
+            own.append(_Excess(row, peak, pod_limit))
+        found += [excess for excess in own if excess.peak > margin * excess.bound]
+    return found
+
+
+def _subject(world: World, pod_row: int) -> str:
+    owner = world.state.pod_owner.item(pod_row)
+    return str(world.workloads.names[owner] if owner >= 0 else world.state.pod_name(pod_row))
+
+
+def _describe(world: World, found: list[_Excess], resource: str) -> str:
+    worst = max(found, key=lambda excess: excess.peak / excess.bound)
+    where = _subject(world, worst.pod_row) + (f" (container {worst.container})" if worst.container else "")
+    peak, bound = (format_amount(resource, round(amount)) for amount in (worst.peak, worst.bound))
+    return f"{where} with {peak} of at most {bound}"

@@ -1,0 +1,92 @@
+"""Read the usage of one resource from a table with a column for each series, as Grafana exports it."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+from typing import Final, NamedTuple
+
+from k8slab.datasets.tables.cells import NumberFormat
+from k8slab.datasets.tables.column import Numbers, unused_columns
+from k8slab.datasets.time_series import read_all_series
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, GPU, MEMORY
+from k8slab.errors import InputError
+
+_FORMATTED: Final = re.compile(r"([-+]?[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?)\s?([^\d\s]*(?: cores?)?)")
+_BINARY: Final = {f"{prefix}i{end}": 1024.0 ** (power + 1) for power, prefix in enumerate("KMGT") for end in ("B", "")}
+_DECIMAL: Final = {"B": 1.0, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12}
+# Grafana's unit "short".
+_COUNTS: Final = {"K": 1e3, "Mil": 1e6, "Bil": 1e9, "Tri": 1e12}
+_SMALL: Final = {"": 1.0, "m": 1e-3, "µ": 1e-6, "μ": 1e-6, "u": 1e-6, "n": 1e-9}
+_UNITS: Final = {
+    CPU: {
+        f"{prefix}{word}".strip(): size for prefix, size in _SMALL.items() for word in ("", "core", "cores", " cores")
+    },
+    MEMORY: {"": 1.0, **_BINARY, **_DECIMAL, **_COUNTS},
+    GPU: {"": 1.0, "%": 0.01},
+}
+_EXAMPLES: Final = {
+    CPU: "cores, such as 0.25 or 250m",
+    MEMORY: "bytes, such as 1.2 GiB",
+    GPU: "GPUs, such as 0.4 or 40%",
+}
+
+_LABEL_SET: Final = re.compile(r"([\w:]*)\s*\{(.*)\}")
+_LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
+_NAME: Final = re.compile(r"[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?|POD")
+_SEPARATOR: Final = re.compile(r"\s+-\s+|[\s/:,|()\[\]]+")
+# An ordinal, or five random characters without a vowel. A name of the greatest length may lack the dash before them.
+_POD_NAME: Final = re.compile(r".*-\d+|(?:.*-|.{58})[b-df-hj-np-tv-xz0-9]{5}")
+# The dashboards of kubernetes-mixin draw these lines beside the usage.
+_NOT_USAGE: Final = re.compile(r"(?i)(?:quota - |max )?(?:requests?|limits?|capacity)|total")
+
+
+class ExportedSeries(NamedTuple):
+    """The labels that the heading of a column stands for, and the times and values of its cells that are not empty."""
+
+    labels: dict[str, str]
+    seconds: Numbers
+    values: Numbers
+
+
+def read_export(content: bytes, name: str, resource: str) -> tuple[list[ExportedSeries], list[Notice]]:
+    """Return the series in cores, bytes or GPUs, and what was skipped. Raises InputError if the table is invalid.
+
+    A heading is a set of labels, or a legend of the form [NAMESPACE/]POD[/CONTAINER] with any usual separator.
+    """
+    expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
+    frame = read_all_series(content, name, parse=partial(_amount, resource=resource), expected=expected)
+    skipped = [heading for heading in frame.columns if _NOT_USAGE.fullmatch(heading)]
+    headings = [heading for heading in frame.columns if heading not in skipped and frame[heading].notna().any()]
+    if not headings:
+        raise InputError(f"{name} has no usage; expected a column with values for each pod or container")
+    names_pods = any(_POD_NAME.fullmatch(word) for heading in headings for word in _SEPARATOR.split(heading))
+    series = []
+    for heading in headings:
+        samples = frame[heading].dropna()
+        labels = _labels(heading, "pod" if names_pods else "workload", name)
+        series.append(ExportedSeries(labels, samples.index.to_numpy(dtype=float), samples.to_numpy(dtype=float)))
+    return series, unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
+
+
+def _amount(text: str, numbers: NumberFormat, resource: str) -> float:
+    match = _FORMATTED.fullmatch(text)
+    if match is None or match[2] not in _UNITS[resource]:
+        raise ValueError(text)
+    return float(numbers.number(match[1])) * _UNITS[resource][match[2]]
+
+
+def _labels(heading: str, subject: str, file: str) -> dict[str, str]:
+    if label_set := _LABEL_SET.fullmatch(heading):
+        metric = {"__name__": label_set[1]} if label_set[1] else {}
+        return metric | dict(_LABEL.findall(label_set[2]))
+    words = [word for word in _SEPARATOR.split(heading) if word]
+    if not 1 <= len(words) <= 3 or not all(map(_NAME.fullmatch, words)):
+        raise InputError(
+            f"{file}: the column {heading[:200]!r} names no pod. In Grafana, set the legend to "
+            "{{namespace}}/{{pod}}/{{container}}"
+        )
+    ends_with_container = len(words) == 2 and _POD_NAME.fullmatch(words[0]) and not _POD_NAME.fullmatch(words[1])
+    keys = (subject, "container") if len(words) == 1 or ends_with_container else ("namespace", subject, "container")
+    return dict(zip(keys, words, strict=False))
