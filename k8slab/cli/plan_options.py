@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from k8slab.cli.usage_option import read_usage_option
 from k8slab.errors import InputError
 from k8slab.units import joined
 
@@ -16,10 +17,14 @@ if TYPE_CHECKING:
     from k8slab.operations.plans.answers import Plan
     from k8slab.operations.what_if.questions import ClusterWhatIf
 
+# The options that turn usage into requests.
+_SIZING: Final = ("percentile", "margin", "floor")
+_HISTORY: Final = "7d"
+_RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
 _SETTINGS: Final = {
-    "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive", "allow"),
-    "cheapest_nodes": ("headroom", "survive", "requests", "effort", "allow"),
+    "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive", "allow", *_SIZING),
+    "cheapest_nodes": ("headroom", "survive", "requests", "effort", "allow", *_SIZING),
     "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
@@ -43,8 +48,22 @@ HeadroomOption = Annotated[
 ]
 SurviveOption = Annotated[str | None, _option("--survive", "Leave room for the loss of any one of these.", "node|zone")]
 RequestsOption = Annotated[
-    str | None,
-    _option("--requests", "Plan with the VPAs' recommendations, or a table of usage, as the requests.", "vpa|FILE"),
+    list[str] | None,
+    _option(
+        "--requests",
+        "Plan with other requests: the VPAs' recommendations, or usage from a file or from the last 7 days at the URL "
+        "of Prometheus. Or, once for each resource, a saved range query as in cpu=FILE. Usage over time is replayed.",
+        "vpa|SOURCE",
+    ),
+]
+PercentileOption = Annotated[
+    str | None, _option("--percentile", "Request this percentile of the usage, as in 95 or cpu=95. Default: 100.", "P")
+]
+MarginOption = Annotated[
+    str | None, _option("--margin", "Add this share to the usage, as in 15% or memory=15%.", "SHARE")
+]
+FloorOption = Annotated[
+    str | None, _option("--floor", "Request at least this for a container, as in cpu=10m,memory=64Mi.", "AMOUNTS")
 ]
 MoveLocalDataOption = Annotated[bool, _option("--move-local-data", "Let pods with emptyDir or hostPath volumes move.")]
 AllowOption = Annotated[
@@ -67,12 +86,15 @@ class PlanOptions:
     make_room: str | None
     headroom: str | None
     survive: str | None
-    requests: str | None
+    requests: list[str] | None
     move_local_data: bool
     effort: float | None
     catalogue: Path | None
     namespace: str | None
     allow: list[str] | None = None
+    percentile: str | None = None
+    margin: str | None = None
+    floor: str | None = None
 
     @property
     def question(self) -> str | None:
@@ -94,6 +116,10 @@ class PlanOptions:
             raise InputError(f"--survive {self.survive}: expected node or zone")
         if self.headroom is not None:
             _share(self.headroom)
+        for name in _SIZING:
+            if name in given and self.requests is None:
+                raise InputError(f"{_flag(name)} requires --requests, the usage that it applies to")
+        self._sizing()
 
     def ask(self, cluster: ClusterWhatIf) -> Plan:
         """Return the plan."""
@@ -101,9 +127,23 @@ class PlanOptions:
         if self.make_room is not None:
             return cluster.make_room(self.make_room, **settings)
         settings["headroom"] = _share(self.headroom or "0")
+        settings |= self._sizing()
+        if self.requests:
+            settings["requests"] = _read_requests(self.requests)
         if self.cheapest_nodes is None:
             return cluster.consolidate(**settings)
         return cluster.cheapest_nodes(self.cheapest_nodes, **settings)
+
+    def _sizing(self) -> dict[str, Any]:
+        """Return the arguments percentile, margin and floor, as far as they are given."""
+        found: dict[str, Any] = {}
+        if self.percentile is not None:
+            found["percentile"] = _by_resource("--percentile", self.percentile, float, "95 or cpu=95")
+        if self.margin is not None:
+            found["margin"] = _by_resource("--margin", self.margin, _fraction, "15% or cpu=10%,memory=20%")
+        if self.floor is not None:
+            found["floor"] = _by_resource("--floor", self.floor, None, "cpu=10m,memory=64Mi")
+        return found
 
     def _given(self) -> dict[str, Any]:
         values = {field.name: getattr(self, field.name) for field in fields(self)}
@@ -114,9 +154,39 @@ def _flag(name: str) -> str:
     return f"--{name.replace('_', '-')}"
 
 
+def _read_requests(texts: list[str]) -> Any:
+    """Return the argument `requests`. A single file stays a path, because a plan also reads tables without times."""
+    if len(texts) == 1 and texts[0].startswith(("http://", "https://")):
+        from k8slab.infrastructure.prometheus.source import PrometheusSource
+
+        return PrometheusSource(texts[0]).usage(_HISTORY)
+    is_named = texts[0].partition("=")[0] in (*_RESOURCES, "gpu") or texts[0] == "random"
+    if len(texts) == 1 and (Path(texts[0]).exists() or not is_named):
+        return texts[0]
+    return read_usage_option(texts, option="--requests")
+
+
+def _by_resource(flag: str, text: str, number: Callable[[str], float] | None, example: str) -> Any:
+    """Read one number, or RESOURCE=VALUE for each resource. Without `number`, the values are quantities."""
+    pairs = [item.strip().partition("=") for item in text.split(",")]
+    values = {name: value for name, _, value in pairs}
+    try:
+        if len(values) == len(pairs) and all(name in _RESOURCES for name in values):
+            return values if number is None else {name: number(value) for name, value in values.items()}
+        if number is not None:
+            return number(text)
+    except ValueError:
+        pass  # The error below covers every wrong form.
+    raise InputError(f"{flag} {text}: expected a value such as {example}")
+
+
+def _fraction(text: str) -> float:
+    return float(text.removesuffix("%")) / (100 if text.endswith("%") else 1)
+
+
 def _share(text: str) -> float:
     try:
-        share = float(text.removesuffix("%")) / (100 if text.endswith("%") else 1)
+        share = _fraction(text)
     except ValueError:
         share = -1
     if not 0 <= share < 1:

@@ -25,7 +25,7 @@ UsageOption = Annotated[
 ]
 
 
-def read_usage_option(texts: list[str] | None, trace: Path | None = None) -> GivenUsage | None:
+def read_usage_option(texts: list[str] | None, trace: Path | None = None, option: str = "--usage") -> GivenUsage | None:
     """Return the argument `usage` of a simulation. `trace` is the file that the word "trace" stands for."""
     from k8slab.simulation import RandomUsage, RecordedUsage, Usage
 
@@ -44,7 +44,7 @@ def read_usage_option(texts: list[str] | None, trace: Path | None = None) -> Giv
             return RecordedUsage(text)
     values = {name: value for name, _, value in (text.partition("=") for text in texts)}
     if len(values) < len(texts) or not all(name in _RESOURCES and value for name, value in values.items()):
-        raise InputError("--usage: expected one source, or cpu=VALUE, memory=VALUE and gpu=VALUE at most once each")
+        raise InputError(f"{option}: expected one source, or cpu=VALUE, memory=VALUE and gpu=VALUE at most once each")
     try:
         fractions = {name: float(value) for name, value in values.items()}
     except ValueError:

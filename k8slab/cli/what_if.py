@@ -179,6 +179,9 @@ def what_if_command(
     kubeconfig: KubeconfigOption = None,
     context: ContextOption = None,
     no_report: NoReportOption = False,
+    percentile: plans.PercentileOption = None,
+    margin: plans.MarginOption = None,
+    floor: plans.FloorOption = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -207,6 +210,7 @@ def what_if_command(
       k8slab what-if dump.json --more-replicas shop/web
       k8slab what-if dump.json --removable-nodes --json
       k8slab what-if dump.json --consolidate --catalogue prices.csv
+      k8slab what-if dump.json --consolidate --requests usage.csv --margin 15%
       k8slab what-if dump.json --cheapest-nodes prices.csv --survive zone
       k8slab what-if dump.json --make-room ml/training
 
@@ -254,6 +258,9 @@ def what_if_command(
         catalogue,
         namespace,
         allow,
+        percentile=percentile,
+        margin=margin,
+        floor=floor,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])

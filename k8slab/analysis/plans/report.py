@@ -29,5 +29,6 @@ def render(plan: Plan) -> str:
         lead=lead,
         figures=[memory],
         inputs=plan.inputs,
+        is_replayed=plan.replay is not None,
         **page_content(plan),
     )

@@ -188,6 +188,8 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     moves = table_section("Moves with chosen destinations", tables["moves"][["pod", "from_node", "to_node"]])
     if "placements" in tables:
         found += [moves, table_section("Nodes of the new pods", tables["placements"])]
+    if "replay" in tables:
+        found.append(table_section("What the new requests change in the replay", _replay_changes(tables["replay"])))
     if "resized" in tables:
         found.append(table_section("New requests", _new_requests(tables["resized"])))
     limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
@@ -201,6 +203,17 @@ def _nodes_by_kind(nodes: pd.DataFrame) -> pd.DataFrame:
     ]
     kinds = groups.agg(nodes="size", total_per_hour="sum").reset_index().round(3)
     return kinds[["nodes", "instance_type", "zone", "total_per_hour", "same_pool_as"]]
+
+
+def _replay_changes(replay: pd.DataFrame) -> pd.DataFrame:
+    """Return the rows and columns that differ between the two replays, each cell as "OLD -> NEW"."""
+    shown = replay[["workload"]].copy()
+    has_changed = pd.Series(False, replay.index)
+    for name in ("peak_replicas", "wait_s", "evictions", "oom_kills", "rejections"):
+        old, new = (replay[column].map("{:,.0f}".format) for column in (f"old_{name}", name))
+        shown[name] = (old + " -> " + new).where(old != new, "")
+        has_changed |= old != new
+    return shown[has_changed]
 
 
 def _new_requests(resized: pd.DataFrame) -> pd.DataFrame:

@@ -255,6 +255,11 @@ class HorizontalScaler:
         if self._on_rollback is not None:
             self._on_rollback(checkpoint.at_ns)
 
+    def pause_until(self, at_ns: int) -> None:
+        """Leave out the syncs before `at_ns`, as if the controller were down. Its recommendations still expire."""
+        self._ticks.next_ns = self._tick_from(at_ns)
+        self._idle = None
+
     def _skip_to(self, next_ns: int) -> None:
         """Skip to the sync at `next_ns`, treating the earlier syncs as repeats of the last one."""
         self._ticks.next_ns = next_ns

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from fractions import Fraction
 from os import PathLike
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -13,7 +14,7 @@ from k8slab.datasets.tables.amounts import MAX_PLAUSIBLE_POD_CORES, read_quantit
 from k8slab.datasets.tables.cells import cell_text
 from k8slab.datasets.tables.column import Mask, Numbers
 from k8slab.datasets.tables.files import read_table
-from k8slab.datasets.tables.headings import REQUESTS, Layout
+from k8slab.datasets.tables.headings import REQUESTS, Layout, squash
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY, column_of
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     import pandas as pd
 
 WHAT: Final = "the usage table"
+TIME_HEADINGS: Final = "(?:time|timestamp|date|datetime|ts)(?:utc|s|seconds|ms)?"
+_KEYS: Final = ("workload", "pod", "name")
 _EXPECTED: Final = "expected the columns workload or pod, and cpu or memory, and optionally namespace and container"
 _MIN_MEMORY_BYTES: Final = 2**20
 _MIN_WORKING_SET_BYTES: Final = 2**15
@@ -56,9 +59,32 @@ class Usage(NamedTuple):
 
 def read_usage(source: str | PathLike[str] | pd.DataFrame) -> Usage:
     """Read a file or a frame. Raises InputError for a missing column or an invalid cell."""
-    table = read_table(source, REQUESTS, WHAT) if isinstance(source, str | PathLike) else frame_table(source, REQUESTS)
-    key = first_column(table, "workload", "pod", "name")
-    columns = {name: column for name in (CPU, MEMORY) if (column := first_column(table, name, column_of(name)))}
+    return usage_rows(usage_table(source))
+
+
+def usage_table(source: str | PathLike[str] | pd.DataFrame) -> Table:
+    """Return the cells of a file or a frame. Raises InputError if it is no table."""
+    return read_table(source, REQUESTS, WHAT) if isinstance(source, str | PathLike) else frame_table(source, REQUESTS)
+
+
+def has_usage_columns(table: Table) -> bool:
+    """Return whether a table has the columns that `usage_rows` needs."""
+    return bool(first_column(table, *_KEYS) and _amount_columns(table))
+
+
+def has_times(table: Table) -> bool:
+    """Return whether a table has a column of times, which `usage_rows` skips."""
+    return any(re.fullmatch(TIME_HEADINGS, squash(heading)) for heading in table.unknown)
+
+
+def _amount_columns(table: Table) -> dict[str, str]:
+    return {name: column for name in (CPU, MEMORY) if (column := first_column(table, name, column_of(name)))}
+
+
+def usage_rows(table: Table) -> Usage:
+    """Return the rows of a table. Raises InputError for a missing column or an invalid cell."""
+    key = first_column(table, *_KEYS)
+    columns = _amount_columns(table)
     if not (key and columns):
         found = ", ".join([*table.headings.values(), *table.unknown])[:400]
         raise InputError(f"{table.origin} has the columns {found}; {_EXPECTED}")

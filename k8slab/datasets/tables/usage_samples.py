@@ -13,7 +13,7 @@ from k8slab.datasets.tables.files import read_table
 from k8slab.datasets.tables.headings import USAGE, squash
 from k8slab.datasets.tables.table import Table
 from k8slab.datasets.tables.times import MAX_SECONDS, check_seconds, read_durations, read_times
-from k8slab.datasets.tables.usage import WHAT, first_column, frame_table, read_amounts
+from k8slab.datasets.tables.usage import TIME_HEADINGS, WHAT, first_column, frame_table, read_amounts
 from k8slab.domain.arrays import Ints
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY, column_of
@@ -32,7 +32,7 @@ _LAYOUT: Final = replace(
     fields={
         **USAGE.fields,
         "job": "jobid|jobname",
-        "time": "(?:time|timestamp|date|datetime|ts)(?:utc|s|seconds|ms)?",
+        "time": TIME_HEADINGS,
         "age": "(?:age|elapsed)(?:s|seconds)?",
         **{f"{resource}_fraction": "" for resource in RESOURCES},
     },

@@ -26,6 +26,7 @@ from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.node_caveats import node_caveats, price_caveats, type_caveats
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
+from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.spare_nodes import NodeKind
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
@@ -368,7 +369,7 @@ class CheapestNodes:
             survive=None if self._survive is None else self._survive.value,
         )
 
-    def with_migration(self, plan: CheapestNodesPlan) -> CheapestNodesPlan:
+    def with_migration(self, plan: CheapestNodesPlan, trial: Trial | None = None) -> CheapestNodesPlan:
         """Simulate the commands of the result of `plan`, and add the spare nodes that they need."""
         offers = self._offers
         chosen = self._chosen_kinds
@@ -386,7 +387,8 @@ class CheapestNodes:
             for name, kind in zip(names, kinds.tolist(), strict=True)
         }
         table = self._node_frame(kinds, names)
-        plan = Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, table, self._effort).confirmed()
+        migration = Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, table, self._effort)
+        plan = migration.confirmed(trial)
         spare = (
             set() if plan.spare is None else set(plan.spare[["instance_type", "zone", "like"]].itertuples(index=False))
         )

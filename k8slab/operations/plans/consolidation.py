@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -29,6 +32,7 @@ from k8slab.operations.plans.model import read_problem
 from k8slab.operations.plans.node_caveats import price_caveats
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.operations.what_if import caveats
@@ -44,12 +48,47 @@ _WEAKER_WITH_PRICES: Final = 10
 # The most rejected pods of one verification whose cause is looked up.
 _MAX_EXPLAINED: Final = 50
 _VIRTUAL: Final = Cause("it is a virtual node")
+_NEEDED_IN_REPLAY: Final = Cause("the replay of the new requests needs it")
+
+
+def consolidate(
+    cluster: Settled, prices: InstanceCatalogue | None, effort: Effort, reserves: Reserves, trial: Trial | None
+) -> ConsolidationPlan:
+    """Return the plan of `ClusterWhatIf.consolidate`. With a trial, it keeps the nodes that the replay needs."""
+    plan = first = Consolidation(cluster, prices, effort, reserves).plan()
+    if trial is None:
+        return plan
+    costs = np.zeros(len(cluster.nodes)) if prices is None else cluster.prices(prices)
+    needed: list[str] = []
+    while True:
+        cheapest_first = sorted(plan.drainable, key=lambda name: costs[cluster.state.node_row(name)])
+        more = effort.verify(partial(trial.needed_nodes, cluster, plan.drainable, cheapest_first))
+        if not more:
+            break
+        needed += more
+        remaining = set(plan.drainable) - set(more)
+        plan = Consolidation(cluster, prices, effort, reserves, only=remaining, needed=needed).plan()
+    # The bound of a search among fewer nodes does not hold for all plans.
+    return replace(plan, bound=first.bound, replayed=trial.result(len(needed)), interrupted=effort.interrupted)
 
 
 class Consolidation:
-    """One search for a consolidation. A node costs its price, or 1 without a catalog."""
+    """One search for a consolidation. A node costs its price, or 1 without a catalog.
 
-    def __init__(self, cluster: Settled, prices: InstanceCatalogue | None, effort: Effort, reserves: Reserves) -> None:
+    only   : the nodes that may go, if not all may
+    needed : the other nodes that stay because a replay needs them
+    """
+
+    def __init__(
+        self,
+        cluster: Settled,
+        prices: InstanceCatalogue | None,
+        effort: Effort,
+        reserves: Reserves,
+        *,
+        only: Collection[str] | None = None,
+        needed: Collection[str] = (),
+    ) -> None:
         self._cluster = cluster
         self._reserves = reserves
         self._effort = effort
@@ -57,6 +96,9 @@ class Consolidation:
         self._has_prices = prices is not None
         self._is_optional = cluster.machines.copy()
         self._is_optional[[item.node for item in cluster.blockers]] = False
+        self._needed = [cluster.state.node_row(name) for name in needed]
+        if only is not None:
+            self._is_optional &= [name in only for name in cluster.nodes.names]
         self._cost = np.where(self._is_optional, 1.0 if prices is None else self._prices(prices), 0.0)
         rows = cluster.relocating[self._is_optional[cluster.state.pod_node[cluster.relocating]]]
         if reserves.survive:  # The nodes that must stay can be lost too.
@@ -226,6 +268,7 @@ class Consolidation:
         unknown = Cause(f"the search found no verified plan without it{survives}")
         for node in np.flatnonzero(unexplained).tolist():
             causes.setdefault(node, self._rejections.get(node, unknown))
+        causes |= dict.fromkeys(self._needed, _NEEDED_IN_REPLAY)
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(
                 item.text_with_hint, cluster.subject(item.pod) if item.pod in cluster.pods else ""

@@ -19,6 +19,7 @@ from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.cheapest import CheapestNodes, Survive
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.simulation.node_autoscaling import providers
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL, InstanceType
@@ -123,7 +124,12 @@ class TypeChoice:
 
 
 def plan_usual_types(
-    cluster: Settled, catalogue: InstanceCatalogue, headroom: float, survive: Survive | None, effort: Effort
+    cluster: Settled,
+    catalogue: InstanceCatalogue,
+    headroom: float,
+    survive: Survive | None,
+    effort: Effort,
+    trial: Trial | None = None,
 ) -> CheapestNodesPlan:
     """Return the plan of `ClusterWhatIf.cheapest_nodes`."""
     choice = TypeChoice(cluster, catalogue)
@@ -134,7 +140,7 @@ def plan_usual_types(
         return CheapestNodes(settled, choice.catalogue(allowed), headroom, survive, limits)
 
     usual = search(allow, effort)
-    plan = usual.with_migration(usual.plan())
+    plan = usual.with_migration(usual.plan(), trial)
     lacking = [needs - allow for needs in choice.needs.values() if not needs <= allow]
     quick = Effort(effort.factor * _EFFORT_OF_COMPARISON, effort.seed, progress=effort.progress)
     quick.interrupted = effort.interrupted

@@ -21,6 +21,7 @@ from k8slab.operations.plans.answers.cheapest import migration_steps
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.spare_nodes import NodeKind, SpareSearch, within_limits
 from k8slab.operations.removal.drain_blockers import BlockCause
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
@@ -37,6 +38,8 @@ _BY_HAND: Final = (
 _CANDIDATES: Final = 3
 # Each failed simulation adds twice as many spare nodes as the last.
 _MAX_SIMULATIONS: Final = 6
+# A replay may add this many nodes for each one of the plan, and a few more.
+_GROWTH: Final = 4
 
 
 class Migration:
@@ -66,7 +69,7 @@ class Migration:
         self._attached = {kind: attached_objects(models, kind.model) for kind in set(self._kinds)}
         self._suitable = self._kinds_by_old_node()
 
-    def confirmed(self) -> CheapestNodesPlan:
+    def confirmed(self, trial: Trial | None = None) -> CheapestNodesPlan:
         """Return the plan with the spare nodes that its commands need, or with the harm that they do in any case."""
         if not self._plan.commands:
             return self._plan
@@ -75,6 +78,12 @@ class Migration:
         spare: list[NodeKind] = []
         with self._effort.interruptible():
             spare = self._estimated_spare(order)
+        if trial is not None:
+            more = self._effort.verify(partial(self._needed_in_replay, trial, order, spare))
+            replayed = trial.result(len(more))
+            plan = replace(plan, replayed=replayed)
+            if not replayed.harm:
+                spare += more
         steps = migration_steps(plan.drain_order, plan.by_hand)
         for failures in range(_MAX_SIMULATIONS):
             rehearsal = self._effort.verify(partial(rehearse, self._with_nodes(spare), steps, self._cluster.fail_on))
@@ -89,6 +98,15 @@ class Migration:
             spare += added
         harm = rehearsal.harms[0].text if rehearsal.harms else ""
         return replace(plan, harm=harm, interrupted=self._effort.interrupted)
+
+    def _needed_in_replay(self, trial: Trial, order: list[str], spare: list[NodeKind]) -> list[NodeKind]:
+        """Return the further spare nodes that the replay of the new requests needs, the cheapest kinds first."""
+        counts = Counter(self._kinds)
+        wanted = [kind for kind, count in counts.items() for _ in range(_CANDIDATES + _GROWTH * count)]
+        candidates = [*spare, *within_limits(sorted(wanted, key=lambda kind: kind.price_per_hour), spare)]
+        optional = dict(list(self._named(candidates).items())[len(spare) :])
+        cluster = Settled(self._with_nodes(candidates), allow=self._cluster.allow)
+        return [optional[name] for name in trial.needed_nodes(cluster, [*optional, *order], list(optional))]
 
     def _kinds_by_old_node(self) -> dict[str, NodeKind]:
         """Return the kind of node that gets each node's largest pod. The nodes with the largest pods come first."""

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from dataclasses import replace
+from collections.abc import Callable, Mapping
 from os import PathLike
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
 
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.allowances import MOVES, NEW_NODES, as_allowed
 from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan, Plan, RoomPlan
-from k8slab.operations.plans.right_sizing import Requests, overcommitted, resized
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.sizing.rule import ByResource, Floor, SizingRule
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
@@ -21,7 +20,10 @@ from k8slab.validation import check_number
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.effort import Effort
+    from k8slab.operations.plans.sizing.trial import Trial
+    from k8slab.simulation.workloads.usage_input import UsageLike
 
+Requests: TypeAlias = "UsageLike | Mapping[str, Any]"
 Catalogue = InstanceCatalogue | str | PathLike[str]
 P = TypeVar("P", bound=Plan)
 
@@ -46,6 +48,9 @@ class PlanQuestions(ABC):
         headroom: float = 0.0,
         survive: Literal["node", "zone"] | None = None,
         allow: Names = (),
+        percentile: ByResource = 100,
+        margin: ByResource = 0.0,
+        floor: Floor | None = None,
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
@@ -56,9 +61,11 @@ class PlanQuestions(ABC):
         ----------
         catalogue : InstanceCatalogue or path, optional
             The price of each instance type in use. By default, every node counts the same.
-        requests : "vpa", path or pandas.DataFrame, optional
-            Other requests for the pods: the recommendations of the dump's VerticalPodAutoscalers, or a table of usage
-            with the columns workload or pod, cpu and memory, and optionally namespace and container.
+        requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
+            Other requests for the pods: the recommendations of the dump's VerticalPodAutoscalers, or the usage to
+            derive them from. A table has the columns workload or pod, cpu and memory, and optionally time, namespace
+            and container. The plan keeps the nodes that the dump's HPAs then need. Usage over time is replayed, and the
+            plan is not `ok` if the new requests add a wait, an eviction or an OOM kill.
         move_local_data : bool, default False
             Whether pods with emptyDir or hostPath volumes may move, and lose that data.
         effort : float, default 1.0
@@ -70,6 +77,14 @@ class PlanQuestions(ABC):
             Require that the pods of any one remaining node, or of any one zone, fit on the other nodes.
         allow : str or sequence of str, optional
             The moves to allow: to an "other-architecture" or "other-os" than the pod runs on, or to a "virtual-node".
+        percentile : float or mapping, default 100
+            The percentile of a container's samples, from all pods of its workload, that becomes its request. A mapping
+            such as ``{"cpu": 95}`` sets it for one resource.
+        margin : float or mapping, default 0.0
+            The share that is added to that usage, such as 0.15 or ``{"memory": 0.15}``.
+        floor : mapping, optional
+            The smallest new request of a container, such as ``{"cpu": "10m", "memory": "64Mi"}``. A request stays at or
+            below the container's limit.
 
         Returns
         -------
@@ -82,7 +97,7 @@ class PlanQuestions(ABC):
             If an argument is invalid, `catalogue` lacks the type of a node that may go, or `requests` applies to no
             workload.
         """
-        from k8slab.operations.plans.consolidation import Consolidation
+        from k8slab.operations.plans.consolidation import consolidate
         from k8slab.operations.plans.reserves import Reserves
 
         _check_reserves(headroom, survive)
@@ -90,11 +105,11 @@ class PlanQuestions(ABC):
         allowed = as_allowed(allow, MOVES)
         limits = self._effort(effort)
 
-        def plan(baseline: Baseline) -> ConsolidationPlan:
+        def plan(baseline: Baseline, trial: Trial | None) -> ConsolidationPlan:
             cluster = Settled(baseline, move_local_data=move_local_data, allow=allowed)
-            return Consolidation(cluster, prices, limits, Reserves(cluster, headroom, survive)).plan()
+            return consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
 
-        return self._with_requests(plan, requests)
+        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
     def cheapest_nodes(
         self,
@@ -105,6 +120,9 @@ class PlanQuestions(ABC):
         requests: Requests | None = None,
         effort: float = 1.0,
         allow: Names = (),
+        percentile: ByResource = 100,
+        margin: ByResource = 0.0,
+        floor: Floor | None = None,
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
@@ -119,7 +137,7 @@ class PlanQuestions(ABC):
             The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
         survive : {"node", "zone"}, optional
             Require that the pods of any one node, or of any one zone, fit on the other nodes.
-        requests : "vpa", path or pandas.DataFrame, optional
+        requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
             Other requests for the pods; see `consolidate`.
         effort : float, default 1.0
             Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
@@ -127,6 +145,10 @@ class PlanQuestions(ABC):
             The types to consider although the cluster has none like them: "burstable", "other-architecture", and
             "special" for those with accelerators, bare metal, HPC and earlier generations. With "other-architecture"
             or "other-os", pods may also move to such nodes.
+        percentile, margin : float or mapping, default 100 and 0.0
+            How usage becomes a request; see `consolidate`.
+        floor : mapping, optional
+            The smallest new requests; see `consolidate`.
 
         Returns
         -------
@@ -149,10 +171,10 @@ class PlanQuestions(ABC):
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
-        def plan(baseline: Baseline) -> CheapestNodesPlan:
-            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits)
+        def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
+            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial)
 
-        return self._with_requests(plan, requests)
+        return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
     def make_room(
         self,
@@ -211,16 +233,13 @@ class PlanQuestions(ABC):
         baseline = self._baseline()
         return Effort(factor, baseline.seed, progress=baseline.progress)
 
-    def _with_requests(self, plan: Callable[[Baseline], P], requests: Requests | None) -> P:
-        if requests is None:
-            return plan(self._baseline())
-        other = resized(self._baseline(), requests)
-        found = plan(other.baseline)
-        current = None if found.interrupted else plan(self._baseline())
-        return replace(
-            found,
-            notices=(*found.notices, *other.notices),
-            unevaluated=(*found.unevaluated, *overcommitted(found.usage)),
-            resized=other.frame,
-            with_current_requests=None if current is None or current.interrupted else current,
-        )
+    def _with_requests(
+        self, plan: Callable[[Baseline, Trial | None], P], requests: Requests | None, rule: SizingRule
+    ) -> P:
+        from k8slab.operations.plans.sizing.question import plan_with_requests
+
+        if requests is not None:
+            return plan_with_requests(plan, self._baseline(), requests, rule)
+        if rule != SizingRule.of():
+            raise InputError("percentile, margin and floor require requests, the usage that they apply to")
+        return plan(self._baseline(), None)

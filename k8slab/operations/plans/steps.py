@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab.domain.columns import Taint
 from k8slab.units import comment
@@ -52,6 +52,24 @@ REMOVE_DRAINED: Final = Comment(
     "When the evicted pods are ready again, terminate the drained nodes by name, and lower the size of their node "
     "groups. With Karpenter, use kubectl delete node."
 )
+
+
+@dataclass(frozen=True)
+class Patch:
+    """Change a workload's template with a strategic merge patch that names it. With `waits`, wait for its rollout."""
+
+    patch: Mapping[str, Any]
+    waits: bool
+
+    def lines(self) -> list[str]:
+        metadata = self.patch["metadata"]
+        target = shlex.join([f"{self.patch['kind'].lower()}/{metadata['name']}", "-n", metadata["namespace"]])
+        body = json.dumps({"spec": self.patch["spec"]}, separators=(",", ":"))
+        waiting = [f"kubectl rollout status {target}"] if self.waits else []
+        return [f"kubectl patch {target} -p {shlex.quote(body)}", *waiting]
+
+    def simulate(self, cluster: SimulatedCluster) -> None:
+        """The simulated cluster has the new requests from the start."""
 
 
 @dataclass(frozen=True)

@@ -21,7 +21,7 @@ from k8slab.simulation.runtime.checkpoint import Checkpoint, UnsupportedObject
 from k8slab.simulation.workloads.imported import Imported
 
 # The descriptions from which runs are built. They are most of the objects of a run.
-_INPUTS: Final = (
+INPUTS: Final = (
     Cluster, Imported, WorkloadSpec, PodSpec, PodTerm, NodeTerm, Requirement, Image, Budget, ApiObjects, ClaimObjects,
     ClaimIndex, Volume, VolumeClaim, Names, SelectorIndex,
 )  # fmt: skip
@@ -66,7 +66,7 @@ class Forks:
             return None
         prepare_for_replacements(start.world)
         try:
-            return _Saved(start, Checkpoint(start, _INPUTS))
+            return _Saved(start, Checkpoint(start, INPUTS))
         except UnsupportedObject:
             self._is_supported = False
             return None

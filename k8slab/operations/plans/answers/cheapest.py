@@ -96,6 +96,7 @@ class CheapestNodesPlan(Plan):
             "unplaced": len(self.unplaced),
             "spare_nodes": self._spare_count,
             "drain_cost_per_hour": self.drain_cost_per_hour,
+            **self._replay_summary,
         }
 
     @property

@@ -81,7 +81,7 @@ class ConsolidationPlan(Plan):
         summary |= {"bound": self.bound, "moves": len(self.moves)}
         if self.saving_per_hour is not None:
             summary |= {"drain_saving_per_hour": self.drain_saving_per_hour, "saving_per_hour": self.saving_per_hour}
-        return summary
+        return summary | self._replay_summary
 
     def _steps(self) -> list[Step]:
         return [*self._resize_first(), *drain_steps(self.drainable)] if self.drainable else []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -11,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Final
 import pandas as pd
 
 from k8slab.files.output import write_text
+from k8slab.operations.plans.answers.replayed import Replayed
 from k8slab.operations.plans.steps import DRAIN as DRAIN
-from k8slab.operations.plans.steps import Comment, Step, script
+from k8slab.operations.plans.steps import Comment, Patch, Step, script
 from k8slab.operations.what_if.answers import UNSAFE, Answer
 from k8slab.units import counted, joined
 
@@ -59,6 +61,10 @@ class Plan(Answer):
         In how many orders of placement the commands were simulated.
     harm : str, default ""
         What the commands would do in one of these orders. The plan then has no commands, and is not `ok`.
+    resize_steps : tuple, default ()
+        With other requests, the source of `patches` and of their commands.
+    replayed : object, optional
+        With other requests, the source of `replay`.
     """
 
     moves: pd.DataFrame
@@ -69,31 +75,59 @@ class Plan(Answer):
     with_current_requests: Plan | None = field(default=None, kw_only=True)
     orders: int = field(default=0, kw_only=True)
     harm: str = field(default="", kw_only=True)
+    resize_steps: tuple[Step, ...] = field(default=(), kw_only=True)
+    replayed: Replayed | None = field(default=None, kw_only=True)
+
+    @property
+    def patches(self) -> list[dict[str, Any]]:
+        """With other requests, a strategic merge patch for each workload, for `kubectl patch` or Kustomize."""
+        return [deepcopy(dict(step.patch)) for step in self.resize_steps if isinstance(step, Patch)]
+
+    @property
+    def replay(self) -> pd.DataFrame | None:
+        """What happens to each workload with the new requests, or None if there is no history and no HPA to test.
+
+        The columns are workload, peak_replicas, wait_s (of all its pods together), evictions, oom_kills, rejections (by
+        a quota), longest_wait_s and the HPA's max_replicas. Those that begin with old_ are from the same replay with
+        the current requests and all nodes.
+        """
+        return None if self.replayed is None else self.replayed.frame
+
+    @property
+    def _is_harmful(self) -> bool:
+        return bool(self.harm or (self.replayed is not None and self.replayed.harm))
+
+    @property
+    def _replay_summary(self) -> dict[str, Any]:
+        return {} if self.replayed is None else self.replayed.summary
 
     @property
     def verdict(self) -> str:
-        return UNSAFE if self.harm else super().verdict
+        return UNSAFE if self._is_harmful else super().verdict
 
     @property
     def commands(self) -> list[str]:
-        return [] if self.harm else script(self._steps())
+        return [] if self._is_harmful else script(self._steps())
 
     @property
     def headline(self) -> str:
         harm = f" There are no commands, because in their simulation {self.harm}." if self.harm else ""
         doubt = " The plan is not confirmed, because a part of it was not evaluated." if self.unevaluated else ""
         condition = "" if self.resized is None else "With the new requests: "
-        return f"{condition}{self._result()}{harm}{doubt}"
+        replay = "" if self.replayed is None else f" {' '.join(self.replayed.sentences)}"
+        return f"{condition}{self._result()}{replay}{harm}{doubt}"
 
     @property
     def notes(self) -> list[str]:
         sentences = self._details()
-        if self.orders and not self.harm:
+        if self.orders and not self._is_harmful:
             sentences.insert(
                 0,
                 f"The commands were simulated in {counted(self.orders, 'order')} of placement, "
                 "and none preempts a pod, fails a Job or leaves a pod Pending.",
             )
+        if self.replayed is not None:
+            sentences[:0] = self.replayed.details
         if len(self.limits):
             first = self.limits.iloc[0]
             subject = f"{first['workload']}: " if first["workload"] else ""
@@ -112,7 +146,8 @@ class Plan(Answer):
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
         tables = {"limits": self.limits, "moves": self.moves, "usage": self.usage}
-        return tables if self.resized is None else {**tables, "resized": self.resized}
+        optional = {"resized": self.resized, "replay": self.replay}
+        return tables | {name: frame for name, frame in optional.items() if frame is not None}
 
     def to_dict(self) -> dict[str, Any]:
         """Return the plan as `k8slab what-if --json` prints it.
@@ -121,10 +156,12 @@ class Plan(Answer):
         -------
         dict
             The keys of `Answer.to_dict`, and commands, interrupted, orders, harm and the plan's lists of nodes and
-            pods.
+            pods. With other requests, it also has patches.
         """
         document = {**super().to_dict(), **self._lists(), "commands": self.commands, "interrupted": self.interrupted}
         document |= {"orders": self.orders, "harm": self.harm}
+        if self.resized is not None:
+            document["patches"] = self.patches
         if self.with_current_requests is not None:
             document["with_current_requests"] = self.with_current_requests.summary
         return document
@@ -187,4 +224,7 @@ class Plan(Answer):
     def _resize_first(self) -> list[Step]:
         if self.resized is None:
             return []
-        return [Comment("First set the requests in the table `resized`, and let the pods roll out.")]
+        return [
+            Comment("First set the requests in the table `resized`, and let the pods roll out."),
+            *self.resize_steps,
+        ]

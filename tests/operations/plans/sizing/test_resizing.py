@@ -7,7 +7,8 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError
-from k8slab.operations.plans.right_sizing import overcommitted, resized
+from k8slab.operations.plans.sizing.resizing import overcommitted, resized
+from k8slab.operations.plans.sizing.rule import SizingRule
 from tests.support.kubernetes.cluster_objects import node, pod_spec, running
 from tests.support.kubernetes.parsed import api_object
 
@@ -122,5 +123,7 @@ def test_interrupted_plan_is_not_compared(interruptions, compares):
     cluster = k8slab.ClusterWhatIf([node("a"), *running("StatefulSet", "db", "a")], progress=False)
     plan = cluster.consolidate()
     plans = [replace(plan, interrupted=interrupted) for interrupted in interruptions]
-    found = cluster._with_requests(lambda _: plans.pop(0), pd.DataFrame({"workload": ["db"], "cpu": ["2"]}))
+    found = cluster._with_requests(
+        lambda *_: plans.pop(0), pd.DataFrame({"workload": ["db"], "cpu": ["2"]}), SizingRule.of()
+    )
     assert (found.with_current_requests is not None, plans) == (compares, [])

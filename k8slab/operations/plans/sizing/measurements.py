@@ -1,0 +1,234 @@
+"""Read every form of usage that a plan takes, and group its samples by the workloads of a dump."""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.datasets.kubernetes.requests import pod_total
+from k8slab.datasets.tables import usage as tables
+from k8slab.domain.api_parsing import describe_type
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.errors import InputError, InputWarning
+from k8slab.operations.plans.sizing.assumed_usage import sampled
+from k8slab.operations.plans.sizing.patches import resources_by_container
+from k8slab.operations.plans.sizing.rule import RESOURCES
+from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.simulation.adoption.pod_owners import workloads_of_pods
+from k8slab.simulation.adoption.workloads import AdoptedWorkload
+from k8slab.simulation.workloads.random_usage import RandomUsage
+from k8slab.simulation.workloads.recorded_usage import RecordedUsage
+from k8slab.simulation.workloads.usage import Usage
+from k8slab.simulation.workloads.usage_input import TRACE, WORKLOADS, checked_usage
+from k8slab.simulation.workloads.usage_tracks import samples_of
+
+WHOLE_POD: Final = ""
+_NO_TIME: Final = np.zeros(1, dtype=np.int64)
+
+
+class Series(NamedTuple):
+    """The samples of one resource in one container, or in a whole pod.
+
+    pod    : the name in the source. That of a workload stands for each of its pods
+    pods   : the number of pods that use this much
+    values : float64[T]  in cores or bytes. NaN while the container is not running
+    """
+
+    workload: str
+    pod: str
+    pods: int
+    container: str
+    resource: str
+    at_ns: Ints
+    values: Floats
+
+
+@dataclass
+class Measurements:
+    """The usage of a dump's workloads.
+
+    unused      : the names in the source that belong to no container of a running workload
+    unevaluated : why a history cannot be replayed
+    history     : the same usage for a replay, if it changes over time
+    """
+
+    series: list[Series] = field(default_factory=list)
+    unused: list[str] = field(default_factory=list)
+    notices: list[Notice] = field(default_factory=list)
+    unevaluated: list[Notice] = field(default_factory=list)
+    history: RecordedUsage | None = None
+
+    def by_workload(self) -> dict[str, list[Series]]:
+        """Return the series of each workload that has any."""
+        grouped = defaultdict(list)
+        for item in self.series:
+            grouped[item.workload].append(item)
+        return dict(grouped)
+
+
+def running_workloads(baseline: Baseline) -> dict[str, AdoptedWorkload]:
+    """Return the workloads that have pods, by name."""
+    return {item.part.name: item for item in baseline.adoption.workloads if item.pods}
+
+
+def measure(baseline: Baseline, source: Any) -> Measurements:
+    """Read the argument `requests`. Raises InputError if it is invalid."""
+    if isinstance(source, RecordedUsage):
+        return _from_recorded(baseline, source)
+    if _is_assumed(source):
+        frame = sampled(baseline, checked_usage(source, baseline.adoption.parts))
+        found = _from_recorded(baseline, _recorded(frame))
+        found.notices.append(Notice("assumed-usage", "The usage is assumed, not measured."))
+        return found
+    if isinstance(source, Mapping):
+        return _from_recorded(baseline, _recorded(source))
+    if not isinstance(source, str | os.PathLike | pd.DataFrame):
+        expected = '"vpa", a file, a data frame, a RecordedUsage, or another value of a simulation\'s usage'
+        raise InputError(f"requests is {describe_type(source)}; expected {expected}")
+    if isinstance(source, pd.DataFrame) or os.path.isfile(source) or os.path.isdir(source):
+        return _from_table(baseline, source)
+    # A pipe can be read only once.
+    return _from_rows(baseline, tables.read_usage(source))
+
+
+def _is_assumed(source: Any) -> bool:
+    if isinstance(source, Mapping):
+        return bool(source) and all(isinstance(value, Usage) for value in source.values())
+    if isinstance(source, str):
+        return source in (WORKLOADS, TRACE) and not os.path.isfile(source)
+    return isinstance(source, Usage | RandomUsage)
+
+
+def _recorded(source: Any) -> RecordedUsage:
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", InputWarning)  # The plan has the notices.
+        return RecordedUsage(source)
+
+
+def _from_table(baseline: Baseline, source: Any) -> Measurements:
+    """Read a history, or else a table without times, which may have several rows for a name."""
+    try:
+        usage = _recorded(source)
+    except InputError as error:
+        return _from_refused_table(baseline, source, error)
+    has_fractions = any(track.is_fraction for track in usage._tracks.values())
+    if _changes_over_time(usage) or has_fractions or usage.subject == "job":
+        return _from_recorded(baseline, usage)
+    return _from_rows(baseline, tables.read_usage(source))
+
+
+def _from_refused_table(baseline: Baseline, source: Any, error: InputError) -> Measurements:
+    """Read a table that is no history because of `error`. Earlier releases skipped its times, whatever they were."""
+    try:
+        table = tables.usage_table(source)
+    except InputError:
+        raise error from None
+    if not (isinstance(source, pd.DataFrame) or tables.has_usage_columns(table)):
+        raise error
+    has_times = tables.has_times(table)
+    try:
+        found = _from_rows(baseline, tables.usage_rows(table))
+    except InputError:
+        if has_times:
+            raise error from None
+        raise
+    if has_times:
+        found.unevaluated.append(Notice("not-replayed", f"The usage over time was not replayed: {error}"))
+    return found
+
+
+def _changes_over_time(usage: RecordedUsage) -> bool:
+    return any(np.diff(track.first).max() > 1 for track in usage._tracks.values())
+
+
+class _Owners:
+    """Finds the workloads that the names in a source stand for, with or without their namespaces."""
+
+    def __init__(self, baseline: Baseline, names: Iterable[str], *, are_pods: bool) -> None:
+        self._workloads = running_workloads(baseline)
+        self._found: defaultdict[str, set[str]] = defaultdict(set)
+        for name, item in self._workloads.items():
+            for obj in item.pods if are_pods else [item.controller]:
+                self._found[obj.full_name].add(name)
+                self._found[obj.name].add(name)
+        if are_pods:
+            for pod, name in workloads_of_pods(names, baseline.dump, baseline.adoption.workloads).items():
+                self._found[pod].add(name)
+
+    def of(self, name: str, where: str) -> AdoptedWorkload | None:
+        """Return the workload, if it has pods. Raises InputError if the name is ambiguous."""
+        found = self._found[name]
+        if len(found) > 1:
+            raise InputError(f"{where}: {name!r} could be any of {', '.join(sorted(found))}. Add its namespace")
+        return self._workloads.get(next(iter(found), ""))
+
+
+def _from_rows(baseline: Baseline, usage: tables.Usage) -> Measurements:
+    owners = _Owners(baseline, {row.name for row in usage.rows}, are_pods=usage.names_pods)
+    found = Measurements(notices=list(usage.notices))
+    for row in usage.rows:
+        workload = owners.of(row.name, row.where)
+        if workload is None or not (row.amounts and _has_container(workload, row.container)):
+            found.unused.append(f"{row.name} {row.container}".strip())
+            continue
+        pods = 1 if usage.names_pods else len(workload.pods)
+        for resource, value in row.amounts.items():
+            values = np.array([float(value)])
+            found.series.append(Series(workload.part.name, row.name, pods, row.container, resource, _NO_TIME, values))
+    return found
+
+
+def _has_container(workload: AdoptedWorkload, container: str) -> bool:
+    return container == WHOLE_POD or container in resources_by_container(workload.pods[0])
+
+
+def _from_recorded(baseline: Baseline, usage: RecordedUsage) -> Measurements:
+    owners = _Owners(baseline, usage.names, are_pods=usage.subject == "pod")
+    workloads = {name: item for name in usage.names if (item := owners.of(name, usage._origin)) is not None}
+    found = Measurements(notices=list(usage.notices))
+    if workloads and any(track.is_fraction for track in usage._tracks.values()):
+        usage = _with_amounts(usage, workloads)
+    unused = [name for name in usage.names if name not in workloads]
+    for number, name in enumerate(usage.names):
+        for series in _series_of(usage, number, workloads[name]) if name in workloads else ():
+            if _has_container(workloads[name], series.container):
+                found.series.append(series)
+            else:
+                unused.append(f"{name} {series.container}")
+    return replace(found, unused=list(dict.fromkeys(unused)), history=usage if _changes_over_time(usage) else None)
+
+
+def _with_amounts(usage: RecordedUsage, workloads: Mapping[str, AdoptedWorkload]) -> RecordedUsage:
+    """Replace fractions of the current requests with amounts, which do not shrink with the requests."""
+    frame = usage.frame
+    for resource, heading in ((CPU, "cpu (cores)"), (MEMORY, MEMORY)):
+        if f"{resource}_fraction" in frame:
+            requests = {name: float(pod_total(item.pods[0]).get(resource, 0)) for name, item in workloads.items()}
+            if usage.subject == "job":
+                requests = {name: request * len(workloads[name].pods) for name, request in requests.items()}
+            frame[heading] = frame.pop(f"{resource}_fraction") * frame[usage.subject].map(requests)
+    return _recorded(frame)
+
+
+def _series_of(usage: RecordedUsage, number: int, workload: AdoptedWorkload) -> Iterator[Series]:
+    """Yield the series of one name, as the usage of one pod."""
+    pods = 1 if usage.subject == "pod" else len(workload.pods)
+    for resource in RESOURCES:
+        track = usage._tracks.get(resource)
+        if track is None or not len((total := samples_of(track, number)).at_ns):
+            continue
+        containers = usage._containers(number, resource)
+        rows = dict(zip(containers.names, containers.values, strict=True)) or {WHOLE_POD: total.value}
+        for container, values in rows.items():
+            # The rows of a job are totals.
+            per_pod = values / pods if usage.subject == "job" else values
+            yield Series(workload.part.name, usage.names[number], pods, container, resource, total.at_ns, per_pod)

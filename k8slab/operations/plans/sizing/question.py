@@ -1,0 +1,40 @@
+"""Answer a question about nodes with other requests, and with the current ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+
+from k8slab.operations.plans.answers import Plan
+from k8slab.operations.plans.sizing.resizing import overcommitted, resized
+from k8slab.operations.plans.sizing.rule import SizingRule
+from k8slab.operations.plans.sizing.trial import Trial
+from k8slab.operations.what_if.evaluation import Baseline
+
+P = TypeVar("P", bound=Plan)
+
+_OTHER_THAN_TEMPLATE: Final = "resized-replacement"
+
+
+def plan_with_requests(
+    search: Callable[[Baseline, Trial | None], P], baseline: Baseline, requests: Any, rule: SizingRule
+) -> P:
+    """Return the plan for the new requests. `search` keeps the nodes that a trial needs."""
+    other = resized(baseline, requests, rule)
+    trial = Trial(baseline, other.measured)
+    is_tested = trial.is_needed(other.frame["workload"])
+    found = search(other.baseline, trial if is_tested else None)
+    current = None if found.interrupted else search(baseline, None)
+    notices = list(dict.fromkeys([*found.notices, *other.notices, *trial.notices]))
+    if not any(item.resized for item in baseline.adoption.workloads):
+        # The simulation resizes pods and not templates, so this notice would only repeat the plan's own change.
+        notices = [notice for notice in notices if notice.code != _OTHER_THAN_TEMPLATE]
+    return replace(
+        found,
+        notices=tuple(notices),
+        unevaluated=(*found.unevaluated, *overcommitted(found.usage), *other.measured.unevaluated),
+        resized=other.frame,
+        resize_steps=other.steps,
+        with_current_requests=None if current is None or current.interrupted else current,
+    )

@@ -1,0 +1,183 @@
+"""Simulate a dump with its HPAs under a given usage, and count what happens to each workload.
+
+Memory is enforced during the whole replay. A sync of the HPAs reads the usage of all pods, which takes most of the
+time, so they sync only in some windows, and while a pod that they have created is Pending.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.domain.arrays import Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.experiments.runtime.simulation import Simulation, continuing_dump
+from k8slab.kernels._numba.deferred import DeferredKernel
+from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.forks import INPUTS
+from k8slab.simulation.adoption.inputs import Adoption, adopt
+from k8slab.simulation.disruption.evictor import ensure_evictor, node_bound_pods
+from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY
+from k8slab.simulation.runtime.assembly import assemble
+from k8slab.simulation.runtime.checkpoint import Checkpoint, UnsupportedObject
+from k8slab.simulation.runtime.history import History, Resizes
+from k8slab.simulation.runtime.world import World
+from k8slab.simulation.workloads.recorded_usage import RecordedUsage
+from k8slab.simulation.workloads.usage_input import GivenUsage
+from k8slab.simulation.workloads.usage_series import Track
+from k8slab.simulation.workloads.workload_usage import WorkloadUsage
+
+DAY_NS: Final = 86_400 * SECOND_NS
+# Longer than any history, so that no Job finishes and frees its room.
+_JOB_DURATION: Final = "3650d"
+# A replay advances by so much between two looks at its pods.
+_STRIDE_NS: Final = 900 * SECOND_NS
+_OWNER: Final = "maintenance"
+# A checkpoint need not record these.
+_UNCHANGING: Final = (*INPUTS, DeferredKernel, RecordedUsage, Track, WorkloadUsage)
+
+
+class Window(NamedTuple):
+    """A period of a replay."""
+
+    start_ns: int
+    end_ns: int
+
+
+def adopt_for_replay(dump: Dump, loaded: Collection[str] = ()) -> Adoption:
+    """Convert a dump for a simulation in which its HPAs act, and no node autoscaler does. For `loaded`, see `adopt`."""
+    return adopt(
+        dump.copy(), job_duration=_JOB_DURATION, node_pools=False, job_deadlines=False, delays=True, loaded=loaded
+    )
+
+
+def replay_inputs(baseline: Baseline, adoption: Adoption, usage: GivenUsage | None) -> Simulation:
+    """Return a simulation with the policy and the seed of `baseline`."""
+    simulation = Simulation(
+        adoption.cluster,
+        adoption.parts,
+        policy=baseline.policy,
+        autoscalers=adoption.autoscalers,
+        namespaces=adoption.namespaces,
+        priority_classes=adoption.priority_classes,
+        seed=baseline.seed,
+        usage=usage,
+    )
+    return continuing_dump(simulation)
+
+
+class RepeatedStart:
+    """A run at time 0 for several short replays. With a week of usage, its setup takes ten times as long as one."""
+
+    def __init__(self, simulation: Simulation, until_ns: int) -> None:
+        self._build = partial(assemble, simulation, until_ns)
+        self._world = self._build()
+        self._checkpoint: Checkpoint | None = None
+        with suppress(UnsupportedObject):  # With a user's plugin, each replay builds its own run.
+            self._checkpoint = Checkpoint(self._world, _UNCHANGING)
+
+    def world(self) -> World:
+        """Return the run at time 0. The previous result must no longer be in use."""
+        if self._checkpoint is None:
+            return self._build()
+        self._checkpoint.restore()
+        return self._world
+
+
+def remove_nodes(world: World, names: Sequence[str]) -> None:
+    """Remove nodes at once, and schedule their pods in the order of a drain. Each pod keeps its name and its usage."""
+    state = world.state
+    evictor, _ = ensure_evictor(world)
+    nodes = [state.node_row(name) for name in names]
+    for node in nodes:
+        evictor.cordon(node, 0, owner=_OWNER)
+    for node in nodes:
+        pods = state.pods_on(node)
+        ends_with_node = node_bound_pods(world, pods) | (state.pod_leaving[pods] != 0)
+        state.remove_pods(pods[ends_with_node])
+        state.unbind(pods[~ends_with_node])
+        state.remove_node(node)
+        if not ends_with_node.all():
+            world.calendar.run_until(0)
+
+
+def run_windows(
+    world: World, windows: Sequence[Window], end_ns: int, stops: Callable[[], bool], on_step: Callable[[int], None]
+) -> None:
+    """Run until `end_ns`, or until `stops`, which is called when a pod is Pending or has been evicted."""
+    state = world.state
+    scaler = world.find_controller(HorizontalScaler)
+    world.calendar.run_until(0)
+    pending_at_first = len(state.pending_rows())
+    events = world.sink.count("healing")
+    for window in [*windows, Window(end_ns, end_ns)]:
+        while (now_ns := world.clock.now()) < window.end_ns:
+            until_ns = min(now_ns + _STRIDE_NS, window.end_ns)
+            # A pause would also prolong the wait of a pod that a scale-down is about to end.
+            if now_ns < window.start_ns and len(state.pending_rows()) <= pending_at_first:
+                until_ns = window.start_ns
+                if scaler is not None:
+                    scaler.pause_until(until_ns)
+            world.calendar.run_until(until_ns, on_step)
+            has_news = len(state.pending_rows()) > 0 or world.sink.count("healing") > events
+            events = world.sink.count("healing")
+            if has_news and stops():
+                return
+
+
+def outcomes(world: World) -> pd.DataFrame:
+    """Return what has happened so far, indexed by workload. A pod without a workload stands for itself.
+
+    wait_s is the sum over the pods, rejections counts the pods that admission refused, and `last_ns` is when a pod last
+    began to wait or was evicted.
+    """
+    state = world.state
+    history = History(state, world.clock.now(), world.cluster.states, Resizes.from_events(world.sink, state.schema))
+    healing = world.sink.columns("healing")
+    is_eviction = (healing["action"] == "preempt") | (
+        (healing["action"] == "evict") & (healing["reason"] == LOW_ON_MEMORY)
+    )
+    evicted = healing["pod_row"][is_eviction]
+    kills = Counter() if world.memory is None else world.memory.kills
+    waits_s = history.pending_ns / SECOND_NS
+    last_ns = np.where(waits_s > 0, history.arrived_ns, 0)
+    np.maximum.at(last_ns, evicted, healing["time_ns"][is_eviction])
+    pods = pd.DataFrame(
+        {
+            "wait_s": waits_s,
+            "longest_wait_s": waits_s,
+            "evictions": np.bincount(evicted, minlength=state.pod_count),
+            "oom_kills": np.bincount(np.array(list(kills.elements()), dtype=np.int64), minlength=state.pod_count),
+            "last_ns": last_ns,
+        }
+    )
+    sums = dict.fromkeys(("wait_s", "evictions", "oom_kills"), "sum")
+    frame = pods.groupby(_subjects(world)).agg({**sums, "longest_wait_s": "max", "last_ns": "max"})
+    events = world.sink.columns("events")
+    rejected = Counter(detail.partition(": ")[0] for detail in events["detail"][events["event"] == "FailedCreate"])
+    frame["rejections"] = [rejected[name] for name in frame.index]
+    frame["peak_replicas"] = _peak_replicas(world).reindex(frame.index, fill_value=0)
+    return frame
+
+
+def _subjects(world: World) -> np.ndarray:
+    state = world.state
+    names = np.array([*world.workloads.names, ""], dtype=object)[state.pod_owner]
+    bare: Ints = np.flatnonzero(state.pod_owner < 0)
+    names[bare] = [state.pod_name(row) for row in bare.tolist()]
+    return np.asarray(names)
+
+
+def _peak_replicas(world: World) -> pd.Series[int]:
+    scaling = world.sink.columns("scaling")
+    highest = pd.Series(np.maximum(scaling["replicas"], scaling["desired"]), scaling["workload"], dtype=np.int64)
+    last = pd.Series(world.workloads.all_replicas(), world.workloads.names, dtype=np.int64)
+    return pd.concat([highest, last]).groupby(level=0).max()

@@ -1,0 +1,97 @@
+"""Choose the periods of a history in which a replay runs the HPAs."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.sizing.measurements import Series
+from k8slab.operations.plans.sizing.replay import DAY_NS, Window
+
+_GRID_NS: Final = 300 * SECOND_NS
+_MAX_GRID_POINTS: Final = 10_000
+# An HPA gets this long before a peak of its load to add replicas.
+_RAMP_NS: Final = 900 * SECOND_NS
+# The last sample is held at least this long, so that an HPA can react to it.
+_LAST_SAMPLE_NS: Final = 300 * SECOND_NS
+
+
+class Schedule(NamedTuple):
+    """When the HPAs of a replay sync.
+
+    windows : the busiest 24 hours, each workload's memory peak, and each autoscaled workload's CPU peak
+    busiest : the time around the highest CPU usage of the autoscaled workloads together
+    step_ns : the usual time between two samples
+    """
+
+    windows: list[Window]
+    busiest: Window
+    step_ns: int
+    end_ns: int
+
+
+def schedule_of(series: Collection[Series], autoscaled: Collection[str]) -> Schedule:
+    """Return the schedule for a history."""
+    longest = max(series, key=lambda item: len(item.at_ns))
+    step_ns = int(np.median(np.diff(longest.at_ns))) if len(longest.at_ns) > 1 else _GRID_NS
+    end_ns = max(0, *(int(item.at_ns[-1]) for item in series)) + max(step_ns, _LAST_SAMPLE_NS)
+    grid_ns = np.arange(0, end_ns, max(min(step_ns, _GRID_NS), end_ns // _MAX_GRID_POINTS))
+    totals: defaultdict[tuple[str, str], Floats] = defaultdict(lambda: np.zeros(len(grid_ns)))
+    for item in series:
+        totals[item.resource, item.workload] += item.pods * _on_grid(item, grid_ns, step_ns)
+    cpu = {workload: total for (resource, workload), total in totals.items() if resource == CPU}
+    load = np.sum(list((cpu or totals).values()), axis=0)
+    scaled = [cpu[workload] for workload in autoscaled if workload in cpu]
+    busiest = around(int(grid_ns[np.sum(scaled or [load], axis=0).argmax()]))
+    windows = [_busiest_day(load, grid_ns), busiest, *_memory_peaks(series)]
+    windows += [around(int(grid_ns[total.argmax()])) for total in (load, *scaled)]
+    return Schedule(merged(windows, end_ns), busiest, step_ns, end_ns)
+
+
+def around(at_ns: int) -> Window:
+    """Return the window in which the HPAs react to the usage at one time."""
+    return Window(max(at_ns - _RAMP_NS, 0), at_ns + _GRID_NS)
+
+
+def merged(windows: Iterable[Window], end_ns: int) -> list[Window]:
+    """Return the windows in order, without overlaps and without the time after `end_ns`."""
+    result: list[Window] = []
+    for window in sorted(windows):
+        if result and window.start_ns <= result[-1].end_ns:
+            result[-1] = Window(result[-1].start_ns, max(window.end_ns, result[-1].end_ns))
+        else:
+            result.append(window)
+    return [Window(window.start_ns, min(window.end_ns, end_ns)) for window in result if window.start_ns < end_ns]
+
+
+def _on_grid(series: Series, grid_ns: Ints, step_ns: int) -> Floats:
+    """Return the usage at each time. The series of a pod ends with the pod, and that of a workload does not."""
+    samples = np.searchsorted(series.at_ns, grid_ns, side="right") - 1
+    values = np.nan_to_num(series.values[np.maximum(samples, 0)])
+    if series.pods == 1 and len(series.at_ns) > 1:
+        values[(samples < 0) | (grid_ns >= series.at_ns[-1] + step_ns)] = 0
+    return values
+
+
+def _busiest_day(load: Floats, grid_ns: Ints) -> Window:
+    sums = np.append(0, np.cumsum(load))
+    ends = np.searchsorted(grid_ns, grid_ns + DAY_NS)
+    start_ns = int(grid_ns[(sums[ends] - sums[:-1]).argmax()])
+    return Window(start_ns, start_ns + DAY_NS)
+
+
+def _memory_peaks(series: Iterable[Series]) -> list[Window]:
+    """Return the time of each workload's highest sample."""
+    peaks: dict[str, tuple[float, int]] = {}
+    for item in series:
+        if item.resource == MEMORY:
+            values = np.nan_to_num(item.values)
+            peak = float(values.max()), max(int(item.at_ns[values.argmax()]), 0)
+            peaks[item.workload] = max(peak, peaks.get(item.workload, peak))
+    return [Window(at_ns, at_ns + _GRID_NS) for _, at_ns in peaks.values()]
