@@ -44,7 +44,10 @@ IMPORTS = {
         "sweeps trials workloads"
     ),
     "overcommit": "disruption health pod_autoscaling runtime scheduling workloads",
-    "plans": "admission adoption claims disruption node_autoscaling overcommit pod_autoscaling readers removal runtime scheduling trials what_if workloads",
+    "plans": (
+        "admission adoption claims disruption node_autoscaling overcommit pod_autoscaling readers removal runtime "
+        "scheduling trials what_if workloads"
+    ),
     "pod_autoscaling": "admission disruption overcommit runtime storage workloads",
     "prometheus": "",
     "raft": "health runtime storage sweeps workloads",

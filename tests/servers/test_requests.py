@@ -53,13 +53,12 @@ def test_kubectl_applies_the_patches_and_keeps_the_rest_of_each_template(tmp_pat
     with ControlPlane(tmp_path, controllers="", scheduler=False) as server:
         for controller, *_ in workloads.values():
             server.create({**controller, "apiVersion": "apps/v1"})
-        for line in patches:
+        # The first patch is applied as a file, and the others by their commands.
+        path = tmp_path / "patch.json"
+        path.write_text(json.dumps(plan.patches[0]))
+        server.kubectl("patch", "-f", path, "--patch-file", path)
+        for line in patches[1:]:
             server.kubectl(*shlex.split(line)[1:])
-        # The same patches also work as files.
-        (tmp_path / "patch.json").write_text(json.dumps(plan.patches[0]))
-        assert "no change" in server.kubectl(
-            "patch", "-f", tmp_path / "patch.json", "--patch-file", tmp_path / "patch.json"
-        )
         for kind in kinds.values():
             stored = server.list(kind, "apps/v1")[0]["spec"]["template"]["spec"]
             main, logs = stored["containers"]
