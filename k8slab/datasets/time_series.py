@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -95,6 +95,24 @@ def read_all_series(
         raise InputError(f"{name}: it has no series. Add a column of values")
     emit_warnings(dict.fromkeys(table.notices))
     return pd.concat(columns, axis="columns", sort=True)
+
+
+def read_labeled_samples(
+    content: bytes, name: str, labels: Collection[str], parse: Parser, expected: str
+) -> pd.DataFrame | None:
+    """Return a table with a row for each sample, if it has the column Value and any of `labels`, or else None.
+
+    The result is indexed by seconds. Its column "value" holds numbers, and the others hold text.
+    """
+    table = _Table.read(content, name, None)
+    headings = {squash(heading): heading for heading in table.values.columns}
+    if "value" not in headings or headings.keys().isdisjoint(labels):
+        return None
+    series = table.series(headings["value"], parse, expected)
+    emit_warnings(table.notices)
+    texts = table.values.drop(columns=headings["value"]).fillna("").astype(str)
+    texts = texts.rename(columns={headings[label]: label for label in labels if label in headings})
+    return texts.set_axis(series.index).assign(value=series.to_numpy())
 
 
 class _Table(NamedTuple):

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import re
 from functools import partial
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from k8slab.datasets.tables.cells import NumberFormat
 from k8slab.datasets.tables.column import Numbers, unused_columns
-from k8slab.datasets.time_series import read_all_series
+from k8slab.datasets.time_series import read_all_series, read_labeled_samples
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError
+
+if TYPE_CHECKING:
+    import pandas as pd
 
 _FORMATTED: Final = re.compile(r"([-+]?[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?)\s?([^\d\s]*(?: cores?)?)")
 _BINARY: Final = {f"{prefix}i{end}": 1024.0 ** (power + 1) for power, prefix in enumerate("KMGT") for end in ("B", "")}
@@ -32,6 +35,7 @@ _EXAMPLES: Final = {
     GPU: "GPUs, such as 0.4 or 40%",
 }
 
+_NAME_LABELS: Final = ("pod", "workload", "namespace", "container")
 _LABEL_SET: Final = re.compile(r"([\w:]*)\s*\{(.*)\}")
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 _NAME: Final = re.compile(r"[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?|POD")
@@ -53,10 +57,15 @@ class ExportedSeries(NamedTuple):
 def read_export(content: bytes, name: str, resource: str) -> tuple[list[ExportedSeries], list[Notice]]:
     """Return the series in cores, bytes or GPUs, and what was skipped. Raises InputError if the table is invalid.
 
-    A heading is a set of labels, or a legend of the form [NAMESPACE/]POD[/CONTAINER] with any usual separator.
+    A heading is a set of labels, or a legend of the form [NAMESPACE/]POD[/CONTAINER] with any usual separator. The
+    table may instead have a row for each sample, with the columns Time and Value, and one for each label.
     """
     expected = f"{_EXAMPLES[resource]}. In Grafana, turn off 'Formatted data'"
-    frame = read_all_series(content, name, parse=partial(_amount, resource=resource), expected=expected)
+    parse = partial(_amount, resource=resource)
+    rows = read_labeled_samples(content, name, _NAME_LABELS, parse, expected)
+    if rows is not None:
+        return _series_of_rows(rows.dropna(subset="value"), name), []
+    frame = read_all_series(content, name, parse=parse, expected=expected)
     skipped = [heading for heading in frame.columns if _NOT_USAGE.fullmatch(heading)]
     headings = [heading for heading in frame.columns if heading not in skipped and frame[heading].notna().any()]
     if not headings:
@@ -68,6 +77,16 @@ def read_export(content: bytes, name: str, resource: str) -> tuple[list[Exported
         labels = _labels(heading, "pod" if names_pods else "workload", name)
         series.append(ExportedSeries(labels, samples.index.to_numpy(dtype=float), samples.to_numpy(dtype=float)))
     return series, unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
+
+
+def _series_of_rows(rows: pd.DataFrame, name: str) -> list[ExportedSeries]:
+    if rows.empty:
+        raise InputError(f"{name} has no usage: all its values are empty")
+    labels = [heading for heading in rows.columns if heading != "value"]
+    return [
+        ExportedSeries(dict(zip(labels, map(str, key), strict=True)), samples.index.to_numpy(), samples.to_numpy())
+        for key, samples in rows.groupby(labels, sort=False)["value"]
+    ]
 
 
 def _amount(text: str, numbers: NumberFormat, resource: str) -> float:

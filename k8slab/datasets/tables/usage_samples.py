@@ -39,7 +39,7 @@ _LAYOUT: Final = replace(
 )
 _EXPECTED: Final = (
     "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age. For a column "
-    "per pod, name the resource, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
+    "per pod, or one of values, name the resource, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
 )
 
 

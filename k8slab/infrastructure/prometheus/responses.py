@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import chain
@@ -22,6 +23,8 @@ _SERIES_SHOWN: Final = 3
 WORKLOAD_LABELS: Final = ("workload", "deployment", "statefulset")
 _EXPECTED: Final = "expected the JSON of /api/v1/query_range"
 _EMPTY: Final = "the result is empty. Check the metric name, its labels and the time range."
+_SAMPLES_START: Final = re.compile(rb'"values": ?\[\[')
+_ARRAY_KEY: Final = "k8slab.io/array"
 # Later times do not fit in int64 nanoseconds.
 _MAX_TIME_S: Final = 9e9
 
@@ -105,12 +108,33 @@ def listed_series(responses: Iterable[Any], origin: str) -> list[Mapping[str, An
     return listed
 
 
-def compact_samples(item: dict[str, Any]) -> dict[str, Any]:
-    """An `object_hook` for `json` that turns valid samples into an array, which takes a tenth of the memory."""
-    if "metric" in item and isinstance(item.get("values"), list):
-        with suppress(InputError):  # `labeled_series` reports it, with the name of the input.
-            item["values"] = _sample_array(item["values"], "")
-    return item
+def parse_compactly(content: bytes) -> Any:
+    """Parse a response as `json.loads` does, but with the valid samples of each series as float64[n, 2].
+
+    As Python objects, 6 million samples take 1 GB, and three times as long to parse.
+    """
+    arrays: list[Floats] = []
+    rest, position = [], 0
+    for match in _SAMPLES_START.finditer(content):
+        end = content.find(b"]]", match.end())
+        rows = content[match.end() : max(end, 0)].translate(None, b'" ').split(b"],[")
+        # Any other content is left to the JSON parser, and to the checks of `labeled_series`.
+        with suppress(ValueError):
+            array = np.loadtxt(rows, delimiter=",", comments=None, ndmin=2) if all(rows) else np.zeros((0, 0))
+            if array.shape == (len(rows), 2) and (np.abs(array[:, 0]) < _MAX_TIME_S).all():
+                rest += [content[position : match.start()], f'"{_ARRAY_KEY}":{len(arrays)}'.encode()]
+                arrays.append(array)
+                position = end + 2
+
+    def with_array(item: dict[str, Any]) -> dict[str, Any]:
+        if _ARRAY_KEY in item:
+            item["values"] = arrays[item.pop(_ARRAY_KEY)]
+        elif "metric" in item and isinstance(item.get("values"), list):  # The file is indented.
+            with suppress(InputError):
+                item["values"] = _sample_array(item["values"], "")
+        return item
+
+    return json.loads(b"".join([*rest, content[position:]]), object_hook=with_array)
 
 
 def _sample_array(samples: Any, origin: str) -> Floats:

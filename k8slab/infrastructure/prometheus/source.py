@@ -21,7 +21,7 @@ from k8slab.domain.object_store import AccessDenied, StoreUnavailable
 from k8slab.errors import InputError, QuantityError
 from k8slab.infrastructure.addresses import is_loopback
 from k8slab.infrastructure.clocks import WallClock
-from k8slab.infrastructure.prometheus.responses import compact_samples, listed_series, series_of, workloads_of
+from k8slab.infrastructure.prometheus.responses import listed_series, parse_compactly, series_of, workloads_of
 from k8slab.infrastructure.prometheus.usage_replies import UsageReplies, usage_query
 from k8slab.units import duration_ns
 from k8slab.validation import check_positive, is_number
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
 Time = date | str | float
-_Hook = Callable[[dict[str, Any]], Any]
+_Parser = Callable[[bytes], Any]
 
 # Prometheus rejects a range query with more steps than this.
 POINTS_PER_REQUEST: Final = 11_000
@@ -194,15 +194,15 @@ class PrometheusSource:
         queries = {resource: usage_query(resource, step_ms, selector) for resource in names}
         series = {}
         for resource, query in queries.items():
-            responses = self._responses(query, times_ms, _POINTS_PER_USAGE_REQUEST, compact_samples)
+            responses = self._responses(query, times_ms, _POINTS_PER_USAGE_REQUEST, parse_compactly)
             series[resource] = listed_series(responses, f"query {query!r} on {self.url}")
         return UsageReplies(self.url, series)
 
-    def _responses(self, query: str, times_ms: range, points: int, hook: _Hook | None = None) -> Iterator[Any]:
-        """Yield the responses for consecutive parts of a range. `hook` is applied to each JSON object."""
+    def _responses(self, query: str, times_ms: range, points: int, parse: _Parser) -> Iterator[Any]:
+        """Yield the responses for consecutive parts of a range."""
         for first in range(0, len(times_ms), points):
             part = times_ms[first : first + points]
-            yield self._request(query, part[0], part[-1], times_ms.step, hook)
+            yield self._request(query, part[0], part[-1], times_ms.step, parse)
 
     def _evaluate(
         self, query: str, start: Time, end: Time | None, step: str | float, read: Callable[[Iterable[Any], str], Any]
@@ -212,21 +212,21 @@ class PrometheusSource:
 
         step_ms = duration_ns(step, "step", least_ns=_NS_PER_MS) // _NS_PER_MS
         times_ms = _evaluation_times(start, end, step_ms)
-        responses = self._responses(query, times_ms, POINTS_PER_REQUEST)
+        responses = self._responses(query, times_ms, POINTS_PER_REQUEST, json.loads)
         values = read(responses, f"query {query!r} on {self.url}")
         index = pd.to_datetime(np.array(times_ms), unit="ms", utc=True).as_unit("ns")
         # Caching proxies move the times to multiples of the step.
         unique = values[~values.index.duplicated()].sort_index()
         return unique.reindex(index, method="ffill", tolerance=pd.Timedelta(milliseconds=step_ms - 1))
 
-    def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int, hook: _Hook | None) -> Any:
+    def _request(self, query: str, start_ms: int, end_ms: int, step_ms: int, parse: _Parser) -> Any:
         times = {"start": f"{start_ms / 1000:.3f}", "end": f"{end_ms / 1000:.3f}", "step": f"{step_ms}ms"}
         request = urllib.request.Request(f"{self.url}/api/v1/query_range?{urlencode({'query': query, **times})}")
         if self._authorization:
             request.add_unredirected_header("Authorization", self._authorization)
         try:
             with self._opener.open(request, timeout=self._timeout_s) as response:
-                return json.load(response, object_hook=hook)
+                return parse(response.read())
         except urllib.error.HTTPError as error:
             with error:
                 raise self._explain(error, query) from None

@@ -41,8 +41,9 @@ class RecordedUsage:
     source : path, pandas.DataFrame or mapping
         A table with the column `pod`, `job` or `workload`, any of `cpu`, `memory` and `gpu`, and optionally `time` or
         `age`. It may also be a file in one of the named formats, or a mapping of "cpu", "memory" and "gpu" to the
-        answers of Prometheus range queries, or to CSV files with a column for each series, as Grafana exports them. A
-        series has the labels namespace, pod and optionally container, or it is the mean of a pod by workload.
+        answers of Prometheus range queries, or to CSV files with a column for each series, as Grafana exports them, or
+        with the columns time, value and one for each label. A series has the labels namespace, pod and optionally
+        container, or it is the mean of a pod by workload.
     format : {"table", "opendc", "prometheus", "google-2011", "sacct", "swf"}, optional
         The format of the source. By default it is detected.
     start : str or datetime, optional

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import math
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from os import PathLike
 from typing import Any, Final
@@ -23,7 +21,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_documents
 from k8slab.files.text import decode, read_bytes, source_name
 from k8slab.infrastructure.prometheus.pod_series import ContainerSeries, QueriedUsage, container_series
-from k8slab.infrastructure.prometheus.responses import LabeledSeries, compact_samples, labeled_series
+from k8slab.infrastructure.prometheus.responses import LabeledSeries, labeled_series, parse_compactly
 from k8slab.infrastructure.prometheus.usage_replies import usage_query
 from k8slab.simulation.workloads.recorded_load import is_range_query
 from k8slab.units import counted
@@ -67,13 +65,12 @@ def _read_file(path: str | PathLike[str], origin: str, resource: str) -> tuple[l
     if not is_range_query(content, origin):
         exported, notices = read_export(content, origin, resource)
         return [LabeledSeries(*series) for series in exported], notices
-    text = decode(content, origin)
-    del content  # It may take hundreds of megabytes.
-    responses = None
-    # The general parser also reads several documents and explains errors, but needs 1 GB for 6 million samples.
-    with suppress(ValueError, RecursionError):
-        responses = [json.loads(text, object_hook=compact_samples)]
-    return labeled_series(responses or parse_documents(text, origin), origin), []
+    try:
+        responses = [parse_compactly(content)]
+    except (ValueError, RecursionError):
+        # The general parser also reads several documents, and explains errors.
+        responses = list(parse_documents(decode(content, origin), origin))
+    return labeled_series(responses, origin), []
 
 
 def _in_units(found: list[LabeledSeries], resource: str, origin: str) -> list[LabeledSeries]:

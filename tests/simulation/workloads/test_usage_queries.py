@@ -169,3 +169,27 @@ def test_file_with_several_replies_is_joined(tmp_path):
     parts = [reply(series([1], pod="a")), reply(series([2], 1, pod="a"))]
     (tmp_path / "cpu.json").write_text("\n".join(map(json.dumps, parts)))
     assert RecordedUsage({"cpu": tmp_path / "cpu.json"}).frame["cpu"].tolist() == [1, 2]
+
+
+def test_export_may_have_a_row_for_each_sample(tmp_path):
+    rows = [
+        "namespace,Pod,id,timestamp,value",
+        "shop,a,x,1767225600.5,1",
+        "shop,a,y,1767225600.5,2",
+        "shop,b,,1767225660.5,3",
+    ]
+    assert exported(tmp_path, "cpu", "\n".join(rows)).frame.to_numpy().tolist() == [["shop/a", 0, 2], ["shop/b", 60, 3]]
+
+
+@pytest.mark.parametrize("layout", [{"separators": (",", ":")}, {}, {"indent": 2}])
+def test_saved_reply_equals_the_parsed_one(tmp_path, layout):
+    parsed = reply(series([0.1, 1e-7], pod="a", note='"values":[[1,"2"]]'), series([], pod="b"), series([3], pod="c"))
+    (tmp_path / "cpu.json").write_text(json.dumps(parsed, **layout))
+    assert RecordedUsage({"cpu": tmp_path / "cpu.json"}) == RecordedUsage({"cpu": parsed})
+
+
+@pytest.mark.parametrize("samples", ["[[]]", '[[1,"2",3]]', '[[1,"x"]]', '[[1,"2"],[]]', '[[1e12,"2"]]', '[[1,"2"]'])
+def test_saved_reply_with_an_invalid_sample_is_rejected(tmp_path, samples):
+    (tmp_path / "cpu.json").write_text('[{"metric":{"pod":"a"},"values":' + samples + "}]")
+    with pytest.raises(InputError, match=r"cpu\.json"):
+        RecordedUsage({"cpu": tmp_path / "cpu.json"})
