@@ -232,11 +232,13 @@ def rescheduling_frames() -> dict[str, Any]:
     web = Deployment("web", {"cpu": "1", "memory": 1}, replicas=4)
     again = Descheduler(strategies=["RemoveDuplicates"])
     run = k8slab.Simulation(pair, web, autoscalers=[again], policy="most-allocated").run(until="7m")
+    sized = run.simulation.replaced(autoscalers=[k8slab.simulation.VerticalAutoscaler("web", "off")]).run("2m")
     two = k8slab.Cluster.of(["a", "b"], [[2, 2], [2, 2], [2, 2]])
     placed = k8slab.schedule(two, k8slab.Workload.of(["p", "q"], [[1, 1, 1]] * 2), "least-allocated")
     found = k8slab.removable_nodes(placed, bare_pods_move=True, progress=False)
     return {
         **{f"run_{name}": run.frames[name] for name in ("descheduling", "descheduled")},
+        "run_recommendations": sized.frames.recommendations,
         "recommendations": VerticalRecommender(1, 1).recommend().to_frame(["web"]),
         "removable_nodes": found.frame,
         "removable_nodes.moves": found.moves,

@@ -20,3 +20,9 @@ def memory_samples(**by_pod):
     """Return a table of usage from {time in seconds: GiB} by pod."""
     rows = [(pod, at, f"{gib}Gi") for pod, samples in by_pod.items() for at, gib in samples.items()]
     return pd.DataFrame(rows, columns=["pod", "time_s", "memory"])
+
+
+def by_container(amounts, workload="web"):
+    """Return a table of constant usage from (CPU, memory) by container."""
+    rows = [(name, *pair) for name, pair in amounts.items()]
+    return pd.DataFrame(rows, columns=["container", "cpu", "memory"]).assign(workload=workload)
