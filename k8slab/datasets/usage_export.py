@@ -75,6 +75,8 @@ def read_export(content: bytes, name: str, resource: str) -> tuple[list[Exported
     for heading in headings:
         samples = frame[heading].dropna()
         labels = _labels(heading, "pod" if names_pods else "workload", name)
+        if resource == GPU and b"%" in content:
+            labels.pop("__name__", None)  # The cells have been converted from percent, as this name would be again.
         series.append(ExportedSeries(labels, samples.index.to_numpy(dtype=float), samples.to_numpy(dtype=float)))
     return series, unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
 

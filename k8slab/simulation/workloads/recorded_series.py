@@ -85,12 +85,15 @@ class RecordedSeries:
             return
         rows = np.arange(world.state.pod_count)
         pods = world.state.pod_columns(rows)
-        existing = dict(zip(_full_names(pods), world.state.pod_owner.tolist(), strict=True))
-        self.members = self._members(controlled, existing)
+        names, owners = _full_names(pods), world.state.pod_owner.tolist()
+        self.members = self._members(controlled, dict(zip(names, owners, strict=True)))
         # These are the pods of the run that have a history of their own.
         present: defaultdict[int, dict[str, int]] = defaultdict(dict)
-        for (name, owner), number in zip(existing.items(), self._find(pods.names, pods).tolist(), strict=True):
-            present[owner][name] = number
+        numbers = self._find(pods.names, pods).tolist()
+        for name, owner, number, node in zip(names, owners, numbers, world.state.pod_node.tolist(), strict=True):
+            # A pending pod would take the history of an earlier pod without ever using it.
+            if number in self.members.get(owner, ()) or (number < 0 and node >= 0):
+                present[owner][name] = number
         samplings = {name: self.usage._sampling(name) for name in self.tracks}
         for owner, members in self.members.items():
             self._derive(owner, members, present[owner], samplings)

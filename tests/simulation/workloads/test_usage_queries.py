@@ -193,3 +193,9 @@ def test_saved_reply_with_an_invalid_sample_is_rejected(tmp_path, samples):
     (tmp_path / "cpu.json").write_text('[{"metric":{"pod":"a"},"values":' + samples + "}]")
     with pytest.raises(InputError, match=r"cpu\.json"):
         RecordedUsage({"cpu": tmp_path / "cpu.json"})
+
+
+@pytest.mark.parametrize("cell", ["40", "40%"])
+def test_percentage_in_an_export_is_converted_once(tmp_path, cell):
+    text = f'Time,"DCGM_FI_DEV_GPU_UTIL{{pod=""a""}}"\n1767225600000,{cell}\n'
+    assert exported(tmp_path, "gpu", text).frame["gpu"].tolist() == [0.4]

@@ -123,3 +123,10 @@ def test_table_for_one_simulated_pod_leaves_the_others_alone():
     with pytest.warns(InputWarning, match="The CPU usage of 1 of 2 pods is assumed"):
         run = k8slab.Simulation(cluster, web, usage=table).run("1m")
     assert run.pod_usage("1m")["cpu_used_milli"].tolist() == [3000, 600]
+
+
+def test_pending_pod_leaves_an_earlier_pod_to_the_running_ones():
+    *_, pending = deployment("web", [""] * 3)
+    pending["status"] = {"phase": "Pending"}
+    results = [series([7, 7], pod=OLD), series([1, 1], 1, pod=FIRST), series([2, 2, 2], pod=SECOND)]
+    assert cores(started(results, pending), 3)[0] == [7, 1, 1]
