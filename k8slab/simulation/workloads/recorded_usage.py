@@ -1,9 +1,9 @@
-"""Measured usage of pods, jobs or workloads, and how it is matched to the pods of a run."""
+"""Measured usage of pods, jobs or workloads."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from datetime import datetime
 from functools import cached_property
 from os import PathLike
@@ -11,21 +11,16 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 import numpy as np
 
-from k8slab.domain.arrays import Floats, Ints
-from k8slab.domain.columns import Codes, PodColumns
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import emit_warnings
-from k8slab.domain.resources import GPU, is_gpu
 from k8slab.errors import InputError
-from k8slab.simulation.workloads.usage_series import Assignment, Track
+from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Containers
+from k8slab.simulation.workloads.usage_tracks import ContainerRows, Sampling, samples_of, sort_usage
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.datasets.tables.usage_samples import UsageSamples
-    from k8slab.simulation.runtime.world import World
 
 UsageSource: TypeAlias = "str | PathLike[str] | pd.DataFrame | Mapping[str, Any]"
 
@@ -37,12 +32,18 @@ class RecordedUsage:
     the pod ends. The rows of a workload apply to each of its pods. Those of a job are totals, which its pods share in
     proportion to their requests.
 
+    The containers of a name are added up, without the pause container and the total of the pod. If the samples have
+    dates or a regular step, a container counts only while it has samples. Usage by pod also applies to the other pods
+    of its workload, and the CPU of a workload with a horizontal autoscaler is a total that its replicas share.
+
     Parameters
     ----------
     source : path, pandas.DataFrame or mapping
         A table with the column `pod`, `job` or `workload`, any of `cpu`, `memory` and `gpu`, and optionally `time` or
         `age`. It may also be a file in one of the named formats, or a mapping of "cpu", "memory" and "gpu" to the
-        answers of Prometheus range queries.
+        answers of Prometheus range queries, or to CSV files with a column for each series, as Grafana exports them, or
+        with the columns time, value and one for each label. A series has the labels namespace, pod and optionally
+        container, or it is the mean of a pod by workload.
     format : {"table", "opendc", "prometheus", "google-2011", "sacct", "swf"}, optional
         The format of the source. By default it is detected.
     start : str or datetime, optional
@@ -69,30 +70,48 @@ class RecordedUsage:
     <RecordedUsage: cpu of 1 workload in 2 samples, ...>
     """
 
+    # Older pickles have neither.
+    _container_rows: Mapping[str, Mapping[int, ContainerRows]] = {}
+    _is_dated = False
+
     def __init__(self, source: UsageSource, *, format: str | None = None, start: str | datetime | None = None) -> None:
         from k8slab.simulation.node_autoscaling.spot_prices import seconds_since_1970
         from k8slab.simulation.workloads.usage_sources import read_usage_samples
 
-        samples = read_usage_samples(source, format)
-        if not len(samples.codes):
-            raise InputError(f"{samples.origin} has no usage that can be read")
-        if start is not None and samples.clock != "date":
-            raise InputError(f"usage: start={start!r} needs dates by pod or workload, which {samples.origin} lacks")
-        start_s = samples.seconds.min() if samples.clock == "date" else 0.0
+        sources = read_usage_samples(source, format)
+        common = sources[0]
+        self._origin = " and ".join(dict.fromkeys(samples.origin for samples in sources))
+        self._sample_count = sum(len(samples.codes) for samples in sources)
+        if not self._sample_count:
+            raise InputError(f"{self._origin} has no usage that can be read")
+        if start is not None and common.clock != "date":
+            raise InputError(f"usage: start={start!r} needs dates by pod or workload, which {self._origin} lacks")
+        start_s = min(samples.seconds.min() for samples in sources) if common.clock == "date" else 0.0
         start_s = start_s if start is None else seconds_since_1970(start, "usage")
-        # Dates in float64 are exact to the microsecond.
-        at_ns = np.rint((samples.seconds - start_s) * 1e6).astype(np.int64) * 1000
-        tracks = {resource: _track(samples, resource, at_ns) for resource in samples.amounts}
-        self._tracks = {resource: track for resource, track in tracks.items() if len(track.value)}
+        notices = [notice for samples in sources for notice in samples.notices]
+        found = {name: sort_usage(samples, name, start_s) for samples in sources for name in samples.amounts}
+        self._tracks = {resource: usage.track for resource, usage in found.items() if len(usage.track.value)}
         if not self._tracks:
-            raise InputError(f"{samples.origin} has no usage: all its cells of {joined(samples.amounts)} are empty")
-        self._follows_age = samples.clock == "age"
-        self._origin = samples.origin
-        self._sample_count = len(at_ns)
-        self.subject = samples.subject
-        self.names = tuple(samples.names)
-        self.notices = tuple(samples.notices)
+            raise InputError(f"{self._origin} has no usage: all its cells of {joined(found)} are empty")
+        self._container_rows = {resource: usage.containers for resource, usage in found.items()}
+        self._follows_age = common.clock == "age"
+        self._is_dated = common.clock == "date"
+        self.subject = common.subject
+        self.names = tuple(common.names)
+        self.notices = (*notices, *(notice for usage in found.values() for notice in usage.notices))
         emit_warnings(self.notices)
+
+    def _containers(self, number: int, resource: str) -> Containers:
+        """Return the containers of `names[number]`, in the units of `frame`, or `NO_CONTAINERS`.
+
+        `resource` is "cpu", "memory" or "gpu". For a pod of a run, use `PodSeries.containers`.
+        """
+        rows = self._container_rows.get(resource, {}).get(number)
+        return NO_CONTAINERS if rows is None else rows.beside(samples_of(self._tracks[resource], number))
+
+    def _sampling(self, resource: str) -> Sampling:
+        """Return how the series of a resource were sampled."""
+        return Sampling.of(self._tracks[resource].first, self._tracks[resource].at_ns, self._is_dated)
 
     @property
     def frame(self) -> pd.DataFrame:
@@ -114,6 +133,9 @@ class RecordedUsage:
             digest.update(f"{resource} {track.is_fraction}".encode())
             for array in (track.first, track.at_ns, track.value):
                 digest.update(array.tobytes())
+            for number, rows in self._container_rows.get(resource, {}).items():
+                if rows.values is not None:
+                    digest.update(repr((number, rows.names)).encode() + rows.values.tobytes())
         return digest.hexdigest()
 
     def __str__(self) -> str:
@@ -132,110 +154,3 @@ class RecordedUsage:
     def __deepcopy__(self, memo: dict[int, Any]) -> RecordedUsage:
         # It is never modified, so the runs of an experiment can share its samples.
         return self
-
-
-def _track(samples: UsageSamples, resource: str, at_ns: Ints) -> Track:
-    """Sort the samples of a resource by name and time, and add up the containers of each name."""
-    values = samples.amounts[resource]
-    known = ~np.isnan(values)
-    codes, at_ns, values = samples.codes[known], at_ns[known], values[known]
-    keys = codes if samples.parts is None else codes * (samples.parts.max() + 1) + samples.parts[known]
-    order = _order(keys, at_ns)
-    keys, codes, at_ns, values = keys[order], codes[order], at_ns[order], values[order]
-    continues = np.diff(keys, prepend=-1) == 0
-    changes = values - np.where(continues, np.roll(values, 1), 0)
-    for row in np.flatnonzero(continues & (np.diff(at_ns, prepend=0) == 0) & (changes != 0))[:1].tolist():
-        raise InputError(
-            f"{samples.origin}: {samples.subject} {samples.names[codes[row]]!r} has different values of {resource} at "
-            "the same time. Add the column time, namespace or container, or aggregate the rows."
-        )
-    if samples.parts is not None:
-        import pandas as pd
-
-        order = _order(codes, at_ns)
-        codes, at_ns = codes[order], at_ns[order]
-        values = np.maximum(pd.Series(changes[order]).groupby(codes).cumsum().to_numpy(), 0)
-    is_last = (np.diff(codes, append=-1) != 0) | (np.diff(at_ns, append=0) != 0)
-    first = np.searchsorted(codes[is_last], np.arange(len(samples.names) + 1))
-    return Track(first, at_ns[is_last], values[is_last], resource in samples.fractions)
-
-
-def _order(keys: Ints, at_ns: Ints) -> Ints:
-    """Return the order by key and time. Most sources list the samples of each key in order, which saves one sort."""
-    order = np.argsort(keys.astype(np.min_scalar_type(keys.max(initial=0))), kind="stable")
-    goes_back = (np.diff(keys[order]) == 0) & (np.diff(at_ns[order]) < 0)
-    return np.lexsort((at_ns, keys)) if goes_back.any() else order
-
-
-class RecordedSeries:
-    """A `RecordedUsage` in one run. Implements `SeriesSource`."""
-
-    period_ns = 0
-
-    def __init__(self, usage: RecordedUsage) -> None:
-        self.usage = usage
-        self.tracks = usage._tracks
-        self.follows_age = usage._follows_age
-        self.origin = usage._origin
-        self._numbers = {name: number for number, name in enumerate(usage.names)}
-
-    @property
-    def end_ns(self) -> int:
-        """The time until which there are samples, if the last one lasts as long as the one before it."""
-        times_ns = np.unique(np.concatenate([track.at_ns for track in self.tracks.values()]))
-        return int(times_ns[-1] + np.diff(times_ns[-2:]).sum())
-
-    def assign(self, world: World, pod_rows: Ints) -> Assignment:
-        """Find the series of each pod by its own name, or by that of its job or workload."""
-        pods, owners = world.state.pod_columns(pod_rows), world.state.pod_owner[pod_rows]
-        if self.usage.subject == "pod":
-            return Assignment(self._find(pods.names, pods), np.zeros_like(pod_rows), {})
-        if self.usage.subject == "workload":
-            return Assignment(self._find(_workloads(world, pod_rows), pods), np.zeros_like(pod_rows), {})
-        specs = {owner: world.workloads.spec(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
-        jobs = {owner: spec for owner, spec in specs.items() if spec.kind == "Job"}
-        listed = zip(owners.tolist(), _labels(pods, JOB), _labels(pods, GANG), pods.names, strict=True)
-        names = [jobs[owner].name if owner in jobs else job or gang or name for owner, job, gang, name in listed]
-        series = self._find(names, pods)
-        weights = {}
-        for row, name in enumerate(world.state.schema.names):
-            track = self.tracks.get(GPU if is_gpu(name) else name)
-            if track is not None and not track.is_fraction:
-                weights[row] = _shares(series, world.state.pod_request[pod_rows, row])
-                for owner, spec in jobs.items():
-                    weights[row][owners == owner] = 1 / max(spec.replicas, 1)
-        return Assignment(series, np.zeros_like(pod_rows), weights)
-
-    def _find(self, names: Iterable[str | None], pods: PodColumns) -> Ints:
-        """Return the series of each name, which the source may have with the pod's namespace or without it."""
-        numbers, namespaces = self._numbers, _texts(pods.namespaces)
-        found = []
-        for name, namespace in zip(names, namespaces, strict=True):
-            bare = (name or "").removeprefix(f"{namespace}/")
-            found.append(numbers.get(f"{namespace}/{bare}", numbers.get(bare, -1)) if name else -1)
-        return np.array(found, dtype=np.int64)
-
-
-def _texts(column: Codes[str]) -> list[str | None]:
-    return list(np.array([*column.values, None], dtype=object)[column.codes].tolist())
-
-
-def _labels(pods: PodColumns, key: str) -> Sequence[str | None]:
-    column = pods.labels.get(key)
-    return [None] * len(pods.names) if column is None else _texts(column)
-
-
-def _workloads(world: World, pod_rows: Ints) -> list[str | None]:
-    """Return the name of each pod's workload or stream."""
-    names = np.array([*world.workloads.names, None], dtype=object)[world.state.pod_owner[pod_rows]]
-    if pod_rows[0] == 0:
-        for source in world.jobs.bare:
-            if not source.is_trace:
-                names[source.rows] = world.state.pod_name(int(source.rows[0])).rpartition("-")[0]
-    return list(names.tolist())
-
-
-def _shares(series: Ints, requests: Ints) -> Floats:
-    """Return each pod's share of the requests of its series, or an equal share if its pods request nothing."""
-    totals = np.bincount(series + 1, requests)[series + 1]
-    return np.asarray(np.where(totals > 0, requests / np.maximum(totals, 1), 1 / np.bincount(series + 1)[series + 1]))
