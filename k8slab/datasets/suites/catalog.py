@@ -22,8 +22,9 @@ def load_suite(suite: SuiteLike) -> Suite:
     Parameters
     ----------
     suite : str, path or Suite
-        "gpu", "packing", "services" or "queues", optionally with the version as in "gpu-v1", or a .toml file. This
-        gives the part for reporting. Append ":tune" for the part for tuning, ":all" for both, or ":NAME" for one input.
+        "gpu", "packing", "services", "queues" or "queues-v2", or a .toml file. A name without a version means the
+        first, as in "gpu-v1". This gives the part for reporting.
+        Append ":tune" for the part for tuning, ":all" for both, or ":NAME" for one input.
 
     Returns
     -------
@@ -40,7 +41,7 @@ def load_suite(suite: SuiteLike) -> Suite:
     >>> load_suite("gpu:tune")
     <Suite gpu-v1:tune: 25 inputs for compare(), by gpu_allocated_percent>
     """
-    from k8slab.datasets.suites import gpu_v1, packing_v1, queues_v1, services_v1
+    from k8slab.datasets.suites import gpu_v1, packing_v1, queues_v1, queues_v2, services_v1
     from k8slab.datasets.suites.files import read_suite
 
     if isinstance(suite, Suite):
@@ -51,7 +52,8 @@ def load_suite(suite: SuiteLike) -> Suite:
     if found := _FILE.fullmatch(text):
         return read_suite(found["file"], found["selection"] or REPORT)
     name, _, selection = text.partition(":")
-    built_in = {module.SUITE.name: module.SUITE for module in (gpu_v1, packing_v1, queues_v1, services_v1)}
+    modules = (gpu_v1, packing_v1, queues_v1, queues_v2, services_v1)
+    built_in = {module.SUITE.name: module.SUITE for module in modules}
     if _VERSIONS.get(name, name) not in built_in:
         raise UnknownName("suite", name, [*_VERSIONS, *built_in], "The file of a suite ends in .toml.")
     whole: Suite = built_in[_VERSIONS.get(name, name)]
