@@ -29,6 +29,7 @@ _WHEN_BLOCKED: Final = {
     "wait": "starts no job behind one that does not fit",
     "skip": "skips the jobs that do not fit",
     "backfill": "backfills behind the first job that does not fit",
+    "hold": "lets a job that does not fit keep its turn",
 }
 _ROLES: Final = {
     "order": "orders jobs by",

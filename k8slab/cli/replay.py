@@ -93,9 +93,9 @@ def replay_command(
             "--queue",
             "-q",
             metavar="NAME",
-            help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf; the preemptive srtf, srsf, priority and tiresias, or "
-            "tiresias:1h,10h with thresholds; conservative, optimus, gavel-las and themis; or FILE.py:NAME for your "
-            "own. Can be repeated. Default: fcfs and easy.",
+            help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf, wfp3, f1; the preemptive srtf, srsf, priority and "
+            "tiresias, or tiresias:1h,10h with thresholds; conservative, optimus, gavel-las and themis; or "
+            "FILE.py:NAME for your own. Can be repeated. Default: fcfs and easy.",
         ),
     ] = None,
     policy: PolicyOption = "kube-default",

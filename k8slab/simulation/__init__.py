@@ -6,7 +6,7 @@ A `k8slab.Simulation` is configured with these classes:
 - Arrival processes: Poisson, Diurnal, Bursts, Replay
 - Durations: Exponential, Weibull, LogNormal, Uniform, Fixed, Empirical
 - Resource usage: Usage, Load, RecordedLoad
-- Job queues: QueuePolicy, whose order function receives a QueuedJob
+- Job queues: QueuePolicy, whose order function receives a QueuedJob, and the orders wfp3 and f1
 - Progress of jobs: Checkpoints, and the ActiveJob and Capacity that speed and allocation functions receive
 - Allocation functions of papers: ConservativeBackfilling, Optimus, GavelLas, Themis
 - Speed of jobs: GpuTypeSpeed, LocalitySpeed, CpuContention
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling as ConservativeBackfilling
     from k8slab.application.jobs.baselines.gavel import GavelLas as GavelLas
     from k8slab.application.jobs.baselines.optimus import Optimus as Optimus
+    from k8slab.application.jobs.baselines.slowdown_orders import f1 as f1
+    from k8slab.application.jobs.baselines.slowdown_orders import wfp3 as wfp3
     from k8slab.application.jobs.baselines.themis import Themis as Themis
     from k8slab.application.jobs.progress import Checkpoints as Checkpoints
     from k8slab.application.jobs.queue_policy import QueuePolicy as QueuePolicy
@@ -120,6 +122,7 @@ _EXPORTS = {
     "k8slab.application.jobs.baselines.conservative": ["ConservativeBackfilling"],
     "k8slab.application.jobs.baselines.gavel": ["GavelLas"],
     "k8slab.application.jobs.baselines.optimus": ["Optimus"],
+    "k8slab.application.jobs.baselines.slowdown_orders": ["f1", "wfp3"],
     "k8slab.application.jobs.baselines.themis": ["Themis"],
     "k8slab.application.jobs.speed_models": ["CpuContention", "GpuTypeSpeed", "LocalitySpeed"],
     "k8slab.simulation.disruption.descheduling": ["Descheduler"],

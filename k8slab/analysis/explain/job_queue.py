@@ -98,6 +98,8 @@ class PastQueue:
 
     def jobs_before(self, job: int) -> Ints | None:
         """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""
+        if self._queue.when_blocked == "hold" and self._queue.order is not submit_time:
+            return None  # The run does not record which job had the turn.
         jobs = self._in_order(self._waiting_jobs())
         if jobs is None:
             return None
@@ -166,7 +168,7 @@ class PastQueue:
         if self._run.world.parts.store is not None:
             return None
         return Finding(
-            Cause.QUEUE_ORDER if self._queue.when_blocked == "wait" else Cause.RESERVATION,
+            Cause.RESERVATION if self._queue.when_blocked == "backfill" else Cause.QUEUE_ORDER,
             f"It fit, but queue {self._queue.name} protects the first job that does not, and job "
             f"{self._table.name_of(blocked)} did not fit. The run does not record the order of that time.",
         )
@@ -189,7 +191,7 @@ class PastQueue:
 
     def _behind(self, job: int, head: int, fit: Fit) -> Finding | None:
         start = f"It fit, but it was behind job {self._table.name_of(head)}, which did not."
-        if self._queue.when_blocked == "wait":
+        if self._queue.when_blocked != "backfill":
             return Finding(Cause.QUEUE_ORDER, f"{start} Queue {self._queue.name} lets no job overtake.")
         if self._run.world.parts.progress is not None or not fit.depends_on_amounts:
             return Finding(Cause.RESERVATION, f"{start} Queue {self._queue.name} starts no job that may delay it.")

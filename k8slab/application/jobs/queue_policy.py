@@ -17,6 +17,7 @@ from k8slab.application.jobs.baselines.conservative import ConservativeBackfilli
 from k8slab.application.jobs.baselines.gavel import GavelLas
 from k8slab.application.jobs.baselines.optimus import Optimus
 from k8slab.application.jobs.baselines.papers import PAPERS
+from k8slab.application.jobs.baselines.slowdown_orders import f1, wfp3
 from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
 from k8slab.application.jobs.topology import Topology
@@ -26,13 +27,14 @@ from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.units import duration_ns
 
 Order = Callable[[QueuedJob], Any]
-WhenBlocked = Literal["wait", "skip", "backfill"]
+WhenBlocked = Literal["wait", "skip", "backfill", "hold"]
 Preemption = Literal["suspend", "restart"]
 FUNCTIONS: Final = ("order", "backfill_order", "timer", "allocate", "on_arrival", "on_completion")
 _WHEN_BLOCKED: Final = {
     "wait": "No later job starts.",
     "skip": "Every later job that fits starts.",
     "backfill": "A later job starts if its runtime estimate shows that it will not delay that job.",
+    "hold": "It keeps its turn: no other job starts before it.",
 }
 
 
@@ -65,10 +67,11 @@ class QueuePolicy:
     order : callable, default the submit time
         Takes a `QueuedJob` and returns a number, or a tuple of numbers. The job with the lowest value is first, and
         ties go to the earlier submission. The value must depend on nothing but the argument.
-    when_blocked : {"wait", "skip", "backfill"}, default "wait"
+    when_blocked : {"wait", "skip", "backfill", "hold"}, default "wait"
         What happens at the first job that does not fit. With "wait", no later job starts. With "skip", every later job
         that fits starts. With "backfill", a later job starts only if it does not delay the first one, judging by the
-        runtime estimates (EASY backfilling).
+        runtime estimates (EASY backfilling). With "hold", the job keeps its turn: no other job starts before it, not
+        even one that arrives later and precedes it in the order.
     backfill_order : callable, optional
         Like `order`, for the candidates for backfilling. By default, and for ties, they keep the queue's order.
     name : str, optional
@@ -145,13 +148,14 @@ class QueuePolicy:
             raise InputError("QueuePolicy: timer requires preemption, and no allocate")
         if self.every is not None and not allocates:
             raise InputError("QueuePolicy: every requires allocate")
-        if allocates and self.when_blocked == "backfill":
-            raise InputError('QueuePolicy: when_blocked="backfill" has no effect with allocate')
+        protects_head = self.when_blocked in ("backfill", "hold")
+        if allocates and protects_head:
+            raise InputError(f'QueuePolicy: when_blocked="{self.when_blocked}" has no effect with allocate')
         for name in ("on_arrival", "on_completion"):
             hook = getattr(self, name)
             if hook is not None and not (allocates and callable(hook)):
                 raise InputError(f"QueuePolicy: {name} must be a function of a job and the time, and requires allocate")
-        if self.preemption and self.when_blocked == "backfill":
+        if self.preemption and protects_head:
             raise InputError('QueuePolicy: preemption requires when_blocked="wait" or "skip"')
 
     @classmethod
@@ -197,6 +201,8 @@ class QueuePolicy:
         """Return the name of the built-in queue of which this one changes only the settings, or ""."""
         if isinstance(self.order, preemptive_orders.TiresiasOrder):
             return "tiresias"
+        if self.order in (wfp3, f1) and self.allocate is None and self.preemption is None:
+            return self.order.__name__
         for name, queue in QUEUES.items():
             has_same_class = queue.allocate is not None and type(self.allocate) is type(queue.allocate)
             if has_same_class or replace(self, name=name, topology=None) == queue:
@@ -251,6 +257,8 @@ QUEUES: Final = {
         QueuePolicy(when_blocked="skip", name="optimus", allocate=Optimus(), every="10m"),
         QueuePolicy(when_blocked="skip", name="gavel-las", allocate=GavelLas(), every="6m"),
         QueuePolicy(when_blocked="skip", name="themis", allocate=Themis()),
+        QueuePolicy(wfp3),
+        QueuePolicy(f1),
     )
 }
 QueueLike = str | QueuePolicy | Order

@@ -129,6 +129,7 @@ class SchedulingPass:
             self._start_each(self._fitting(jobs), by_share=self._inputs.read_share)
             return jobs
         failed = []
+        turn = -1
         while len(jobs):
             # Each start changes a tenant's share, so an order that reads it must be evaluated again.
             started = self._start_leading(jobs[:1] if self._inputs.read_share else jobs)
@@ -142,7 +143,10 @@ class SchedulingPass:
             failed.append(head)
             if self._blocks(head):
                 self._backfill(head, jobs)
+                turn = head
                 break
+        if self._parts.queue.when_blocked == "hold":
+            self._parts.tracker.turn = turn
         return np.array(failed, dtype=np.int64)
 
     def _start_each(self, jobs: Ints, *, by_share: bool = False) -> None:
@@ -190,7 +194,11 @@ class SchedulingPass:
         if parts.queue.order is not submit_time:
             jobs = jobs[sort_positions(parts.queue.order, self._inputs, jobs)]
         not_nominated = parts.state.pod_nominated[table.leaders(jobs)] < 0
-        return jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
+        jobs = jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
+        if parts.tracker.turn >= 0:
+            # The job that keeps its turn precedes all others.
+            jobs = jobs[np.argsort(jobs != parts.tracker.turn, kind="stable")]
+        return jobs
 
     def _fitting(self, jobs: Ints) -> Ints:
         """Drop most of the jobs that do not fit the free capacity, and all such single pods."""

@@ -48,7 +48,10 @@ class JobTracker:
     used       : int64[T, R]  the requests of each tenant's running pods
     held       : the jobs that are kept out of `waiting`, although their pods are pending
     new_rows   : the pods that became pending since the caller last cleared this list
+    turn       : under ``when_blocked="hold"``, the blocked job that must start next, or -1
     """
+
+    turn = -1
 
     def __init__(self, state: ClusterStatePort, table: JobTable) -> None:
         self._state = state
@@ -137,6 +140,8 @@ class JobTracker:
             self._refresh(job)
 
     def _record_start(self, pod: int, job: int, at_ns: int) -> None:
+        if job == self.turn:
+            self.turn = -1
         if pod not in self.running:
             self._charged[pod] = self._state.pod_request[pod].copy()
             self.used[self._table.tenant.item(job)] += self._charged[pod]
@@ -146,6 +151,8 @@ class JobTracker:
         """Take jobs out of the queue, or let them enter. Return the pods of each that then waits."""
         if is_held:
             self.held.update(jobs)
+            if self.turn in self.held:
+                self.turn = -1
         else:
             self.held.difference_update(jobs)
         for job in jobs:

@@ -93,8 +93,8 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
     gpu_model : {"devices", "pooled"}, default "devices"
         The GPU model of the scheduler and the node autoscalers, as in `schedule`.
     queue : str, QueuePolicy or callable, default "kubernetes"
-        The order in which waiting jobs start: "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", the preemptive
-        "srtf", "srsf", "tiresias" or "priority", a `QueuePolicy`, or its order function, such as
+        The order in which waiting jobs start: "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", "wfp3", "f1",
+        the preemptive "srtf", "srsf", "tiresias" or "priority", a `QueuePolicy`, or its order function, such as
         ``lambda job: job.estimate_s``. A job is a gang, or any other pod of a `Workload`, `PodStream` or `Job`.
     tenant_weights : mapping of str to float, optional
         The weights that divide tenants' shares, as in weighted DRF. The default weight is 1.

@@ -56,7 +56,9 @@ def _compares_queues(name: str, labeled: Mapping[Label, Any]) -> bool:
 
 
 def _is_queue(value: object) -> bool:
-    return isinstance(value, QueuePolicy) or (type(value) is str and value in QUEUES)
+    # Released programs use these later names for their own values, and their sweeps must be analyzed as before.
+    is_name = type(value) is str and value in QUEUES and value not in ("wfp3", "f1")
+    return is_name or isinstance(value, QueuePolicy)
 
 
 def _compares_job_setting(name: str, labeled: Mapping[Label, Any]) -> bool:

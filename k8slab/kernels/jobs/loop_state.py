@@ -33,7 +33,8 @@ from k8slab.kernels.scheduling.gpu_fit import charge_gpus
 from k8slab.kernels.scheduling.score_index import ScoreIndex, best_node, charge, draw_for, rescore_one
 
 # What a pass does at a job that does not fit. BY_SHARE skips it too, and orders the jobs by tenant share.
-BLOCK, SKIP, BACKFILL, BY_SHARE = range(4)
+# HOLD is BLOCK, and the job also keeps its turn.
+BLOCK, SKIP, BACKFILL, BY_SHARE, HOLD = range(5)
 # Indices into LoopState.counts.
 EVENTS = 0  # the entries of `Loop.events`
 ARRIVED = 1  # the pods of `Conditions.arriving` that have arrived
@@ -53,7 +54,8 @@ STEPS = 14  # the time steps of this call
 WITHDRAWN = 15  # set by the gate: the end of the first part of `gated`
 ENTERING = 16  # set by the gate: the end of the second part
 GATE_NS = 17  # set by the gate: the time of its next call, or 0
-COUNTERS = 18
+TURN = 18  # under HOLD: 1 + the blocked job that must start next, or 0
+COUNTERS = 19
 # The event type after those of `fast_forward_columns` that the job loops emit.
 UNBOUND = 3
 # The rarer shapes share this bit of the waiting tree.

@@ -39,6 +39,7 @@ from k8slab.kernels.jobs.loop_state import (
     EVENTS,
     GATE_NS,
     HEADS,
+    HOLD,
     NOW,
     QUEUED,
     READS_SHARE,
@@ -49,6 +50,7 @@ from k8slab.kernels.jobs.loop_state import (
     STEPS,
     STOPPED,
     TIMERS,
+    TURN,
     UNBOUND,
     WITHDRAWN,
     Loop,
@@ -80,13 +82,13 @@ Gate = Callable[[], None]
 
 @inlined_kernel
 def _can_block(loop: Loop, job: int) -> bool:
-    return bool(loop.jobs.mode in (BLOCK, BACKFILL) and loop.state.fits_drained[loop.jobs.shape[job]] > 0)
+    return bool(loop.jobs.mode in (BLOCK, BACKFILL, HOLD) and loop.state.fits_drained[loop.jobs.shape[job]] > 0)
 
 
 @no_refcount_kernel
 def _add_to_tree(loop: Loop, job: int) -> None:
     jobs = loop.jobs
-    if jobs.mode != BLOCK and loop.state.fits_drained[jobs.shape[job]] > 0:
+    if jobs.mode not in (BLOCK, HOLD) and loop.state.fits_drained[jobs.shape[job]] > 0:
         bit = jobs.shape_bit[jobs.shape[job]]
         insert(loop.state.waiting, jobs.scan_rank[job], jobs.total[job], jobs.estimate_ns[job], bit)
 
@@ -158,6 +160,8 @@ def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
             stop_pod(loop, placing, pod, UNBOUND, now_ns)
             waits = False
     _discard(state.heads, counts, HEADS, job)
+    if counts[TURN] == job + 1:
+        counts[TURN] = 0
     if waits:
         remove(state.waiting, jobs.scan_rank[job])
         state.waiting_count[jobs.shape[job]] -= 1
@@ -185,7 +189,8 @@ def _reorder(loop: Loop, sort: Sort) -> None:
     counts[QUEUED] = count
     counts[HEADS] = 0
     counts[SORTED] = count < 2
-    if not any_fits:
+    # Under HOLD, the order decides which job gets the turn even if none fits.
+    if not any_fits and jobs.mode != HOLD:
         return
     if count > 1:
         sort()
@@ -220,6 +225,21 @@ def _start_heads(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
         elif counts[READS_SHARE]:
             _reorder(loop, sort)
     return -1
+
+
+@no_refcount_kernel
+def _start_in_order(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
+    """Start the job that keeps its turn, and then the others in order. Return the first that does not fit, or -1."""
+    counts = loop.state.counts
+    head = counts[TURN] - 1
+    if head >= 0 and _can_block(loop, head) and not _try_start(loop, placing, head, now_ns):
+        return int(head)
+    if loop.jobs.reorders:
+        _reorder(loop, sort)
+    head = _start_heads(loop, placing, sort, now_ns)
+    if loop.jobs.mode == HOLD:
+        counts[TURN] = head + 1
+    return head
 
 
 @no_refcount_kernel
@@ -429,9 +449,7 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
         _enter(loop, arrived)
     if counts[STOPPED]:
         return
-    if jobs.reorders:
-        _reorder(loop, sort)
-    head = _start_heads(loop, placing, sort, now_ns)
+    head = _start_in_order(loop, placing, sort, now_ns)
     for pod in arrived:
         job = jobs.job_of[pod]
         if not jobs.reorders and state.arrived[job] == jobs.size[job] and not state.started[job]:
@@ -484,6 +502,7 @@ def advance(
         arrived = counts[ARRIVED]
         delayed = counts[DELAYED]
         attempts = counts[ATTEMPTS]
+        turn = counts[TURN]
         _step(loop, placing, sort, gate, now_ns)
         counts[STOPPED] |= counts[DELAYED] > delayed and not allow_pending
         counts[STEPS] += counts[STOPPED] == 0
@@ -496,3 +515,4 @@ def advance(
             counts[ARRIVED] = arrived
             counts[DELAYED] = delayed
             counts[ATTEMPTS] = attempts
+            counts[TURN] = turn

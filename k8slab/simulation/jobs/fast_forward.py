@@ -193,6 +193,7 @@ class QueueFastForwarder:
         end_ns = self._end_ns(loop)
         if end_ns >= 0:
             self._apply(loop, end_ns, placing.chooser.devices[:count] if placing.chooser.address else None)
+            self._scheduler.parts.tracker.turn = counts.item(loop_state.TURN) - 1
             if placing.scans:
                 # Scans leave the index stale. Counting finds the changed nodes without a sort; arrivals have node -1.
                 events_per_node = np.bincount(loop.events.node[:count] + 1)[1:]

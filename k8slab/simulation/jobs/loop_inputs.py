@@ -28,7 +28,12 @@ from k8slab.policies.incremental.indexed_placer import IndexView
 from k8slab.simulation.runtime.world import World
 from k8slab.state import EVENT_TYPES
 
-MODES: Final = {"wait": loop_state.BLOCK, "skip": loop_state.SKIP, "backfill": loop_state.BACKFILL}
+MODES: Final = {
+    "wait": loop_state.BLOCK,
+    "skip": loop_state.SKIP,
+    "backfill": loop_state.BACKFILL,
+    "hold": loop_state.HOLD,
+}
 # The journal's code for each event type of the loops: ADDED, BOUND, ENDED and UNBOUND.
 EVENT_CODES: Final = np.array([*map(EVENT_TYPES.index, ("POD_ADDED", "BOUND", "FINISHED", "UNBOUND"))], dtype=np.int8)
 # From this many request classes per node on, scoring all nodes for each pod costs less than updating the index.
@@ -296,6 +301,9 @@ class LoopInputs:
         rows, end_ns = self._expected_ends()
         new.expected_ns[rows] = end_ns
         new.counts[loop_state.RUNNING] = len(rows)
+        tracker = self._parts.tracker
+        if tracker.turn in tracker.waiting:
+            new.counts[loop_state.TURN] = tracker.turn + 1
         return new
 
     def new_placing(self, view: IndexView, running: RunningPods, chooser: Chooser = NO_CHOOSER) -> Placing:

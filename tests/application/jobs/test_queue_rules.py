@@ -25,6 +25,8 @@ from k8slab.errors import InputError
         ({"allocate": zip, "when_blocked": "backfill"}, "no effect with allocate"),
         ({"allocate": zip, "on_arrival": 1}, "on_arrival must be a function"),
         ({"preemption": "suspend", "when_blocked": "backfill"}, "preemption requires"),
+        ({"allocate": zip, "when_blocked": "hold"}, '"hold" has no effect with allocate'),
+        ({"preemption": "suspend", "when_blocked": "hold"}, "preemption requires"),
     ],
 )
 def test_invalid_combination_is_named(settings, message):

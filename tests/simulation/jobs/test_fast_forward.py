@@ -81,6 +81,8 @@ def scenario(features, seed):
         when_blocked = random.choice(["wait", "skip", "backfill", "backfill"])
         backfill_order = random.choice([None, *ORDERS]) if when_blocked == "backfill" else None
         settings["queue"] = QueuePolicy(random.choice(ORDERS), when_blocked, backfill_order)
+    if "hold" in features:
+        settings["queue"] = QueuePolicy(random.choice([*ORDERS, sim.wfp3, sim.f1, sim.f1]), "hold")
     if "faults" in features:
         settings["faults"].append(sim.NodeFailures(mtbf="30m", repair=random.choice(["30s", "7m"])))
     if "crashes" in features:
@@ -152,6 +154,12 @@ def test_loop_resumes_after_another_controller_has_created_a_pod():
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(FEATURES)))
 def test_loop_runs_with_each_feature_and_equals_a_step_by_step_run(seed, feature):
     assert compiled_attempts((feature,), seed) > 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "feature"), list(enumerate(["faults", "priorities", "kueue", "cluster-autoscaler"])))
+def test_loop_keeps_the_turn_of_a_blocked_job_and_equals_a_step_by_step_run(seed, feature):
+    assert compiled_attempts(("hold", feature), seed) > 0
 
 
 @pytest.mark.long

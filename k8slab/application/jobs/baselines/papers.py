@@ -15,6 +15,11 @@ class Paper(NamedTuple):
 
 _NOT_KILLED: Final = "a job that exceeds its estimate is not killed"
 _TIRESIAS: Final = 'Gu et al., "Tiresias: A GPU Cluster Manager for Distributed Deep Learning", NSDI 2019'
+_LEARNED: Final = (
+    'Carastan-Santos and de Camargo, "Obtaining Dynamic Scheduling Policies with Simulation and Machine Learning", '
+    "SC 2017"
+)
+_WIDTH: Final = "the width of a job with GPUs is its number of GPUs, and a time below one second counts as one second"
 PAPERS: Final = {
     "easy": Paper(
         'Lifka, "The ANL/IBM SP Scheduling System", JSSPP 1995',
@@ -54,6 +59,8 @@ PAPERS: Final = {
         "there is no auction: leases go to the jobs in order of unfairness, which is estimated from their true run "
         "times, elastic jobs take turns at the remaining GPUs, and the first job without a lease reserves nodes",
     ),
+    "wfp3": Paper(_LEARNED, _WIDTH),
+    "f1": Paper(_LEARNED, _WIDTH),
 }
 # Before release 0.4.0, these counted resources in total.
 _BY_NODE: Final = ("conservative", "optimus", "gavel-las", "themis")

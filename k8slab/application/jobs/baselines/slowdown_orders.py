@@ -1,0 +1,55 @@
+"""The orders WFP3 and F1, as given by Carastan-Santos and de Camargo (SC 2017). They use only the public API."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+if TYPE_CHECKING:
+    from k8slab.simulation import QueuedJob
+
+
+def wfp3(job: QueuedJob) -> Any:
+    """Order jobs from the highest (wait / estimate)³ * width to the lowest. The order of the queue "wfp3".
+
+    It favors jobs that have waited long for their length, and wide ones. The width is the number of GPUs, or of cores
+    for a job without GPUs. An estimate below one second counts as one second.
+
+    Parameters
+    ----------
+    job : QueuedJob
+        A waiting job.
+
+    Returns
+    -------
+    float
+        The negated priority.
+    """
+    return -((job.wait_s / np.maximum(job.estimate_s, 1)) ** 3) * _width(job)
+
+
+def f1(job: QueuedJob) -> Any:
+    """Order jobs by log10(estimate) * width + 870 * log10(submit time). The order of the queue "f1".
+
+    Carastan-Santos and de Camargo, "Obtaining Dynamic Scheduling Policies with Simulation and Machine Learning", SC
+    2017, fitted it to 256 cores. The submit time counts from the start of the run and matters less as it grows, so
+    a late window of a log is ordered differently on its own than within the log. The width is as in `wfp3`, and a
+    time below one second counts as one second.
+
+    Parameters
+    ----------
+    job : QueuedJob
+        A waiting job.
+
+    Returns
+    -------
+    float
+        The score. The lowest starts first.
+    """
+    return np.log10(np.maximum(job.estimate_s, 1)) * _width(job) + 870 * np.log10(np.maximum(job.submit_s, 1))
+
+
+def _width(job: QueuedJob) -> Any:
+    # A width of 0 would give NaN for a job that never ends.
+    return np.where(job.gpus > 0, job.gpus, np.maximum(job.cpu, 0.001))
