@@ -12,6 +12,7 @@ import numpy.typing as npt
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints
+from k8slab.kernels.jobs.aging import AgingOrder
 from k8slab.kernels.jobs.capacity import (
     NEVER,
     Domains,
@@ -220,6 +221,7 @@ class Loop(NamedTuple):
     domains: Domains
     running: RunningPods
     events: EventBuffer
+    aging: AgingOrder
 
 
 @inlined_kernel

@@ -2,8 +2,8 @@
 
 It makes the decisions of `application.jobs.scheduling_pass`, with the same capacity tests and the placement service's
 score index, and records them in an event buffer. Every job needs all its pods. The queue's order is fixed, by tenant
-share, or that of a Python function, which is called only in passes in which a job fits. An optional gate, also
-in Python, decides when jobs enter the queue, and may withdraw them.
+share, a recorded function of the wait, or that of a Python function. It is evaluated only in passes in which a job fits
+or gets its turn. An optional gate, in Python, decides when jobs enter the queue, and may withdraw them.
 
 A time step with any other effect, such as a preemption, sets STOPPED. Its events are discarded, and the loop's state is
 then invalid.
@@ -17,6 +17,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
+from k8slab.kernels.jobs.aging import sort_aging
 from k8slab.kernels.jobs.capacity import (
     NEVER,
     Domains,
@@ -193,6 +194,8 @@ def _reorder(loop: Loop, sort: Sort) -> None:
     if not any_fits and jobs.mode != HOLD:
         return
     if count > 1:
+        counts[SORTED] = sort_aging(loop.aging, state.queue[:count], jobs.scan_order[:count], counts[NOW])
+    if not counts[SORTED]:
         sort()
     counts[STOPPED] |= not counts[SORTED]
     for position in range(count):

@@ -25,6 +25,7 @@ from k8slab.kernels.runtime.fast_forward_columns import EventBuffer
 from k8slab.kernels.scheduling.score_index import scratch_for
 from k8slab.policies.engine.compiled import group_equal_rows
 from k8slab.policies.incremental.indexed_placer import IndexView
+from k8slab.simulation.jobs.aging_order import NO_AGING, aging_order
 from k8slab.simulation.runtime.world import World
 from k8slab.state import EVENT_TYPES
 
@@ -83,6 +84,9 @@ class LoopInputs:
 
         shape = self._read_shapes(members, first, size)
         order = _initial_order(self._parts, scheduler.progress)
+        self._aging = NO_AGING
+        if order.reorders and self._parts.queue.preemption is None:
+            self._aging = aging_order(self._parts.queue, table)
         self._jobs = LoopJobs(
             job_of=job_of,
             lifetime_ns=world.kubelets.lifetime(all_rows),
@@ -187,6 +191,7 @@ class LoopInputs:
             running=running,
             # A call stops after the time at which it reaches the limit, and each pod has at most three events.
             events=_event_buffer(max_events + 3 * state.pod_count),
+            aging=self._aging,
         )
 
     def with_progress(self, loop: Loop, progress: JobProgress) -> Loop | None:

@@ -81,6 +81,9 @@ def scenario(features, seed):
         when_blocked = random.choice(["wait", "skip", "backfill", "backfill"])
         backfill_order = random.choice([None, *ORDERS]) if when_blocked == "backfill" else None
         settings["queue"] = QueuePolicy(random.choice(ORDERS), when_blocked, backfill_order)
+    if "aging" in features:
+        order = random.choice([sim.wfp3, lambda job: (-(job.wait_s // 200), job.pods)])
+        settings["queue"] = QueuePolicy(order, ("wait", "skip", "backfill")[seed % 3])
     if "hold" in features:
         settings["queue"] = QueuePolicy(random.choice([*ORDERS, sim.wfp3, sim.f1, sim.f1]), "hold")
     if "faults" in features:
@@ -158,8 +161,9 @@ def test_loop_runs_with_each_feature_and_equals_a_step_by_step_run(seed, feature
 
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "feature"), list(enumerate(["faults", "priorities", "kueue", "cluster-autoscaler"])))
-def test_loop_keeps_the_turn_of_a_blocked_job_and_equals_a_step_by_step_run(seed, feature):
-    assert compiled_attempts(("hold", feature), seed) > 0
+@pytest.mark.parametrize("rule", ["hold", "aging"])
+def test_loop_holds_turns_and_evaluates_aging_orders_as_a_step_by_step_run(rule, seed, feature):
+    assert compiled_attempts((rule, feature), seed) > 0
 
 
 @pytest.mark.long

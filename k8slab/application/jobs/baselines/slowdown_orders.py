@@ -26,7 +26,9 @@ def wfp3(job: QueuedJob) -> Any:
     float
         The negated priority.
     """
-    return -((job.wait_s / np.maximum(job.estimate_s, 1)) ** 3) * _width(job)
+    ratio = job.wait_s / np.maximum(job.estimate_s, 1)
+    # The compiled loop can evaluate a product, but it would call Python for a power.
+    return -ratio * ratio * ratio * _width(job)
 
 
 def f1(job: QueuedJob) -> Any:
