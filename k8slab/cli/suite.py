@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 _FILES: Final = (REPORT, "runs.csv", "summary.csv", "by_input.csv", "profile.csv", "manifest.json", "result.json")
 _SHARED_OPTIONS: Final = ("suite", "metric", "better", "seed", "seeds", "out", "as_json", "workers", "no_report")
 _HELP: Final = (
-    "Run on a suite of inputs: gpu, packing or services for compare, queues for replay, or a .toml file. Append :tune "
-    "for the part for tuning, or :NAME for one input. The answer is about the first policy, and the suite sets the "
-    "default number of seeds."
+    "Run on a suite of inputs: gpu, packing or services for compare, queues or queues-v2 for replay, or a .toml file. "
+    "Append :tune for the part for tuning, or :NAME for one input. The answer is about the first policy, and the suite "
+    "sets the default number of seeds."
 )
 
 SuiteOption = Annotated[str | None, typer.Option("--suite", metavar="NAME", help=_HELP)]

@@ -6,6 +6,7 @@ import pytest
 
 import k8slab
 from k8slab.application.jobs.baselines.gavel import time_shares
+from k8slab.simulation import Themis
 
 
 def starts(queue, **table):
@@ -35,3 +36,24 @@ def test_gavel_counts_service_in_gpus():
 def test_gavel_measures_service_against_each_jobs_own_speed():
     # A job that is ten times as fast on the only type gets the same half of the GPU.
     assert time_shares(np.array([[10.0], [1.0]]), np.ones(2), np.ones(1)).ravel() == pytest.approx([0.5, 0.5])
+
+
+class ThemisWithoutShares(Themis):
+    """Compares each job with its run time on the whole cluster."""
+
+    def _unfairness(self, job, lease_s, share):
+        return super()._unfairness(job, lease_s, 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("gpus", "allocate", "wait_min"), [(8, Themis, 430), (16, Themis, 850), (8, ThemisWithoutShares, 10)]
+)
+def test_themis_lets_a_whole_machine_job_wait_in_proportion_to_the_number_of_jobs(gpus, allocate, wait_min):
+    # Jobs of one GPU and one hour keep three quarters of the GPUs busy.
+    narrow_s = np.arange(int(0.75 * gpus * (1.2 * gpus + 4))) * 3600 / (0.75 * gpus)
+    table = {"submit": [3601, *narrow_s], "duration": 3600, "gpu_per_pod": [gpus, *[1] * len(narrow_s)]}
+    inputs = k8slab.datasets.load_trace(pd.DataFrame(table)).pool(gpus=gpus)
+    queue = k8slab.QueuePolicy(when_blocked="skip", allocate=allocate())
+    jobs = k8slab.Simulation(*inputs, queue=queue).run("completion", progress=False).frames.jobs
+    assert jobs.loc[jobs["submit_s"] == 3601, "start_s"].item() - 3601 == pytest.approx(60 * wait_min, abs=30)

@@ -1,4 +1,7 @@
-"""The orders WFP3 and F1, as given by Carastan-Santos and de Camargo (SC 2017). They use only the public API."""
+"""The orders WFP3 and F1, as given by Carastan-Santos and de Camargo (SC 2017).
+
+Each function uses only NumPy and the public attributes of a job, so that it can be copied on its own.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +29,10 @@ def wfp3(job: QueuedJob) -> Any:
     float
         The negated priority.
     """
+    width = np.where(job.gpus > 0, job.gpus, np.maximum(job.cpu, 0.001))
     ratio = job.wait_s / np.maximum(job.estimate_s, 1)
     # The compiled loop can evaluate a product, but it would call Python for a power.
-    return -ratio * ratio * ratio * _width(job)
+    return -ratio * ratio * ratio * width
 
 
 def f1(job: QueuedJob) -> Any:
@@ -49,9 +53,6 @@ def f1(job: QueuedJob) -> Any:
     float
         The score. The lowest starts first.
     """
-    return np.log10(np.maximum(job.estimate_s, 1)) * _width(job) + 870 * np.log10(np.maximum(job.submit_s, 1))
-
-
-def _width(job: QueuedJob) -> Any:
     # A width of 0 would give NaN for a job that never ends.
-    return np.where(job.gpus > 0, job.gpus, np.maximum(job.cpu, 0.001))
+    width = np.where(job.gpus > 0, job.gpus, np.maximum(job.cpu, 0.001))
+    return np.log10(np.maximum(job.estimate_s, 1)) * width + 870 * np.log10(np.maximum(job.submit_s, 1))
