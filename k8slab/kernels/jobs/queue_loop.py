@@ -2,8 +2,8 @@
 
 It makes the decisions of `application.jobs.scheduling_pass`, with the same capacity tests and the placement service's
 score index, and records them in an event buffer. Every job needs all its pods. The queue's order is fixed, by tenant
-share, or that of a Python function, which is called only in passes in which a job fits. An optional gate, also
-in Python, decides when jobs enter the queue, and may withdraw them.
+share, a recorded function of the wait, or that of a Python function. It is evaluated only in passes in which a job fits
+or gets its turn. An optional gate, in Python, decides when jobs enter the queue, and may withdraw them.
 
 A time step with any other effect, such as a preemption, sets STOPPED. Its events are discarded, and the loop's state is
 then invalid.
@@ -17,6 +17,7 @@ import numpy as np
 
 from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Ints
+from k8slab.kernels.jobs.aging import sort_aging
 from k8slab.kernels.jobs.capacity import (
     NEVER,
     Domains,
@@ -39,6 +40,7 @@ from k8slab.kernels.jobs.loop_state import (
     EVENTS,
     GATE_NS,
     HEADS,
+    HOLD,
     NOW,
     QUEUED,
     READS_SHARE,
@@ -49,6 +51,7 @@ from k8slab.kernels.jobs.loop_state import (
     STEPS,
     STOPPED,
     TIMERS,
+    TURN,
     UNBOUND,
     WITHDRAWN,
     Loop,
@@ -80,13 +83,13 @@ Gate = Callable[[], None]
 
 @inlined_kernel
 def _can_block(loop: Loop, job: int) -> bool:
-    return bool(loop.jobs.mode in (BLOCK, BACKFILL) and loop.state.fits_drained[loop.jobs.shape[job]] > 0)
+    return bool(loop.jobs.mode in (BLOCK, BACKFILL, HOLD) and loop.state.fits_drained[loop.jobs.shape[job]] > 0)
 
 
 @no_refcount_kernel
 def _add_to_tree(loop: Loop, job: int) -> None:
     jobs = loop.jobs
-    if jobs.mode != BLOCK and loop.state.fits_drained[jobs.shape[job]] > 0:
+    if jobs.mode not in (BLOCK, HOLD) and loop.state.fits_drained[jobs.shape[job]] > 0:
         bit = jobs.shape_bit[jobs.shape[job]]
         insert(loop.state.waiting, jobs.scan_rank[job], jobs.total[job], jobs.estimate_ns[job], bit)
 
@@ -158,6 +161,8 @@ def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
             stop_pod(loop, placing, pod, UNBOUND, now_ns)
             waits = False
     _discard(state.heads, counts, HEADS, job)
+    if counts[TURN] == job + 1:
+        counts[TURN] = 0
     if waits:
         remove(state.waiting, jobs.scan_rank[job])
         state.waiting_count[jobs.shape[job]] -= 1
@@ -185,9 +190,12 @@ def _reorder(loop: Loop, sort: Sort) -> None:
     counts[QUEUED] = count
     counts[HEADS] = 0
     counts[SORTED] = count < 2
-    if not any_fits:
+    # Under HOLD, the order decides which job gets the turn even if none fits.
+    if not any_fits and jobs.mode != HOLD:
         return
     if count > 1:
+        counts[SORTED] = sort_aging(loop.aging, state.queue[:count], jobs.scan_order[:count], counts[NOW])
+    if not counts[SORTED]:
         sort()
     counts[STOPPED] |= not counts[SORTED]
     for position in range(count):
@@ -220,6 +228,21 @@ def _start_heads(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
         elif counts[READS_SHARE]:
             _reorder(loop, sort)
     return -1
+
+
+@no_refcount_kernel
+def _start_in_order(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
+    """Start the job that keeps its turn, and then the others in order. Return the first that does not fit, or -1."""
+    counts = loop.state.counts
+    head = counts[TURN] - 1
+    if head >= 0 and _can_block(loop, head) and not _try_start(loop, placing, head, now_ns):
+        return int(head)
+    if loop.jobs.reorders:
+        _reorder(loop, sort)
+    head = _start_heads(loop, placing, sort, now_ns)
+    if loop.jobs.mode == HOLD:
+        counts[TURN] = head + 1
+    return head
 
 
 @no_refcount_kernel
@@ -429,9 +452,7 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
         _enter(loop, arrived)
     if counts[STOPPED]:
         return
-    if jobs.reorders:
-        _reorder(loop, sort)
-    head = _start_heads(loop, placing, sort, now_ns)
+    head = _start_in_order(loop, placing, sort, now_ns)
     for pod in arrived:
         job = jobs.job_of[pod]
         if not jobs.reorders and state.arrived[job] == jobs.size[job] and not state.started[job]:
@@ -484,6 +505,7 @@ def advance(
         arrived = counts[ARRIVED]
         delayed = counts[DELAYED]
         attempts = counts[ATTEMPTS]
+        turn = counts[TURN]
         _step(loop, placing, sort, gate, now_ns)
         counts[STOPPED] |= counts[DELAYED] > delayed and not allow_pending
         counts[STEPS] += counts[STOPPED] == 0
@@ -496,3 +518,4 @@ def advance(
             counts[ARRIVED] = arrived
             counts[DELAYED] = delayed
             counts[ATTEMPTS] = attempts
+            counts[TURN] = turn
