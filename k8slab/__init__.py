@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.bin_packing.placement_bounds import Bound as Bound
     from k8slab.experiments.bin_packing.placement_bounds import placement_bound as placement_bound
     from k8slab.experiments.bin_packing.result import Packing as Packing
-    from k8slab.experiments.jobs.replay import QueueComparison as QueueComparison
+    from k8slab.experiments.jobs.comparison import QueueComparison as QueueComparison
     from k8slab.experiments.jobs.replay import replay as replay
     from k8slab.experiments.node_autoscaling.backtest import Backtest as Backtest
     from k8slab.experiments.node_autoscaling.backtest import backtest as backtest
@@ -108,7 +108,8 @@ _EXPORTS = {
         "SelfHealingEvent",
     ],
     "k8slab.domain.resources": ["ResourceSchema"],
-    "k8slab.experiments.jobs.replay": ["QueueComparison", "replay"],
+    "k8slab.experiments.jobs.comparison": ["QueueComparison"],
+    "k8slab.experiments.jobs.replay": ["replay"],
     "k8slab.experiments.node_autoscaling.backtest": ["Backtest", "backtest"],
     "k8slab.operations.removal.removable_nodes": ["removable_nodes"],
     "k8slab.experiments.bin_packing.pack": ["pack"],

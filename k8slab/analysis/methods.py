@@ -18,7 +18,7 @@ from k8slab.units import counted, format_duration, joined
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.domain.arrays import Ints
-    from k8slab.experiments.jobs.replay import QueueComparison
+    from k8slab.experiments.jobs.comparison import QueueComparison
     from k8slab.experiments.node_autoscaling.backtest import Backtest
     from k8slab.experiments.runtime.counterfactual import Counterfactual
     from k8slab.experiments.scheduling.comparison import Comparison

@@ -15,7 +15,7 @@ from k8slab.files.csv_writer import csv_text
 
 if TYPE_CHECKING:
     from k8slab.experiments.explain.remedies.result import Remedies
-    from k8slab.experiments.jobs.replay import QueueComparison
+    from k8slab.experiments.jobs.comparison import QueueComparison
     from k8slab.experiments.runtime.run import Run
     from k8slab.files.output import OutputFolder
 

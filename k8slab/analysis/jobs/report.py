@@ -28,7 +28,7 @@ from k8slab.units import counted, format_duration
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
-    from k8slab.experiments.jobs.replay import QueueComparison
+    from k8slab.experiments.jobs.comparison import QueueComparison
 
 _GANTT_JOBS: Final = 100
 _LONGEST_WAITS: Final = 3

@@ -12,7 +12,7 @@ from k8slab.analysis.latex import TextTable
 from k8slab.analysis.trials.text import NumberFormat, table
 
 if TYPE_CHECKING:
-    from k8slab.experiments.jobs.replay import QueueComparison
+    from k8slab.experiments.jobs.comparison import QueueComparison
 
 MARK: Final = "†"
 OWN: Final = "trace itself"

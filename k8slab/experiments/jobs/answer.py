@@ -16,7 +16,7 @@ from k8slab.units import counted, joined
 if TYPE_CHECKING:
     import pandas as pd
 
-    from k8slab.experiments.jobs.replay import QueueComparison
+    from k8slab.experiments.jobs.comparison import QueueComparison
 
 WARNED_METRICS: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
 _EQUAL_SEEDS: Final = (

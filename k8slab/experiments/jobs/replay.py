@@ -3,62 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, replace
-from functools import cached_property, partial
+from dataclasses import replace
+from functools import partial
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, overload
+from typing import TYPE_CHECKING, Any, Final, overload
 
 import numpy as np
-import pandas as pd
 
-from k8slab._suggestions import MetricDict
-from k8slab.analysis.explain.evidence import encode_evidence
-from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
-from k8slab.analysis.jobs.sample_tables import narrow_table, replay_cautions, table_note, wide_table
-from k8slab.analysis.jobs.shown_waits import mean_wait, waits_again, with_total_wait
-from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queues_frame
-from k8slab.analysis.methods import replay_methods, replay_sentences
-from k8slab.analysis.overcommit import reporter as overcommit
-from k8slab.analysis.runtime.input_summary import input_rows
-from k8slab.analysis.trials.text import run_heading
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
 from k8slab.datasets.traces.card import RESHAPED
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import Notice, collected_warnings, emit_warnings, warn_of_input
-from k8slab.domain.resources import CPU, GPU, ResourceSchema, is_gpu
+from k8slab.domain.resources import CPU, ResourceSchema
 from k8slab.errors import InputError, Interrupted
-from k8slab.experiments import statistics
 from k8slab.experiments.execution.copies import copy_for_run
 from k8slab.experiments.execution.executor import check_workers, execute_all
 from k8slab.experiments.jobs import samples
-from k8slab.experiments.jobs.answer import WARNED_METRICS, answer
-from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, doubt_about
+
+# The pickles of earlier releases name QueueComparison and Repeat in this module.
+from k8slab.experiments.jobs.comparison import QueueComparison, Repeat, replay_metrics
+from k8slab.experiments.jobs.doubts import OwnRun
 from k8slab.experiments.jobs.samples import Resampling, backlog_notices, blocks_of, sample_seeds, sample_speeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
-from k8slab.experiments.result import TrialResult
 from k8slab.experiments.runtime.simulation import Simulation
-from k8slab.experiments.saved.folder import ResultWriter
-from k8slab.experiments.saved.replacing import saving
 from k8slab.experiments.seeds import seed_list, with_seeds_of_suite
-from k8slab.experiments.trials import Trials
-from k8slab.files.output import OutputFolder
-from k8slab.simulation.runtime.settings import draws_ahead
 from k8slab.simulation.workloads.recorded_usage import RecordedUsage
-from k8slab.simulation.workloads.usage_input import is_drawn
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-
-    from k8slab.analysis.explorer.view import Explorer
-    from k8slab.analysis.jobs.report import ReplayPlots
-    from k8slab.analysis.latex import TextTable
     from k8slab.datasets.suites.catalog import SuiteLike
-    from k8slab.experiments.explain.remedies.result import Remedies
-    from k8slab.experiments.runtime.run import Metrics, Run
+    from k8slab.experiments.runtime.run import Run
     from k8slab.experiments.suites.result import SuiteComparison
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
@@ -67,15 +44,6 @@ Jobs = Trace | Workload | str | PathLike[str]
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
 _MAX_CORES_PER_POD: Final = 16
 _MAX_ADDED_NODES: Final = 512  # per node group, for sizing pods
-
-
-class Repeat(NamedTuple):
-    """The job metrics and the final notices of a queue's run with a further seed."""
-
-    queue: str
-    seed: int
-    metrics: Metrics
-    notices: tuple[Notice, ...]
 
 
 @overload
@@ -227,11 +195,11 @@ def replay(
     def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
         policy, seed = task
         run = simulate(policy, seed)
-        return Repeat(policy.name, seed, _metrics(run, warmup), run.end_notices)
+        return Repeat(policy.name, seed, replay_metrics(run, warmup), run.end_notices)
 
     def run_trace(policy: QueuePolicy) -> OwnRun:
         run = simulate(policy, chosen[0], sampled=False)
-        return samples.own_run(_metrics(run, warmup), run.frames.jobs, duration_ns(warmup), block_s)
+        return samples.own_run(replay_metrics(run, warmup), run.frames.jobs, duration_ns(warmup), block_s)
 
     for policy in policies:
         try:
@@ -362,455 +330,3 @@ def _common_cores(cluster: Cluster) -> int:
     free = (total - used) // 1000
     cores, nodes = np.unique(free[(free > 0) | (used == 0)], return_counts=True)
     return int(np.clip(cores[nodes.argmax()], 1, _MAX_CORES_PER_POD)) if len(cores) else _MAX_CORES_PER_POD
-
-
-def _metrics(run: Run, warmup: str | float) -> Metrics:
-    """Return the job metrics, and those of overcommit and custom reporters, which cover the whole run."""
-    custom = run.custom_metrics if run.simulation.reporters else []
-    consequences = overcommit.OvercommitReporter().metrics(run)
-    return MetricDict(run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom})
-
-
-def _stacked(frames: Mapping[str, pd.DataFrame]) -> pd.DataFrame:
-    return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
-
-
-class QueueComparison(TrialResult):
-    """The runs of one trace under several queue policies, as returned by `replay`.
-
-    Parameters
-    ----------
-    runs : mapping of str to Run
-        The run of each queue policy.
-    warmup : str or float, default 0
-        The warm-up of the metrics.
-    repeats : sequence of tuple, optional
-        The queue, seed, job metrics and final notices of each run with a further seed.
-    resampling : tuple, optional
-        How the samples were drawn, if each seed ran on a sample of the trace.
-
-    Attributes
-    ----------
-    runs : dict of str to Run
-        The run of each queue policy with the first seed. After `k8slab.load`, it has only `frames.jobs`,
-        `frames.pod_intervals` and the causes of waits.
-    metrics : dict of str to dict
-        The `Run.job_metrics` of each, followed by the metrics of custom reporters.
-    frame : pandas.DataFrame
-        One row per queue policy and seed, with one column per metric. It has the seeds that all queues finished.
-    notices : tuple of Notice
-        The notices of all runs, each listed once.
-    """
-
-    _resampling: Resampling | None = None
-
-    def __init__(
-        self,
-        runs: Mapping[str, Run],
-        warmup: str | float = 0,
-        repeats: Sequence[Repeat] | None = None,
-        resampling: Resampling | None = None,
-    ) -> None:
-        self.runs = dict(runs)
-        self.warmup_ns = duration_ns(warmup, "warmup")
-        self.metrics: dict[str, Metrics] = {name: _metrics(run, warmup) for name, run in self.runs.items()}
-        every = [(name, run.simulation.seed, self.metrics[name], run.notices) for name, run in self.runs.items()]
-        every += repeats or ()
-        frame = pd.DataFrame(
-            [
-                {"queue": queue, "seed": seed, **{name: value for name, (value, _) in metrics.items()}}
-                for queue, seed, metrics, _ in every
-            ]
-        )
-        complete = frame.groupby("seed")["queue"].transform("size") == len(self.runs)
-        self.frame = frame[complete | (frame.index < len(self.runs))].reset_index(drop=True)
-        self.notices = tuple(dict.fromkeys(notice for *_, notices in every for notice in notices))
-        if resampling is not None:
-            self._resampling = resampling
-            self.notices += resampling.notices
-
-    @cached_property
-    def trials(self) -> Trials:
-        """The runs by queue policy and seed."""
-        exact = 1 if self._about["deterministic"] else statistics.seeds_needed(1)
-        trials = Trials.by_name(self.frame, "queue", list(self.metrics), self.frame.columns[2:], exact)
-        blocks = self._about.get("blocks")
-        return replace(trials, blocks=blocks, exact=[False] * len(self.metrics)) if blocks else trials
-
-    @property
-    def main_metrics(self) -> list[str]:
-        """The metrics that tables and plots show by default. The number of unfinished jobs is one unless it is 0."""
-        unfinished = ["jobs_unfinished"] if self.frame["jobs_unfinished"].any() else []
-        used = [name for name in self.frame.filter(regex="(^cpu|^gpu|/gpu)_utilization$") if self.frame[name].count()]
-        custom = self._about.get("custom_metrics", ())
-        harm = [name for name in overcommit.METRICS if name in self.frame and name not in custom]
-        harm = [name for name in harm if self.frame[name].any()]
-        return ["jct_mean", *unfinished, mean_wait(self.frame), "bounded_slowdown_mean", *used, *harm, *custom]
-
-    def heading(self, metric: str) -> str:
-        """Return the display name of a metric, with its unit."""
-        return run_heading(metric, next(iter(self.metrics.values()))[metric][1])
-
-    @property
-    def plot(self) -> ReplayPlots:
-        """The plotting methods `cdf` and `means`."""
-        from k8slab.analysis.jobs.report import ReplayPlots
-
-        return ReplayPlots(self)
-
-    @cached_property
-    def jobs(self) -> pd.DataFrame:
-        """The `jobs` frames of `runs`, with the first column `queue`. It includes the jobs of the warm-up."""
-        return self._by_queue("jobs")
-
-    def _by_queue(self, frame: str) -> pd.DataFrame:
-        return _stacked({name: getattr(run.frames, frame) for name, run in self.runs.items()})
-
-    @cached_property
-    def kueue_frames(self) -> dict[str, pd.DataFrame]:
-        """The Kueue frames of `runs` by name, with the first column `queue`. `kueue_queues` omits the warm-up."""
-        runs = {name: run.frames for name, run in self.runs.items() if run.simulation.kueue is not None}
-        frames = {key: {name: tables[key] for name, tables in runs.items()} for key in KUEUE_FRAMES if runs}
-        for name, tables in runs.items():
-            frames["kueue_queues"][name] = queues_frame(after_warmup(tables["kueue_jobs"], self.warmup_ns))
-        return {key: _stacked(by_queue) for key, by_queue in frames.items()}
-
-    @property
-    def summary(self) -> pd.DataFrame:
-        """One row per queue policy: the column `queue`, and each metric's mean over the seeds. Times are in seconds."""
-        return self._summary
-
-    @cached_property
-    def _summary(self) -> pd.DataFrame:
-        if len(self.frame) == len(self.metrics):
-            return self.frame.drop(columns="seed")
-        return self.means()
-
-    @cached_property
-    def own_summary(self) -> pd.DataFrame | None:
-        """With `resample`, the `summary` of the runs on the trace itself. Otherwise None."""
-        if not self._own_runs:
-            return None
-        rows = [{"queue": queue, **own.metrics} for queue, own in self._own_runs.items()]
-        return pd.DataFrame(rows, columns=["queue", *self.trials.metrics])
-
-    @cached_property
-    def _own_runs(self) -> dict[str, OwnRun]:
-        saved = self._about.get("own", {})
-        return {queue: OwnRun(own["metrics"], list(map(Doubt, own["doubts"]))) for queue, own in saved.items()}
-
-    def doubts(self, metric: str) -> dict[str, Doubt]:
-        """Return the queues whose interval from samples is unreliable.
-
-        Parameters
-        ----------
-        metric : str
-            The metric.
-
-        Returns
-        -------
-        dict of str to Doubt
-            The main reason for each such queue. It is empty if `own_summary` is None.
-        """
-        rows = self.trials.intervals(metric)[["mean", "low", "high"]].to_numpy()
-        intervals = {queue: statistics.Interval(*row) for queue, row in zip(self.runs, rows, strict=True)}
-        found = {queue: doubt_about(metric, intervals[queue], own) for queue, own in self._own_runs.items()}
-        return {queue: doubt for queue, doubt in found.items() if doubt is not None}
-
-    def caution(self, metrics: Sequence[str] = WARNED_METRICS, queues: Sequence[str] | None = None) -> str:
-        """Put `doubts` into words, with a remedy.
-
-        Parameters
-        ----------
-        metrics : sequence of str, optional
-            By default, the means of JCT, wait and bounded slowdown.
-        queues : sequence of str, optional
-            By default, all queues.
-
-        Returns
-        -------
-        str
-            Empty without `resample`, or if no interval is in doubt.
-        """
-        if not self._own_runs:
-            return samples.UNCHECKED if self.trials.blocks else ""
-        chosen = set(self.runs if queues is None else queues)
-        metrics = with_total_wait(metrics, self.frame) if metrics is WARNED_METRICS else metrics
-        doubts = {
-            metric: {queue: doubt for queue, doubt in self.doubts(metric).items() if queue in chosen}
-            for metric in self.trials.select(metrics)
-        }
-        return samples.caution_text(doubts, chosen.isdisjoint(self.doubts(MEDIAN_WAIT)), waits_again(self.frame))
-
-    def differences(self, baseline: Any = None, metric: str | None = None) -> pd.DataFrame:
-        """Return each queue's difference from a baseline, paired by seed; see `TrialResult.differences`.
-
-        Parameters
-        ----------
-        baseline : str, optional
-            The name of a queue; by default the first.
-        metric : str, optional
-            A metric; by default all.
-
-        Returns
-        -------
-        DataFrame
-            With `resample`, the last column, `unreliable`, says whether the interval of either queue is in `doubts`.
-        """
-        frame = super().differences(baseline, metric)
-        if not self._own_runs:
-            return frame
-        doubts = {name: self.doubts(name) for name in frame["metric"].unique()}
-        pairs = frame[["queue", "baseline", "metric"]].to_numpy()
-        unreliable = [queue in doubts[name] or other in doubts[name] for queue, other, name in pairs]
-        return frame.assign(unreliable=np.array(unreliable, dtype=np.bool_))
-
-    def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
-        """Return means and confidence intervals as text, with one row per queue.
-
-        Parameters
-        ----------
-        metrics : str or iterable of str, optional
-            The columns; by default `main_metrics`.
-
-        Returns
-        -------
-        DataFrame
-            With `resample`, further columns give the trace's own results, and explain a † after an unreliable interval.
-        """
-        return wide_table(self, self._selected(metrics))
-
-    def _page_table(self, metrics: str | Iterable[str] | None) -> tuple[TextTable, str]:
-        names = self._selected(metrics)
-        return narrow_table(self, names), table_note(self, names)
-
-    def _cautions(self, metrics: Sequence[str]) -> list[str]:
-        return replay_cautions(self, metrics)
-
-    def _selected(self, metrics: str | Iterable[str] | None) -> list[str]:
-        return self.main_metrics if metrics is None else self.trials.select(metrics)
-
-    def answer(self) -> str:
-        """Summarize the comparison in a few sentences.
-
-        Returns
-        -------
-        str
-            The mean JCT of each queue policy, lowest first, and the number of unfinished jobs. With `resample`, also
-            whether the trace itself agrees, and the queues that `caution` is about.
-        """
-        return answer(self)
-
-    def cdf(self, metric: str = "jct", *, ax: Axes | None = None) -> Axes:
-        """Plot the cumulative distribution of a job metric under each queue policy, for the first seed.
-
-        Parameters
-        ----------
-        metric : {"jct", "wait", "total_wait", "bounded_slowdown"}, default "jct"
-            The metric. "wait" ends at a job's first start, and "total_wait" includes its suspensions.
-        ax : matplotlib.axes.Axes, optional
-            The axes to draw on. By default, a new figure is created.
-
-        Returns
-        -------
-        matplotlib.axes.Axes
-            The axes of the plot.
-        """
-        from k8slab.analysis.jobs import job_plots
-
-        return job_plots.cdf({name: run.frames.jobs for name, run in self.runs.items()}, metric, self.warmup_ns, ax)
-
-    def wait_causes(self) -> pd.DataFrame:
-        """Return `Run.wait_causes` of the first seed's runs, with the first column `queue`. It includes the warm-up.
-
-        For a single job, use ``result.runs[queue].explain(job)``.
-        """
-        return _stacked({name: run.wait_causes() for name, run in self.runs.items()})
-
-    def longest_waits(self) -> pd.DataFrame:
-        """Return `Run.longest_waits` of the first seed's runs, with the first column `queue`."""
-        return _stacked({name: run.longest_waits() for name, run in self.runs.items()})
-
-    def remedies(
-        self,
-        name: str | None = None,
-        *,
-        max_runs: int = 12,
-        workers: int | None = None,
-        progress: bool = True,
-        seeds: int = 6,
-    ) -> Remedies:
-        """Return `Run.remedies` of the first seed's runs, with the first column `queue`. It includes the warm-up.
-
-        For a single queue, use ``result.runs[queue].remedies()``.
-
-        Parameters
-        ----------
-        name : str, optional
-            The job whose wait to shorten. By default, the total wait of all jobs.
-        max_runs : int, default 12
-            The most changes to test for each queue.
-        workers : int, optional
-            The number of processes. By default, one per core once the runs take a few seconds.
-        progress : bool, default True
-            Whether to show one progress bar for all runs.
-        seeds : int, default 6
-            As in `Run.remedies`. The further seeds use the same jobs.
-
-        Returns
-        -------
-        Remedies
-            A frame with one row per queue and remedy, best first within each queue.
-
-        Raises
-        ------
-        InputError
-            If an argument is invalid, or the result was loaded from a folder.
-        Interrupted
-            After Ctrl-C. Its `partial` attribute holds the remedies that were tested.
-        """
-        from k8slab.experiments.explain.remedies.experiment import find_remedies
-
-        return find_remedies(dict(self.runs.items()), name, "job", max_runs, workers, progress, seeds)
-
-    def explore(self, start: str | float | None = None, end: str | float | None = None) -> Explorer:
-        """Return an interactive view of the first seed's runs, one above the other on one time axis.
-
-        Parameters
-        ----------
-        start, end : str or float, optional
-            Include only this part of the runs. Above 300,000 pod intervals, the view has only mean requests.
-
-        Returns
-        -------
-        Explorer
-            A notebook shows it, and its method `save` writes one self-contained HTML file.
-
-        Raises
-        ------
-        InputError
-            If the extra `explore` is not installed, or the result was loaded from a folder.
-        """
-        from k8slab.analysis.explorer.view import explore_runs
-
-        return explore_runs(self.runs, start, end)
-
-    def methods(self) -> str:
-        """Return a paragraph that describes the experiment for a paper, and cites the data."""
-        return replay_methods(self, self._about)
-
-    def manifest(self) -> dict[str, Any]:
-        """Return the versions, inputs and settings that determine the result.
-
-        Returns
-        -------
-        dict
-            The manifest that the runs share, with their queues and end times, and the warm-up.
-        """
-        shared = next(iter(self.runs.values())).manifest()
-        queues = [{**run.simulation.queue.describe(), "until_ns": run.until_ns} for run in self.runs.values()]
-        for entry, run in zip(queues, self.runs.values(), strict=True):
-            entry |= {"kueue": run.simulation.kueue.describe(run.simulation.parts)} if run.simulation.kueue else {}
-        per_run = ("queue", "kueue", "until_ns", "interrupted")
-        shared = {key: value for key, value in shared.items() if key not in per_run}
-        seeds = {"seeds": self.frame["seed"].unique().tolist()} if len(self.frame) > len(self.runs) else {}
-        manifest = {"kind": "replay", "format": 1, **shared, "queues": queues, "warmup_ns": self.warmup_ns, **seeds}
-        if (drawn := self._resampling) is not None:
-            manifest["resampling"] = {"trace": drawn.trace, "block_ns": drawn.block_ns, "blocks": drawn.blocks}
-        return manifest
-
-    def save(self, folder: str | Path) -> dict[str, Path]:
-        """Write report.html, jobs.csv, runs.csv, summary.csv, differences.csv and what `k8slab.load` needs.
-
-        Parameters
-        ----------
-        folder : str or Path
-            The output folder.
-
-        Returns
-        -------
-        dict of str to Path
-            The files that were written, by name.
-
-        Raises
-        ------
-        OutputError
-            If a file cannot be written.
-        """
-        with saving(folder, self.report) as output:
-            return {**self.write_tables(output), "report": output.write_text("report.html", self.report())}
-
-    def write_tables(self, output: OutputFolder) -> dict[str, Path]:
-        """Add the files of `save`, except the report, to an open output folder, and return their paths by name."""
-        frames = {"jobs": self.jobs, "summary": self.summary, "runs": self.frame, "differences": self.differences()}
-        if has_interruptions(self.jobs) and all(hasattr(run.frames, "job_segments") for run in self.runs.values()):
-            frames["job_segments"] = self._by_queue("job_segments")
-        if all(hasattr(run.frames, "pod_intervals") for run in self.runs.values()):
-            frames["pod_intervals"] = self._by_queue("pod_intervals")
-        if all(run.wait_tables is not None for run in self.runs.values()):
-            frames |= {"wait_causes": self.wait_causes(), "longest_waits": self.longest_waits()}
-        return ResultWriter(output, "replay").write(
-            frames | self.kueue_frames,
-            self.manifest(),
-            about=self._about,
-            wait_evidence={name: encode_evidence(run.wait_evidence) for name, run in self.runs.items()},
-            notices=list(map(asdict, self.notices)),
-            units={name: unit for name, (_, unit) in next(iter(self.metrics.values())).items()},
-            share_curves=[run.frames.share_curves._asdict() if len(self.jobs) else None for run in self.runs.values()],
-        )
-
-    @cached_property
-    def _about(self) -> dict[str, Any]:
-        """What the statistics and the report need to know about the simulation. A saved result keeps it."""
-        run = next(iter(self.runs.values()))
-        simulation = run.simulation
-        has_draws = draws_ahead(simulation) or not all(isinstance(part, Workload) for part in simulation.parts)
-        has_draws |= is_drawn(simulation.usage)
-        # With one node and a fixed trace, only a policy that chooses among GPUs can use the seed.
-        no_choice = len(simulation.cluster) == 1 and "GpuDevices" not in simulation.policy.plugin_names
-        totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
-        sections = [
-            {**section, "title": f"{section['title']} under {name}"}
-            for name, item in self.runs.items()
-            for section in item.custom_sections
-        ]
-        assumptions = list(dict.fromkeys(sentence for item in self.runs.values() for sentence in item.assumptions))
-        if run.simulation.usage is not None:
-            assumptions[:0] = run.usage_sentences
-        return {
-            **({"assumptions": assumptions} if assumptions else {}),
-            **({"custom_metrics": run.custom_metrics, "sections": sections} if simulation.reporters else {}),
-            "gpus": sum(total / (1000 if name == GPU else 1) for name, total in totals if is_gpu(name)),
-            **({} if self._resampling is None else self._resampling.about()),
-            "deterministic": no_choice and not has_draws,
-            "nodes": run.nodes_text(),
-            "cores": float(simulation.cluster.totals()[0] / 1000),
-            "policy": f"{simulation.policy.name}: {simulation.policy.summary}",
-            "sources": run.input_summary.sources,
-            "input_sentences": replay_sentences(self.runs),
-            "inputs": input_rows([item.simulation for item in self.runs.values()]),
-        }
-
-    def report(self, remedies: Remedies | None = None) -> str:
-        """Return the report as self-contained HTML.
-
-        Parameters
-        ----------
-        remedies : Remedies, optional
-            A result of `remedies`, which gets a section for each queue.
-
-        Returns
-        -------
-        str
-        """
-        from k8slab.analysis.jobs.report import render
-
-        return render(self, self._about, [] if remedies is None else remedies.sections())
-
-    def _repr_html_(self) -> str:
-        steps = "<code>.wait_causes()</code>, <code>.runs[queue].explain()</code> and <code>.explore()</code>"
-        remedies = "To test what shortens the waits, use <code>.remedies()</code>."
-        return f"{super()._repr_html_()}<p>To see why jobs waited, use {steps}. {remedies}</p>"
-
-    def __repr__(self) -> str:
-        return f"<QueueComparison of {', '.join(self.runs)}: {self.answer()}>"

@@ -23,7 +23,7 @@ from k8slab.analysis.runtime.headline import FailedWork
 from k8slab.analysis.runtime.input_summary import InputSummary
 from k8slab.errors import InputError, PluginError
 from k8slab.experiments.explain.questions import SavedExplanations
-from k8slab.experiments.jobs.replay import QueueComparison
+from k8slab.experiments.jobs.comparison import QueueComparison
 from k8slab.experiments.runtime.run import Run, RunFrames
 from k8slab.experiments.saved.folder import ResultReader
 from k8slab.experiments.saved.inputs import decode_notices

@@ -14,7 +14,7 @@ import k8slab
 from k8slab import simulation as sim
 from k8slab.analysis.runtime.input_summary import completed_rows
 from k8slab.analysis.runtime.report import render
-from k8slab.experiments.jobs.replay import QueueComparison
+from k8slab.experiments.jobs.comparison import QueueComparison
 from k8slab.experiments.runtime.scenario import TOP_LEVEL_KEYS
 from k8slab.simulation.runtime.setting_text import Row, object_rows, value_text
 from k8slab.simulation.runtime.settings import SETTINGS, RunInputs
