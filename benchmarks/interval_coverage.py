@@ -1,114 +1,42 @@
-"""Measure the intervals of resampled replays on M/G/1 queues: `python -m benchmarks.interval_coverage`.
+"""Measure the rankings and intervals of resampled replays: `python -m benchmarks.interval_coverage`.
 
-The blocks, intervals and doubts are those of `replay`. Only the waits come from a faster model of one processor. The
-thresholds of the doubts were chosen on other random streams than these.
+The blocks, intervals and doubts are those of `replay`. Only the waits come from a faster model. The thresholds of the
+doubts were chosen on the seeds from 1,000 on, which this measurement does not use. It exits with 1 if a rate is
+significantly beyond its limit.
 """
 
 from __future__ import annotations
 
 import argparse
-import heapq
-from collections.abc import Callable
+import sys
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-import numba
 import numpy as np
 import pandas as pd
 from scipy import stats
 
-from k8slab.datasets import Trace, load_trace
+from benchmarks.interval_cases import CASES, DAY_S, Case
+from benchmarks.queue_model import QUEUES, Jobs
 from k8slab.datasets.traces.resampling import Blocks
 from k8slab.domain.arrays import Floats
 from k8slab.domain.instants import SECOND_NS
 from k8slab.experiments import statistics
-from k8slab.experiments.jobs.doubts import OwnRun, doubt_about, wait_doubts
+from k8slab.experiments.jobs.doubts import Doubt, OwnRun, doubt_about, wait_doubts
+from k8slab.experiments.jobs.drift import load_drifts
+from k8slab.experiments.jobs.ranking import order_doubt
 
-DAY_S: Final = 86_400
-DAYS: Final = 14
-MEAN_S: Final = 600.0
-_STREAM: Final = 2027
-# The median wait has no closed form, so it comes from one run of this many jobs.
-_LONG_RUN_JOBS: Final = 4_000_000
-
-Waits = Callable[[Floats, Floats], Floats]
-
-
-class Case(NamedTuple):
-    """An M/G/1 queue. `run_times` is a frozen SciPy distribution, which is scaled to a mean of `MEAN_S`."""
-
-    name: str
-    run_times: stats.rv_continuous
-    load: float
-
-    def durations(self, random: np.random.Generator, count: int) -> Floats:
-        """Draw run times in seconds."""
-        return np.asarray(self.run_times.rvs(count, random_state=random) * MEAN_S / self.run_times.mean())
-
-    def trace(self, seed: int) -> Trace:
-        """Draw a trace of `DAYS` days."""
-        random = np.random.default_rng([_STREAM, seed])
-        count = random.poisson(self.load / MEAN_S * DAYS * DAY_S)
-        submit_s = np.sort(random.uniform(0, DAYS * DAY_S, count))
-        duration_s = np.maximum(self.durations(random, count), 0.001)
-        return load_trace(pd.DataFrame({"submit": submit_s.round(3), "duration": duration_s.round(3), "cpu": 1}))
-
-    def residual_s(self) -> float:
-        """Return the mean remaining run time that an arrival finds on the processor."""
-        return float(self.load * MEAN_S * (1 + self.run_times.var() / self.run_times.mean() ** 2) / 2)
-
-    def fcfs_wait_s(self) -> float:
-        """Return the true mean wait in arrival order, by the Pollaczek-Khinchine formula."""
-        return self.residual_s() / (1 - self.load)
-
-    def sjf_wait_s(self) -> float:
-        """Return the true mean wait with the shortest job first, by Phipps's formula."""
-        sizes = self.run_times.ppf((np.arange(1_000_000) + 0.5) / 1_000_000)
-        load_of_shorter = self.load * np.cumsum(sizes) / len(sizes) / self.run_times.mean()
-        return float(np.mean(self.residual_s() / (1 - load_of_shorter) ** 2))
-
-    def median_wait_s(self) -> float:
-        """Return the median wait in arrival order, from one long run."""
-        random = np.random.default_rng(_STREAM)
-        submit_s = np.cumsum(random.exponential(MEAN_S / self.load, _LONG_RUN_JOBS))
-        return float(np.median(fcfs_waits(submit_s, self.durations(random, _LONG_RUN_JOBS))))
-
-
-CASES: Final = (
-    Case("Exponential", stats.expon(), 0.6),
-    Case("Exponential", stats.expon(), 0.9),
-    Case("Exponential", stats.expon(), 0.95),
-    Case("Log-normal, sigma 1.5", stats.lognorm(1.5), 0.7),
-    Case("Log-normal, sigma 2", stats.lognorm(2), 0.7),
-    Case("Pareto, shape 2.2", stats.pareto(2.2), 0.7),
-    Case("Pareto from zero, shape 2.2", stats.lomax(2.2), 0.7),
-    Case("Weibull, shape 0.7", stats.weibull_min(0.7), 0.5),
-)
-
-
-def fcfs_waits(submit_s: Floats, duration_s: Floats) -> Floats:
-    """Return the waits of jobs in arrival order, by Lindley's recursion."""
-    surplus_s = np.append(0.0, np.cumsum(duration_s[:-1] - np.diff(submit_s)))
-    return np.asarray(surplus_s - np.minimum.accumulate(surplus_s))
-
-
-@numba.njit
-def sjf_waits(submit_s: Floats, duration_s: Floats) -> Floats:
-    """Return the waits of jobs, given in arrival order, if the shortest waiting job starts next."""
-    wait_s = np.zeros(len(submit_s))
-    waiting = [(duration_s[0], 0)]
-    arrived = 1
-    now_s = submit_s[0]
-    for _ in range(len(submit_s)):
-        if not waiting:
-            now_s = max(now_s, submit_s[arrived])
-        while arrived < len(submit_s) and submit_s[arrived] <= now_s:
-            heapq.heappush(waiting, (duration_s[arrived], arrived))
-            arrived += 1
-        job = heapq.heappop(waiting)[1]
-        wait_s[job] = now_s - submit_s[job]
-        now_s += duration_s[job]
-    return wait_s
+METRICS: Final = ("wait_mean", "jct_mean", "wait_p50")
+# A pair of queues differs clearly if one true wait is at most this share of the other.
+_CLEAR_RATIO: Final = 0.8
+# The limits, as shares of the traces.
+_MOST_MISSED: Final = 0.1
+_MOST_FLAGGED: Final = 0.3
+_MOST_WRONG: Final = 0.05
+_MOST_DOUBTED: Final = 0.3
+# Over a hundred rates are checked, so each may fail by chance only rarely.
+_CHANCE: Final = 0.002
 
 
 class Estimate(NamedTuple):
@@ -118,70 +46,145 @@ class Estimate(NamedTuple):
     flagged: bool
 
 
-def _queue(blocks: Blocks, waits_of: Waits, samples: int) -> tuple[Floats, dict[str, Estimate]]:
-    """Return the mean wait of each sample under one queue, and the estimates of the mean and the median."""
-    submit_s, duration_s = blocks.trace.jobs[["submit_s", "duration_s"]].to_numpy().T.copy()
+class Order(NamedTuple):
+    """The sign of a queue's mean wait minus its baseline's, and whether `replay` would let that order stand."""
+
+    sign: float
+    stands: bool
+
+
+class Findings(NamedTuple):
+    """What `replay` would say about one trace: the estimates of `METRICS` under fcfs, and the order of each pair."""
+
+    estimates: dict[str, Estimate]
+    orders: dict[tuple[str, str], Order]
+
+
+class Truth(NamedTuple):
+    """The true mean wait under each queue, and the true median wait under fcfs."""
+
+    waits_s: Mapping[str, float]
+    median_s: float
+
+
+def _metrics(wait_s: Floats, jobs: Jobs) -> list[float]:
+    return [wait_s.mean(), wait_s.mean() + jobs.duration_s.mean(), np.median(wait_s)]
+
+
+def sample_runs(case: Case, jobs: Jobs, blocks: Blocks, samples: int) -> dict[str, Floats]:
+    """Return the `METRICS` of each sample by queue, as float64[samples, metrics]."""
     sampled = []
-    for seed in range(samples):
-        draw = blocks.draw(seed)
+    for draw in map(blocks.draw, range(samples)):
         order = np.argsort(draw.submit_s, kind="stable")
-        sampled.append(waits_of(draw.submit_s[order], duration_s[draw.rows[order]]))
-    wait_s = waits_of(submit_s, duration_s)
-    own = OwnRun(
-        {"wait_mean": wait_s.mean(), "wait_p50": float(np.median(wait_s))},
-        wait_doubts(submit_s, wait_s, duration_s, blocks.length_s),
-    )
-    values = {"wait_mean": np.array(list(map(np.mean, sampled))), "wait_p50": np.array(list(map(np.median, sampled)))}
+        rows = draw.rows[order]
+        sampled.append(Jobs(draw.submit_s[order], jobs.duration_s[rows], jobs.width[rows], jobs.lot[rows]))
+    return {
+        queue: np.array([_metrics(QUEUES[queue].waits(sample, case.processors), sample) for sample in sampled])
+        for queue in case.queues
+    }
+
+
+def judge(case: Case, jobs: Jobs, blocks: Blocks, runs: Mapping[str, Floats]) -> Findings:
+    """Apply the rules of `replay` to the runs of the samples."""
+    drifts = load_drifts(blocks)
+    waits_s = {queue: QUEUES[queue].waits(jobs, case.processors) for queue in case.queues}
+    metrics = dict(zip(METRICS, _metrics(waits_s["fcfs"], jobs), strict=True))
+    doubts = wait_doubts(jobs.submit_s, waits_s["fcfs"], jobs.duration_s, blocks.length_s)
+    own = OwnRun(metrics | {"total_wait_mean": metrics["wait_mean"]}, [Doubt.DRIFT, *doubts] if drifts else doubts)
     estimates = {}
-    for metric, sample in values.items():
-        interval = statistics.mean_interval(sample, blocks.count)
+    for metric, values in zip(METRICS, runs["fcfs"].T, strict=True):
+        interval = statistics.mean_interval(values, blocks.count)
         interval = replace(interval, low=max(interval.low, 0.0))
         estimates[metric] = Estimate(interval, doubt_about(metric, interval, own) is not None)
-    return values["wait_mean"], estimates
+    orders = {}
+    for pair in case.pairs:
+        means_s = np.array([runs[queue][:, 0] for queue in pair])
+        doubt = order_doubt(means_s, np.array([waits_s[queue].mean() for queue in pair]), blocks.count, drifts=drifts)
+        orders[pair] = Order(np.sign(np.mean(means_s[0] - means_s[1])), doubt is None)
+    return Findings(estimates, orders)
 
 
-def estimate(trace: Trace, samples: int) -> dict[str, Estimate]:
-    """Return the mean and the median wait under fcfs, and the difference of the mean under sjf from that under fcfs."""
-    blocks = Blocks.of(trace, DAY_S * SECOND_NS)
-    fcfs_means, fcfs = _queue(blocks, fcfs_waits, samples)
-    sjf_means, sjf = _queue(blocks, sjf_waits, samples)
-    (difference,) = statistics.paired_differences(sjf_means[None], fcfs_means, blocks=blocks.count)
-    is_flagged = fcfs["wait_mean"].flagged or sjf["wait_mean"].flagged
-    return fcfs | {"difference": Estimate(difference.interval, is_flagged)}
+def examine(case: Case, seed: int, samples: int) -> Findings:
+    """Draw a trace, and return what `replay` would say about it."""
+    jobs = case.jobs(seed)
+    blocks = Blocks.of(case.trace(seed), DAY_S * SECOND_NS)
+    return judge(case, jobs, blocks, sample_runs(case, jobs, blocks, samples))
 
 
-def measure(case: Case, traces: int, samples: int) -> pd.DataFrame:
-    """Return, by quantity, the percentage of traces that are covered, flagged or either, and the median width."""
-    truths = {
-        "wait_mean": case.fcfs_wait_s(),
-        "difference": case.sjf_wait_s() - case.fcfs_wait_s(),
-        "wait_p50": case.median_wait_s(),
-    }
-    estimates = [estimate(case.trace(seed), samples) for seed in range(traces)]
+def interval_rates(case: Case, truth: Truth, found: Sequence[Findings]) -> pd.DataFrame:
+    """Return, by metric, the share of the traces whose interval is covered, flagged, or missed: neither of the two."""
+    wait_s = truth.waits_s["fcfs"]
     rows = {}
-    for quantity, truth in truths.items():
-        intervals = [found[quantity].interval for found in estimates]
-        covered = np.array([interval.holds(truth) for interval in intervals])
-        flagged = np.array([found[quantity].flagged for found in estimates])
-        rows[quantity] = {
-            "covered": 100 * covered.mean(),
-            "flagged": 100 * flagged.mean(),
-            "either": 100 * (covered | flagged).mean(),
-            "width_s": np.median([interval.high - interval.low for interval in intervals]),
-            "truth_s": truth,
-        }
+    for metric, true_s in zip(METRICS, (wait_s, wait_s + case.mean_s, truth.median_s), strict=True):
+        covered = np.array([item.estimates[metric].interval.holds(true_s) for item in found])
+        flagged = np.array([item.estimates[metric].flagged for item in found])
+        rows[metric] = {"covered": covered.mean(), "flagged": flagged.mean(), "missed": (~covered & ~flagged).mean()}
     return pd.DataFrame(rows).T
 
 
+def order_rates(case: Case, truth: Truth, found: Sequence[Findings]) -> pd.DataFrame:
+    """Return, by pair, the true ratio of the waits, and the share of the orders that stand, and stand though wrong."""
+    rows = {}
+    for queue, baseline in case.pairs:
+        ratio = truth.waits_s[queue] / truth.waits_s[baseline]
+        orders = [item.orders[queue, baseline] for item in found]
+        rows[f"{queue} / {baseline}"] = {
+            "ratio": ratio,
+            "is_clear": min(ratio, 1 / ratio) <= _CLEAR_RATIO,
+            "stands": np.mean([order.stands for order in orders]),
+            "wrong": np.mean([order.stands and order.sign != np.sign(ratio - 1) for order in orders]),
+        }
+    return pd.DataFrame.from_dict(rows, orient="index")
+
+
+def exceeds(share: float, limit: float, traces: int) -> bool:
+    """Return whether a share of the traces is too far above a limit to be chance."""
+    return bool(stats.binom.sf(round(share * traces) - 1, traces, limit) < _CHANCE)
+
+
+def case_failures(case: Case, intervals: pd.DataFrame, orders: pd.DataFrame, traces: int) -> list[str]:
+    """Return the rates of a case that exceed their limits."""
+    rates = [(f"{metric} missed", share, _MOST_MISSED) for metric, share in intervals["missed"].items()]
+    rates += [(f"{pair} wrong", share, _MOST_WRONG) for pair, share in orders["wrong"].items()]
+    if case.is_sound:
+        rates += [(f"{metric} flagged", share, _MOST_FLAGGED) for metric, share in intervals["flagged"].items()]
+    return [
+        f"{case.name}, load {case.load}: {name} in {share:.0%} of the traces, limit {limit:.0%}"
+        for name, share, limit in rates
+        if exceeds(share, limit, traces)
+    ]
+
+
+def report(measured: Sequence[tuple[Case, Truth, Sequence[Findings]]]) -> list[str]:
+    """Print the rates of each case, and return those that exceed their limits."""
+    failures = []
+    clear_orders = []
+    for case, truth, found in measured:
+        intervals = interval_rates(case, truth, found)
+        orders = order_rates(case, truth, found)
+        print(f"{case.name}, load {case.load}", intervals.round(3), orders.round(3), sep="\n", end="\n\n")
+        failures += case_failures(case, intervals, orders, len(found))
+        if not case.drifts:
+            clear_orders += orders.loc[orders["is_clear"], "stands"].tolist()
+    stands = float(np.mean(clear_orders))
+    print(f"Without drift, {stands:.1%} of the orders of {len(clear_orders)} clearly different pairs stand.")
+    if 1 - stands > _MOST_DOUBTED:
+        failures.append(f"{1 - stands:.0%} of the clear orders are in doubt, limit {_MOST_DOUBTED:.0%}")
+    return failures
+
+
 def main() -> None:
-    """Print the table of every case."""
+    """Measure every case."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--traces", type=int, default=200)
+    parser.add_argument("--traces", type=int, default=100)
     parser.add_argument("--samples", type=int, default=20)
     options = parser.parse_args()
+    measured = []
     for case in CASES:
-        print(f"{case.name}, load {case.load}")
-        print(measure(case, options.traces, options.samples).round(1).to_string(), end="\n\n", flush=True)
+        truth = Truth(case.true_waits_s(traces=1000), case.true_median_s(traces=200))
+        measured.append((case, truth, [examine(case, seed, options.samples) for seed in range(options.traces)]))
+    if failures := report(measured):
+        sys.exit("\n".join(failures))
 
 
 if __name__ == "__main__":

@@ -401,6 +401,8 @@ def replay_command(
     ]
     if as_json:
         tables = {"summary": comparison.summary, "differences": comparison.differences()}
+        if resample:
+            tables["ranking"] = comparison.ranking()
         of_kueue = {} if by_queue is None else {"kueue_queues": by_queue, "explanations": explanations}
         explained = {"explanations": explanations} if explanations else {}
         print_json(

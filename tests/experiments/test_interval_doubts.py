@@ -9,10 +9,11 @@ import pytest
 from scipy import stats
 
 import k8slab
-from benchmarks import interval_coverage as coverage
 from k8slab.datasets import load_trace
+from k8slab.datasets.traces.resampling import Blocks
 from k8slab.errors import InputWarning, Interrupted
 from k8slab.experiments.jobs.doubts import Doubt, OwnRun, doubt_about, wait_doubts
+from k8slab.experiments.jobs.drift import load_drifts
 from k8slab.experiments.jobs.samples import caution_text, own_run
 from k8slab.experiments.statistics import Interval
 from tests.support.paths import ROOT
@@ -27,23 +28,23 @@ def doubts(waits, submit=None, durations=None, block=1000):
     return wait_doubts(*(np.array(values, dtype=float) for values in (submit, waits, durations)), block)
 
 
-def test_three_backlogs_may_carry_half_of_the_wait():
-    assert doubts([10] * 6) == []
-    assert doubts([10] * 5 + [11]) == [Doubt.FEW_BACKLOGS]
+def test_three_backlogs_may_carry_three_quarters_of_the_wait():
+    assert doubts([10] * 4) == []
+    assert doubts([10] * 3 + [11]) == [Doubt.FEW_BACKLOGS]
 
 
 def test_backlog_lasts_until_its_longest_wait_ends():
     # The job at 4 s joins the backlog of those at 0 s and 1 s, which then lasts 5 s and has 6 s of the 15 s of waiting.
     waits = [1, 4, 1] + [1] * 9
     later = list(range(100, 1000, 100))
-    assert Doubt.LONG_BACKLOGS in doubts(waits, [4, 0, 1, *later], block=9)
-    assert Doubt.LONG_BACKLOGS not in doubts(waits, [4.5, 0, 1, *later], block=9)
+    assert Doubt.LONG_BACKLOGS in doubts(waits, [4, 0, 1, *later], block=4.5)
+    assert Doubt.LONG_BACKLOGS not in doubts(waits, [4.5, 0, 1, *later], block=4.5)
 
 
-def test_a_third_of_the_wait_may_be_in_backlogs_that_outlast_half_a_block():
-    assert doubts([501] + [1] * 1003) == []
-    assert doubts([501] + [1] * 1001) == [Doubt.LONG_BACKLOGS]
-    assert doubts([500] + [1] * 900) == []
+def test_a_third_of_the_wait_may_be_in_backlogs_that_outlast_a_block():
+    assert doubts([1001] + [1] * 2003) == []
+    assert doubts([1001] + [1] * 2001) == [Doubt.LONG_BACKLOGS]
+    assert doubts([1000] + [1] * 1800) == []
 
 
 def test_queue_is_saturated_if_most_jobs_wait_in_backlogs_that_outlast_a_block():
@@ -61,6 +62,50 @@ def test_tail_is_heavy_if_five_jobs_have_too_much_of_the_squared_run_times(count
         durations = [longest] * 5 + [1] * (count - 5) + [math.inf]
         assert doubts([1] * (count + 1), durations=durations) == expected
         assert doubts([0] * (count + 1), durations=durations) == []
+
+
+@pytest.mark.parametrize(
+    ("run_times", "expected"),
+    [(stats.pareto(2.2), [Doubt.HEAVY_TAIL]), (stats.weibull_min(0.7), []), (stats.lognorm(1), [])],
+)
+def test_tail_is_heavy_only_if_it_decays_slowly(run_times, expected):
+    durations = run_times.ppf((np.arange(1200) + 0.5) / 1200)
+    assert doubts([1] * 1200, durations=durations) == expected
+
+
+def test_outliers_are_a_heavy_tail_whatever_the_other_run_times():
+    usual = stats.expon.ppf((np.arange(1200) + 0.5) / 1200)
+    assert doubts([1] * 1201, durations=[*usual, 30]) == []
+    assert doubts([1] * 1201, durations=[*usual, 40]) == [Doubt.HEAVY_TAIL]
+
+
+def hourly_trace(jobs_per_hour, duration_s=60):
+    """Return 14 days of evenly spaced jobs. Both arguments have one value, or one for each hour."""
+    counts = np.broadcast_to(jobs_per_hour, 14 * 24).astype(int)
+    submit = np.concatenate([(hour + np.arange(count) / count) * HOUR for hour, count in enumerate(counts)])
+    durations = np.repeat(np.broadcast_to(duration_s, 14 * 24), counts)
+    return load_trace(pd.DataFrame({"submit": submit, "duration": durations, "cpu": 1}))
+
+
+@pytest.mark.parametrize(
+    ("jobs_per_hour", "duration_s", "expected"),
+    [
+        pytest.param(3, 60, False, id="steady"),
+        pytest.param(np.linspace(2, 5, 336), 60, True, id="more jobs"),
+        pytest.param(3, np.linspace(60, 120, 336), True, id="longer jobs"),
+        pytest.param(np.tile([1] * 12 + [5] * 12, 14), np.tile([10] * 12 + [99] * 12, 14), False, id="daily cycle"),
+        pytest.param(np.repeat([1, 5, 5, 1, 5, 1, 1] * 2, 24), 60, False, id="uneven days"),
+        pytest.param(3 + (np.arange(336) % 12 == 0) * (np.arange(336) > 168), 60, False, id="less than chance"),
+    ],
+)
+def test_load_drifts_if_its_level_carries_over_to_the_next_block(jobs_per_hour, duration_s, expected):
+    assert load_drifts(Blocks.of(hourly_trace(jobs_per_hour, duration_s), DAY * 10**9)) is expected
+
+
+@pytest.mark.parametrize("metric", ["jct_mean", "wait_mean", "wait_p50"])
+def test_drift_is_a_doubt_even_if_jobs_hardly_wait(metric):
+    own = OwnRun({"jct_mean": 100, "total_wait_mean": 0}, [Doubt.DRIFT])
+    assert doubt_about(metric, Interval(100, 90, 110), own) is Doubt.DRIFT
 
 
 def test_median_is_in_doubt_if_five_jobs_have_an_eighth_of_the_run_time():
@@ -135,7 +180,7 @@ def test_samples_that_disagree_with_the_trace_are_reported_everywhere(night_jobs
     assert night_jobs.summary["wait_mean"].min() > 600
     assert night_jobs.doubts("wait_mean") == dict.fromkeys(["fcfs", "sjf"], Doubt.DISAGREEMENT)
     assert "On the trace itself" in night_jobs.answer()
-    assert night_jobs.answer().endswith("Some intervals are unreliable under fcfs and sjf.")
+    assert night_jobs.answer().endswith("is uncertain.")
     assert len(night_jobs.answer().split()) <= 80
     table = night_jobs.table(["wait_mean", "jobs_too_large"])
     assert [cell.endswith(") †") for cell in table.iloc[0, 1:3]] == [True, False]
@@ -147,7 +192,7 @@ def test_samples_that_disagree_with_the_trace_are_reported_everywhere(night_jobs
     assert r") \dag{} \\" in latex
     assert r"sjf, trace itself & 0 \\" in latex
     assert r"\dag{} Unreliable intervals" in latex
-    assert r"median wait (wait\_p50)" in latex
+    assert "median" not in latex
     unreliable = night_jobs.differences().set_index("metric")["unreliable"]
     assert unreliable[["wait_mean", "jobs_too_large"]].tolist() == [True, False]
 
@@ -162,23 +207,24 @@ def test_doubts_are_saved_and_shown_in_the_report(night_jobs, tmp_path, undrawn)
     report = (tmp_path / "report.html").read_text()
     assert "fcfs, trace itself" in report
     assert "(unreliable interval)" in report
+    assert "lower in samples" in report
+    assert loaded.ranking().equals(night_jobs.ranking())
     assert report.count("Unreliable intervals") == 1
     assert [label.get_text() for label in night_jobs.plot.means("wait_mean").get_yticklabels()] == ["fcfs †", "sjf †"]
 
 
-def test_caution_groups_equal_causes_and_recommends_the_median_only_if_it_holds():
+def test_caution_groups_equal_causes_in_one_sentence():
     found = {"a": {"x": Doubt.HEAVY_TAIL, "y": Doubt.MAXIMUM}, "b": {"x": Doubt.HEAVY_TAIL}, "c": {}}
-    assert caution_text(found, supports_median=True).startswith(
+    assert caution_text(found) == (
         "Unreliable intervals: for a and b under x, a few very long jobs dominate the run times; for a under y, a "
-        "maximum depends on one job. Report the median wait"
+        "maximum depends on one job."
     )
-    assert "is unreliable here too" in caution_text(found, supports_median=False)
-    assert caution_text({"c": {}}, supports_median=True) == ""
+    assert caution_text({"c": {}}) == ""
 
 
 @pytest.mark.long
 def test_interrupted_run_of_the_trace_itself_keeps_the_samples_as_unchecked(monkeypatch):
-    def interrupt(*_):
+    def interrupt(*_, **__):
         raise KeyboardInterrupt
 
     monkeypatch.setattr("k8slab.experiments.jobs.samples.own_run", interrupt)
@@ -193,43 +239,6 @@ def test_interrupted_run_of_the_trace_itself_keeps_the_samples_as_unchecked(monk
 def test_result_of_an_earlier_release_says_that_its_intervals_are_unchecked():
     result = k8slab.load(ROOT / "tests/compat/67d890e7/stored/replay")
     assert result.own_summary is None
+    assert result.ranking()["own_ratio"].isna().all()
     for text in result.answer(), result.to_latex(), result.table()["note"][0]:
         assert "were not checked against a run of the trace itself" in text
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("case", "flagged", "advises_median"),
-    [(coverage.CASES[0], False, False), (coverage.CASES[5], True, True), (coverage.CASES[4], True, False)],
-)
-def test_coverage_experiment_equals_replay(case, flagged, advises_median):
-    trace = case.trace(0)
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", InputWarning)
-        result = k8slab.replay(trace, queues=["fcfs", "sjf"], processors=1, resample=4, workers=1)
-    assert any("Unreliable intervals" in str(item.message) for item in caught) == flagged
-    assert any("Report the median wait (wait_p50)" in str(item.message) for item in caught) == advises_median
-    expected = coverage.estimate(trace, 4)
-    for metric in "wait_mean", "wait_p50":
-        found = result.trials.intervals(metric).loc[0]
-        interval = expected[metric].interval
-        assert (found.low, found.high) == pytest.approx((interval.low, interval.high))
-        assert ("fcfs" in result.doubts(metric)) == expected[metric].flagged
-    found = result.differences(metric="wait_mean").loc[0]
-    interval = expected["difference"].interval
-    assert (found.low, found.high) == pytest.approx((interval.low, interval.high))
-    assert found.unreliable == expected["difference"].flagged == flagged
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(
-    "case",
-    [*coverage.CASES[:6], coverage.Case("Log-normal, sigma 1.8", stats.lognorm(1.8), 0.5)],
-    ids=lambda case: f"{case.name} at {case.load}",
-)
-def test_true_wait_is_covered_or_the_interval_is_flagged(case):
-    is_easy = case is coverage.CASES[0]
-    found = coverage.measure(case, traces=60 if is_easy else 20, samples=8)
-    assert found.loc[["wait_mean", "difference"], "either"].min() >= 90
-    assert case is not coverage.CASES[4] or found.loc["wait_p50", "flagged"] >= 90
-    assert not is_easy or found["flagged"].max() <= 15

@@ -174,7 +174,7 @@ def test_replay_pairs_the_queues_on_each_sample_and_keeps_the_intervals_when_sav
     assert result.trials.intervals("wait_mean").loc[0, "high"] == pytest.approx(expected.high)
     assert result.differences(metric="jobs_submitted")["verdict"].tolist() == ["equal"]
     assert result.differences(metric="wait_mean")["verdict"].tolist() == ["lower"]
-    assert "over 6 samples of the trace" in result.answer()
+    assert result.answer().startswith("In 6 of 6 samples, sjf beat fcfs, at 0.")
     assert "8 blocks of 1d" in result.methods()
     result.save(tmp_path / "replay")
     loaded = k8slab.load(tmp_path / "replay")

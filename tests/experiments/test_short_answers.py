@@ -56,8 +56,8 @@ def test_resampled_replay_is_short_and_keeps_its_caveat():
     trace = k8slab.datasets.example_trace(500).with_load(0.4)
     with pytest.warns(InputWarning):
         result = k8slab.replay(trace, queues=["fcfs", "easy", "sjf"], resample=3, block="6h", workers=1)
-    assert result.text.startswith("The mean job completion time of about")
-    assert "Some intervals are unreliable under" in result.text
+    assert result.text.startswith("In 3 of 3 samples, ")
+    assert "The size of the means is uncertain" in result.text
     assert words(result) <= MAX_WORDS
 
 

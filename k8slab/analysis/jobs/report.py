@@ -12,7 +12,7 @@ import pandas as pd
 from k8slab.analysis import style
 from k8slab.analysis.explain.sections import causes_section, longest_section, longest_table
 from k8slab.analysis.jobs import job_plots
-from k8slab.analysis.jobs.sample_tables import MARK, OWN, narrow_table, table_note
+from k8slab.analysis.jobs.sample_tables import MARK, OWN, narrow_table, ranking_table, table_note
 from k8slab.analysis.jobs.shown_waits import waits_again, with_total_wait
 from k8slab.analysis.kueue.reporter import kueue_sections
 from k8slab.analysis.methods import seeds_text
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 _GANTT_JOBS: Final = 100
 _LONGEST_WAITS: Final = 3
+_RANKED: Final = ("jct_mean", "wait_mean", "bounded_slowdown_mean")
 
 
 class ReplayPlots(TrialPlots):
@@ -90,6 +91,8 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
         shown = with_total_wait(["jct_mean", "wait_mean", "wait_p50", "bounded_slowdown_mean"], comparison.frame)
         legend = f"Means over the samples, with 95 % confidence intervals. {table_note(comparison, shown)}"
         sections.insert(1, section("Intervals", legend, table=narrow_table(comparison, shown)))
+        if len(comparison.runs) > 1:
+            sections.insert(0, _ranking(comparison))
     if comparison.kueue_frames:
         sections += render_sections(kueue_sections(comparison.kueue_frames))
     distributions = _distributions(comparison) if len(jobs) else []
@@ -105,6 +108,14 @@ def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequ
     # The note of the section "Intervals" has the warning about unreliable intervals.
     notices = [notice for notice in comparison.notices if notice.code != "unreliable-interval"]
     return page(comparison, title, lead, facts, [*sections, *folded(details)], notices)
+
+
+def _ranking(comparison: QueueComparison) -> dict[str, Any]:
+    text = (
+        f"Each queue against {next(iter(comparison.runs))}. An order can stand although the size of the difference is "
+        "uncertain, because a busy sample lengthens the waits of both queues."
+    )
+    return section("Ranking", text, table=ranking_table(comparison, with_total_wait(_RANKED, comparison.frame)))
 
 
 def _inputs(comparison: QueueComparison, source: str, settings: Iterable[InputRow]) -> dict[str, Any]:

@@ -1,16 +1,18 @@
-"""The sentences that answer a replay: the mean job completion times, and the caveats that apply to them."""
+"""The sentences that answer a replay: the ranking or the mean job completion times, and their caveats."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from k8slab.analysis.jobs.shown_waits import mean_wait, with_total_wait
+from k8slab.analysis.jobs.sample_tables import format_ratio
+from k8slab.analysis.jobs.shown_waits import mean_wait
 from k8slab.analysis.jobs.small_pool import is_pool_too_small
 from k8slab.analysis.methods import paragraph
 from k8slab.analysis.overcommit import reporter as overcommit
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.trials.text import omission_sentences
 from k8slab.experiments.jobs.doubts import Doubt
+from k8slab.experiments.jobs.ranking import OrderDoubt, Rank
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -23,34 +25,72 @@ _EQUAL_SEEDS: Final = (
     "The seeds gave equal runs, so there are no intervals. For intervals from one trace, use resample=20 or "
     "--resample 20."
 )
+_ORDER_DOUBTS: Final[dict[str, str]] = {
+    OrderDoubt.SPREAD: "the samples vary too much",
+    OrderDoubt.DISAGREEMENT: "the trace itself disagrees",
+    OrderDoubt.OMISSIONS: "other jobs completed",
+}
 _SMALL_POOL: Final = "Nearly all of that time is waiting, and the pool may be too small: its size is an assumption."
 
 
 def answer(result: QueueComparison) -> str:
-    """Give the mean JCT of each queue, lowest first. A queue that lacks the value of a run comes last."""
+    """Give the mean JCT of each queue, lowest first. A queue that lacks the value of a run comes last.
+
+    With samples, the ranking leads, and only the baseline's mean follows: the ratios give the other means.
+    """
     trials = result.trials
     rows = result.summary.assign(_unranked=~trials.omissions("jct_mean").ranked)
     rows = rows.sort_values(["_unranked", "jct_mean"], kind="stable")
     if not rows["jobs_completed"].any():
         return f"None of the {counted(int(rows['jobs_submitted'].max()), 'job')} completed."
-    text = _completion_times(result, rows)
+    ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples] if trials.blocks else []
+    text = _completion_times(result, result.summary[:1] if ranks else rows)
     if set(overcommit.METRICS) <= set(result.frame):
         text += overcommit.summary(result.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")
     return paragraph(
+        _wins(ranks),
+        _order_doubts(ranks),
         text,
         *omission_sentences(trials, "jct_mean", list(result.metrics).__getitem__, "the completion time"),
-        _trace_itself(result, rows),
-        _unreliable(result),
+        _trace_itself(result),
+        _uncertain_size(result),
         _SMALL_POOL if is_pool_too_small(result.notices, result.summary) else "",
         _EQUAL_SEEDS if len(trials.seeds) > 1 and trials.seed_independent.all() else "",
     )
+
+
+def _wins(ranks: list[Rank]) -> str:
+    """Say in how many samples each queue beat the baseline, and by what ratio."""
+    ties = [rank.queue for rank in ranks if not rank.lower and not rank.higher]
+    sentences = [f"In every sample, {joined(ties)} tied with {ranks[0].baseline}."] if ties else []
+    if len(ties) < len(ranks):
+        first, *others = (rank for rank in ranks if rank.queue not in ties)
+        lead = (
+            f"In {first.lower:,} of {counted(first.samples, 'sample')}, {first.queue} beat {first.baseline}, at "
+            f"{format_ratio(first.ratio)} times the mean job completion time"
+        )
+        clauses = [f"{rank.queue} did in {rank.lower:,}, at {format_ratio(rank.ratio)}" for rank in others]
+        sentences.insert(0, f"{'; '.join([lead, *clauses])}.")
+    return " ".join(sentences)
+
+
+def _order_doubts(ranks: list[Rank]) -> str:
+    """Name the queues whose order is in doubt. `_uncertain_size` says if nothing was checked against the trace."""
+    clauses = []
+    for doubt, reason in _ORDER_DOUBTS.items():
+        if queues := [rank.queue for rank in ranks if rank.doubt == doubt]:
+            clauses.append(f"for {joined(queues)} ({reason})")
+    if clauses:
+        return f"The ranking is in doubt {joined(clauses)}."
+    return "The trace itself agrees." if ranks and not any(rank.doubt for rank in ranks) else ""
 
 
 def _completion_times(result: QueueComparison, rows: pd.DataFrame) -> str:
     means, seeds = _by_queue(rows, "jct_mean"), len(result.trials.seeds)
     total = counted(int(rows["jobs_submitted"].max()), "job")
     if result.trials.blocks:
-        means += f", over {counted(seeds, 'sample')} of the trace"
+        is_ranked = len(rows) < len(result.metrics)  # the ranking has given the number of samples
+        means += "" if is_ranked else f", over {counted(seeds, 'sample')} of the trace"
         total = f"about {total}"
     elif seeds > 1:
         means += f", over {seeds:,} seeds"
@@ -61,27 +101,32 @@ def _completion_times(result: QueueComparison, rows: pd.DataFrame) -> str:
     return f"The mean job completion time was {means}. It leaves out {unfinished} of {total} that did not complete."
 
 
-def _trace_itself(result: QueueComparison, rows: pd.DataFrame) -> str:
-    """Give the results of the trace itself if they contradict those of the samples."""
+def _trace_itself(result: QueueComparison) -> str:
+    """Give the first result of the trace itself that contradicts the samples."""
     if result.own_summary is None:
         return ""
-    own, wait = result.own_summary.loc[rows.index], mean_wait(result.frame)
-    if Doubt.DISAGREEMENT in result.doubts("jct_mean").values() or not own["jct_mean"].is_monotonic_increasing:
-        return f"On the trace itself, it was {_by_queue(own, 'jct_mean')}."
-    disagrees = rows["queue"].map(result.doubts(wait)) == Doubt.DISAGREEMENT
-    if disagrees.any():
-        own_waits, sampled = _by_queue(own[disagrees], wait), _by_queue(rows[disagrees], wait)
-        return f"On the trace itself, the mean wait was {own_waits}; in the samples, {sampled}."
-    return "The trace itself gives the same order." if len(rows) > 1 else ""
+    for metric, label in ("jct_mean", "completion time"), (mean_wait(result.frame), "wait"):
+        disagrees = result.summary["queue"].map(result.doubts(metric)) == Doubt.DISAGREEMENT
+        if disagrees.any():
+            own = _by_queue(result.own_summary[disagrees][:1], metric)
+            sampled = format_metric(result.summary.loc[disagrees, metric].iloc[0], "s")
+            return f"On the trace itself, the mean {label} was {own}, not {sampled}."
+    return ""
 
 
-def _unreliable(result: QueueComparison) -> str:
-    """Name the queues with unreliable intervals. The warning and the tables give the reasons and the remedy."""
+def _uncertain_size(result: QueueComparison) -> str:
+    """Flag the means with unreliable intervals. The warning and the tables have the details."""
     if result.own_summary is None:
         return result.caution()
-    doubts = [result.doubts(metric) for metric in with_total_wait(WARNED_METRICS, result.frame)]
-    queues = [queue for queue in result.metrics if any(queue in found for found in doubts)]
-    return f"Some intervals are unreliable under {joined(queues)}." if queues else ""
+    subjects = {"jct_mean": "means", mean_wait(result.frame): "mean wait", "bounded_slowdown_mean": "mean slowdown"}
+    for metric, subject in subjects.items():
+        if doubts := result.doubts(metric):
+            scope = f" under {joined(doubts)}" if len(doubts) < len(result.metrics) else ""
+            first, *others = dict.fromkeys(doubts.values())
+            # `_trace_itself` describes a disagreement.
+            reason = "" if others or first is Doubt.DISAGREEMENT else f": {first.text}"
+            return f"The size of the {subject} is uncertain{scope}{reason}."
+    return ""
 
 
 def _by_queue(summary: pd.DataFrame, metric: str) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -28,6 +28,7 @@ from k8slab.experiments import statistics
 from k8slab.experiments.jobs import samples
 from k8slab.experiments.jobs.answer import WARNED_METRICS, answer
 from k8slab.experiments.jobs.doubts import MEDIAN_WAIT, Doubt, OwnRun, doubt_about
+from k8slab.experiments.jobs.ranking import deciding_metric, ranking
 from k8slab.experiments.jobs.samples import Resampling
 from k8slab.experiments.result import TrialResult
 from k8slab.experiments.saved.folder import ResultWriter
@@ -211,7 +212,7 @@ class QueueComparison(TrialResult):
         return {queue: doubt for queue, doubt in found.items() if doubt is not None}
 
     def caution(self, metrics: Sequence[str] = WARNED_METRICS, queues: Sequence[str] | None = None) -> str:
-        """Put `doubts` into words, with a remedy.
+        """Put `doubts` into one sentence. A second recommends the median wait if it tells the queues apart.
 
         Parameters
         ----------
@@ -233,7 +234,47 @@ class QueueComparison(TrialResult):
             metric: {queue: doubt for queue, doubt in self.doubts(metric).items() if queue in chosen}
             for metric in self.trials.select(metrics)
         }
-        return samples.caution_text(doubts, chosen.isdisjoint(self.doubts(MEDIAN_WAIT)), waits_again(self.frame))
+        text = samples.caution_text(doubts)
+        return f"{text} {samples.USE_MEDIAN}" if text and self._median_serves else text
+
+    @cached_property
+    def _median_serves(self) -> bool:
+        """Whether the median wait is reliable, and tells every queue from every other."""
+        # The median covers only the wait to the first start, so it cannot stand in for the total.
+        if waits_again(self.frame) or self.doubts(MEDIAN_WAIT) or not self.frame[MEDIAN_WAIT].any():
+            return False
+        ranks = (self.ranking(baseline, MEDIAN_WAIT) for baseline in self.metrics)
+        return all((rows["doubt"] == "").all() and (rows["ratio"] != 1).all() for rows in ranks)
+
+    def ranking(self, baseline: str | None = None, metric: str = "jct_mean") -> pd.DataFrame:
+        """Return in how many samples each queue is below a baseline, by what ratio, and whether that is in doubt.
+
+        An order does not depend on the size of the means, so it can stand although `differences` is undecided.
+
+        Parameters
+        ----------
+        baseline : str, optional
+            The name of a queue; by default the first.
+        metric : str, default "jct_mean"
+            The metric.
+
+        Returns
+        -------
+        DataFrame
+            One row per other queue, with the lowest `ratio` first. `lower` and `higher` count the `samples` in which
+            the queue is below and above the baseline. `ratio` divides its mean over the samples by the baseline's, and
+            `own_ratio` does so for the trace itself. `doubt` is empty if the order stands. Otherwise it is "spread"
+            (the samples vary too much), "disagreement" (the trace itself gives another order), "omissions" (the queues
+            leave out different jobs or runs) or "unchecked" (the trace itself was not replayed).
+
+        Raises
+        ------
+        InputError
+            If the replay has no samples.
+        UnknownName
+            If the baseline or the metric is unknown.
+        """
+        return ranking(self, baseline, metric)
 
     def differences(self, baseline: Any = None, metric: str | None = None) -> pd.DataFrame:
         """Return each queue's difference from a baseline, paired by seed; see `TrialResult.differences`.
@@ -249,13 +290,17 @@ class QueueComparison(TrialResult):
         -------
         DataFrame
             With `resample`, the last column, `unreliable`, says whether the interval of either queue is in `doubts`.
+            A difference in completion time that equals the difference in wait has the flag of the wait.
         """
         frame = super().differences(baseline, metric)
         if not self._own_runs:
             return frame
-        doubts = {name: self.doubts(name) for name in frame["metric"].unique()}
-        pairs = frame[["queue", "baseline", "metric"]].to_numpy()
-        unreliable = [queue in doubts[name] or other in doubts[name] for queue, other, name in pairs]
+        number = list(self.metrics).index
+        doubts = cache(self.doubts)
+        unreliable = []
+        for queue, other, name in frame[["queue", "baseline", "metric"]].to_numpy():
+            found = doubts(deciding_metric(self.trials, name, number(queue), number(other)))
+            unreliable.append(queue in found or other in found)
         return frame.assign(unreliable=np.array(unreliable, dtype=np.bool_))
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
@@ -289,8 +334,8 @@ class QueueComparison(TrialResult):
         Returns
         -------
         str
-            The mean JCT of each queue policy, lowest first, and the number of unfinished jobs. With `resample`, also
-            whether the trace itself agrees, and the queues that `caution` is about.
+            The mean JCT of each queue policy, lowest first, and the number of unfinished jobs. With `resample`, the
+            `ranking` against the first queue, that queue's mean JCT, and whether the size of the means is uncertain.
         """
         return answer(self)
 

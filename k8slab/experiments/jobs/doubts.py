@@ -24,9 +24,14 @@ _LONGEST_JOBS: Final = 5
 # Among exponential run times, the longest jobs exceed their expected share by this factor in about one trace of 50.
 _TAIL_FACTOR: Final = 1.5
 _LEAST_TAIL_SHARE: Final = 0.05
+# From this shape on, run times have no third moment, so the mean wait of a trace has no finite variance.
+_HEAVY_SHAPE: Final = 1 / 3
+# Above this share of the squared run times, the longest jobs are outliers, whatever the shape of the other run times.
+_OUTLIER_SHARE: Final = 0.4
 # Above this share of all run time, the longest jobs determine the load, and with it even the median wait.
 _DOMINANT_SHARE: Final = 1 / 8
 _LARGEST_BACKLOGS: Final = 3
+_LARGEST_BACKLOGS_SHARE: Final = 3 / 4
 _LONG_BACKLOG_SHARE: Final = 1 / 3
 # If waiting is a smaller part of the mean completion time, the doubts about waits do not extend to completion times.
 _LEAST_WAIT_SHARE: Final = 0.05
@@ -38,6 +43,7 @@ class Doubt(StrEnum):
     """A reason why an interval from samples is unreliable."""
 
     DISAGREEMENT = "disagreement"
+    DRIFT = "drift"
     HEAVY_TAIL = "heavy-tail"
     FEW_BACKLOGS = "few-backlogs"
     LONG_BACKLOGS = "long-backlogs"
@@ -53,9 +59,10 @@ class Doubt(StrEnum):
 
 _REASONS: Final = {
     Doubt.DISAGREEMENT: "the samples disagree with the trace's own result",
+    Doubt.DRIFT: "the load drifts from block to block",
     Doubt.HEAVY_TAIL: "a few very long jobs dominate the run times",
     Doubt.FEW_BACKLOGS: "at most three backlogs carry most of the wait",
-    Doubt.LONG_BACKLOGS: "much of the wait is in backlogs that outlast half a block",
+    Doubt.LONG_BACKLOGS: "much of the wait is in long backlogs",
     Doubt.SATURATION: "most jobs wait in backlogs that outlast a block",
     Doubt.DOMINANT_JOBS: "five jobs have over an eighth of all run time",
     Doubt.MAXIMUM: "a maximum depends on one job",
@@ -63,7 +70,7 @@ _REASONS: Final = {
 
 
 class OwnRun(NamedTuple):
-    """The metrics of a queue's run on the trace itself, and the doubts that its waits raise."""
+    """The metrics of a queue's run on the trace itself, and the doubts that the trace and its waits raise."""
 
     metrics: Mapping[str, float]
     doubts: Collection[Doubt]
@@ -85,13 +92,13 @@ def wait_doubts(submit_s: Floats, wait_s: Floats, duration_s: Floats, block_s: f
     backlogs = _backlogs(submit_s[waited], wait_s[waited])
     total_s = backlogs.wait_s.sum()
     finite_s = duration_s[np.isfinite(duration_s)]
+    is_long = backlogs.length_s > block_s
     applies = {
-        # Squares count because the mean wait is proportional to their mean (the Pollaczek-Khinchine formula).
-        Doubt.HEAVY_TAIL: _has_heavy_tail(finite_s, power=2, least_share=_LEAST_TAIL_SHARE),
-        Doubt.FEW_BACKLOGS: np.sort(backlogs.wait_s)[-_LARGEST_BACKLOGS:].sum() > total_s / 2,
-        Doubt.LONG_BACKLOGS: backlogs.wait_s[backlogs.length_s > block_s / 2].sum() > _LONG_BACKLOG_SHARE * total_s,
-        Doubt.SATURATION: backlogs.jobs[backlogs.length_s > block_s].sum() > len(wait_s) / 2,
-        Doubt.DOMINANT_JOBS: _has_heavy_tail(finite_s, power=1, least_share=_DOMINANT_SHARE),
+        Doubt.HEAVY_TAIL: _has_heavy_tail(finite_s),
+        Doubt.FEW_BACKLOGS: np.sort(backlogs.wait_s)[-_LARGEST_BACKLOGS:].sum() > _LARGEST_BACKLOGS_SHARE * total_s,
+        Doubt.LONG_BACKLOGS: backlogs.wait_s[is_long].sum() > _LONG_BACKLOG_SHARE * total_s,
+        Doubt.SATURATION: backlogs.jobs[is_long].sum() > len(wait_s) / 2,
+        Doubt.DOMINANT_JOBS: _longest_dominate(finite_s, power=1, least_share=_DOMINANT_SHARE),
     }
     return [doubt for doubt, is_found in applies.items() if is_found]
 
@@ -105,7 +112,26 @@ def _backlogs(submit_s: Floats, wait_s: Floats) -> _Backlogs:
     return _Backlogs(cleared_s[last] - submit_s[first], np.add.reduceat(wait_s, first), last - first + 1)
 
 
-def _has_heavy_tail(duration_s: Floats, power: int, least_share: float) -> bool:
+def _has_heavy_tail(duration_s: Floats) -> bool:
+    # Squares count because the mean wait is proportional to their mean (the Pollaczek-Khinchine formula).
+    if _longest_dominate(duration_s, power=2, least_share=_OUTLIER_SHARE):
+        return True
+    is_dominated = _longest_dominate(duration_s, power=2, least_share=_LEAST_TAIL_SHARE)
+    return is_dominated and _tail_shape(duration_s) > _HEAVY_SHAPE
+
+
+def _tail_shape(duration_s: Floats) -> float:
+    """Fit a generalized Pareto distribution to the longer half of the run times by L-moments, and return its shape.
+
+    The shape is 0 for exponential run times, and 1 / a for Pareto run times of shape a.
+    """
+    longer_s = np.sort(duration_s)[len(duration_s) // 2 :]
+    excess_s = longer_s - longer_s[0]
+    l_scale = np.mean(excess_s * np.linspace(-1, 1, len(excess_s)))
+    return float(2 - excess_s.mean() / l_scale) if l_scale > 0 else 0.0
+
+
+def _longest_dominate(duration_s: Floats, power: int, least_share: float) -> bool:
     """Return whether the longest jobs have a much larger share of `duration_s ** power` than exponential ones have."""
     count = len(duration_s)
     if count <= _LONGEST_JOBS:
@@ -126,6 +152,8 @@ def doubt_about(metric: str, interval: Interval, own: OwnRun) -> Doubt | None:
         return None
     if metric.endswith("_max"):
         return Doubt.MAXIMUM
+    if Doubt.DRIFT in own.doubts:
+        return Doubt.DRIFT
     if metric.startswith("jct_") and own.metrics["total_wait_mean"] < _LEAST_WAIT_SHARE * own.metrics["jct_mean"]:
         return None
     if metric.endswith("_p50"):

@@ -25,6 +25,7 @@ from k8slab.experiments.jobs import samples
 # The pickles of earlier releases name QueueComparison and Repeat in this module.
 from k8slab.experiments.jobs.comparison import QueueComparison, Repeat, replay_metrics
 from k8slab.experiments.jobs.doubts import OwnRun
+from k8slab.experiments.jobs.drift import load_drifts
 from k8slab.experiments.jobs.samples import Resampling, backlog_notices, blocks_of, sample_seeds, sample_speeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
@@ -104,8 +105,8 @@ def replay(
     resample : int or bool, default False
         Run every queue on this many samples of the trace, each drawn by one seed; see `Trace.resample`. True means one
         for each of `seeds`, or else 20. The intervals then show how far the result could differ on another trace of
-        this length, so more samples do not narrow them. Each queue also runs on the trace itself, and an
-        `InputWarning` names the intervals that the trace cannot support.
+        this length, so more samples do not narrow them. Each queue also runs on the trace itself. The answer ranks
+        the queues against the first, and an `InputWarning` names the intervals that the trace cannot support.
     block : str or float, optional
         The length of the blocks that `resample` draws; by default one day.
     workers : int, optional
@@ -173,6 +174,7 @@ def replay(
     chosen = seed_list(sample_seeds(resample, seeds), base.seed)
     resampling = None
     block_s = 0.0 if blocks is None else blocks.length_s / base.load_factor
+    drifts = blocks is not None and load_drifts(blocks)
     if blocks is not None:
         if isinstance(base.usage, RecordedUsage):
             raise InputError("resample renames and moves the jobs, so it cannot be combined with recorded usage")
@@ -199,7 +201,8 @@ def replay(
 
     def run_trace(policy: QueuePolicy) -> OwnRun:
         run = simulate(policy, chosen[0], sampled=False)
-        return samples.own_run(replay_metrics(run, warmup), run.frames.jobs, duration_ns(warmup), block_s)
+        metrics = replay_metrics(run, warmup)
+        return samples.own_run(metrics, run.frames.jobs, duration_ns(warmup), block_s, drifts=drifts)
 
     for policy in policies:
         try:

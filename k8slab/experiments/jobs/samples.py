@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 DEFAULT_SAMPLES: Final = 20
 UNRELIABLE_INTERVAL: Final = "unreliable-interval"
 UNCHECKED: Final = "The intervals were not checked against a run of the trace itself. Replay it again to check them."
+USE_MEDIAN: Final = f"Report the median wait ({MEDIAN_WAIT}), which depends less on rare events."
 # With a mean wait above this part of a block, much of one block's queue is left to the next.
 _LONG_WAIT_BLOCKS: Final = 0.25
 
@@ -77,16 +78,17 @@ def sample_speeds(speed: SpeedLike) -> list[Speed]:
     return [item.for_sample() if isinstance(item, SpeedTable) else item for item in as_speeds(speed)]
 
 
-def own_run(metrics: Metrics, jobs: pd.DataFrame, warmup_ns: int, block_s: float) -> OwnRun:
+def own_run(metrics: Metrics, jobs: pd.DataFrame, warmup_ns: int, block_s: float, *, drifts: bool = False) -> OwnRun:
     """Summarize a run of the trace itself. The waits of a preempted job count as one wait from its submission."""
     started = after_warmup(jobs, warmup_ns).dropna(subset="start_s")
     submit_s, wait_s, duration_s = started[["submit_s", "total_wait_s", "duration_s"]].to_numpy(float).T
     values = {name: float(value) for name, (value, _) in metrics.items()}
-    return OwnRun(values, wait_doubts(submit_s, wait_s, duration_s, block_s))
+    doubts = wait_doubts(submit_s, wait_s, duration_s, block_s)
+    return OwnRun(values, [Doubt.DRIFT, *doubts] if drifts else doubts)
 
 
-def caution_text(doubts: Mapping[str, Mapping[str, Doubt]], supports_median: bool, waits_again: bool = False) -> str:
-    """Say which intervals are unreliable, why, and what to do. `doubts` is keyed by metric and then by queue."""
+def caution_text(doubts: Mapping[str, Mapping[str, Doubt]]) -> str:
+    """Say in one sentence which intervals are unreliable, and why. `doubts` is keyed by metric and then by queue."""
     metrics_by_cause: dict[tuple[Doubt, Sequence[str]], list[str]] = {}
     for metric, by_queue in doubts.items():
         for doubt in dict.fromkeys(by_queue.values()):
@@ -98,15 +100,7 @@ def caution_text(doubts: Mapping[str, Mapping[str, Doubt]], supports_median: boo
         f"for {joined(metrics)} under {joined(queues)}, {doubt.text}"
         for (doubt, queues), metrics in metrics_by_cause.items()
     ]
-    remedy = (
-        f"Report the median wait ({MEDIAN_WAIT}), which depends less on rare events, or use a longer trace and blocks."
-        if supports_median
-        else f"The median wait ({MEDIAN_WAIT}) usually needs less data, but is unreliable here too. Report the trace's "
-        "own results, or use a longer trace and blocks."
-    )
-    if waits_again:  # the median covers only the wait to the first start, so it cannot stand in for the total
-        remedy = "Report the trace's own results, or use a longer trace and blocks."
-    return f"Unreliable intervals: {'; '.join(causes)}. {remedy}"
+    return f"Unreliable intervals: {'; '.join(causes)}."
 
 
 def backlog_notices(runs: pd.DataFrame, block_s: float) -> tuple[Notice, ...]:

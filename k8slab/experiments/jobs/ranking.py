@@ -1,0 +1,147 @@
+"""Rank queues against a baseline on the samples of a trace, and detect the orders that the trace cannot support.
+
+One trace often shows which queue is better although it cannot show by how much: a busy sample lengthens the waits of
+both queues, and their difference with them. The test of an order therefore uses each sample's relative difference.
+`benchmarks/interval_coverage.py` measures the rule on queues whose true order is known.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.domain.arrays import Floats
+from k8slab.errors import InputError, UnknownName
+from k8slab.experiments import statistics
+from k8slab.experiments.jobs.doubts import Doubt
+
+if TYPE_CHECKING:
+    from k8slab.experiments.jobs.comparison import QueueComparison
+    from k8slab.experiments.trials import Trials
+
+# At the usual 0.05, up to a tenth of the traces of the benchmark put equal queues in an order.
+_LEVEL: Final = 0.015
+# Samples of a drifting load vary too little.
+_LEVEL_WITH_DRIFT: Final = 0.005
+# Each of these times contains the one before it.
+_NESTED_TIMES: Final = ("wait", "total_wait", "jct")
+_ROUNDING_S: Final = 1e-6
+
+
+class OrderDoubt(StrEnum):
+    """A reason why the order of two queues is in doubt."""
+
+    OMISSIONS = "omissions"
+    SPREAD = "spread"
+    DISAGREEMENT = "disagreement"
+    UNCHECKED = "unchecked"
+
+
+class Rank(NamedTuple):
+    """A row of `QueueComparison.ranking`."""
+
+    queue: str
+    baseline: str
+    metric: str
+    lower: int
+    higher: int
+    samples: int
+    ratio: float
+    own_ratio: float
+    doubt: str
+
+
+def order_doubt(pair: Floats, own: Floats, blocks: int, *, drifts: bool) -> OrderDoubt | None:
+    """Return why the order of the means of two queues is in doubt, or None. Queues that always tie raise no doubt.
+
+    pair : float64[2, samples]  a metric under the queue and under its baseline
+    own  : float64[2]  the same on the trace itself; NaN if it was not replayed
+    """
+    gaps = _gaps(pair)
+    if gaps.any():
+        relative = np.divide(gaps, np.abs(pair).sum(axis=0), out=np.zeros(len(gaps)), where=gaps != 0)
+        level = _LEVEL_WITH_DRIFT if drifts else _LEVEL
+        # The second condition fails if a queue wins most samples, but loses more in the others.
+        if statistics.resampled_p(relative, blocks) > level or relative.mean() * gaps.mean() <= 0:
+            return OrderDoubt.SPREAD
+    if np.isnan(own).any():
+        return OrderDoubt.UNCHECKED
+    if np.sign(_gaps(own)) != np.sign(gaps.mean()):
+        return OrderDoubt.DISAGREEMENT
+    return None
+
+
+def _gaps(pair: Floats) -> Floats:
+    # Mathematically equal sums can differ in their last bits.
+    return np.where(np.isclose(pair[0], pair[1], rtol=1e-12, atol=0.0), 0.0, pair[0] - pair[1])
+
+
+def deciding_metric(trials: Trials, metric: str, queue: int, baseline: int) -> str:
+    """Return the metric whose doubts apply to a difference in `metric`, so that equal differences get equal flags.
+
+    If jobs run equally long under both queues, the difference in mean completion time is that in mean wait.
+    """
+    time, _, statistic = metric.rpartition("_")
+    if time not in _NESTED_TIMES:
+        return metric
+    names = [f"{other}_{statistic}" for other in _NESTED_TIMES]
+    gaps = {name: _gaps(trials.values(name)[[queue, baseline]]) for name in names if name in trials.metrics}
+    return next(name for name in gaps if np.allclose(gaps[name], gaps[metric], 1e-9, _ROUNDING_S, equal_nan=True))
+
+
+def ranking(result: QueueComparison, baseline: str | None, metric: str) -> pd.DataFrame:
+    """Return a `Rank` for each queue but the baseline, with the lowest ratio first."""
+    if not result.trials.blocks:
+        raise InputError("a ranking counts samples of the trace. Replay it with resample=20, or use differences()")
+    queues = list(result.metrics)
+    if baseline is not None and baseline not in queues:
+        raise UnknownName("queue", baseline, queues)
+    result.trials.select(metric)
+    first = 0 if baseline is None else queues.index(baseline)
+    rows = [_rank(result, metric, [number, first]) for number in range(len(queues)) if number != first]
+    return pd.DataFrame(rows, columns=list(Rank._fields)).sort_values("ratio", kind="stable", ignore_index=True)
+
+
+def _rank(result: QueueComparison, metric: str, numbers: list[int]) -> Rank:
+    """Compare the first of two queues with the second."""
+    trials = result.trials
+    queue, baseline = (list(result.metrics)[number] for number in numbers)
+    values = trials.values(metric)[numbers]
+    is_paired = ~np.isnan(values).any(axis=0)
+    deciding = deciding_metric(trials, metric, *numbers)
+    pair = trials.values(deciding)[numbers][:, is_paired]
+    unfinished = trials.values("jobs_unfinished")[numbers]
+    # A queue that leaves its slowest jobs unfinished would seem faster.
+    covers_other_jobs = _gaps(unfinished)[is_paired].any() and not metric.startswith("jobs_")
+    doubt: OrderDoubt | None = OrderDoubt.OMISSIONS
+    if is_paired.any() and trials.omissions(metric).ranked[numbers].all() and not covers_other_jobs:
+        drifts = any(Doubt.DRIFT in own.doubts for own in result._own_runs.values())
+        doubt = order_doubt(pair, _own_values(result, deciding, numbers), trials.blocks, drifts=drifts)
+    return Rank(
+        queue=queue,
+        baseline=baseline,
+        metric=metric,
+        lower=int((_gaps(pair) < 0).sum()),
+        higher=int((_gaps(pair) > 0).sum()),
+        samples=int(is_paired.sum()),
+        ratio=_ratio(values[:, is_paired].sum(axis=1)) if is_paired.any() else np.nan,
+        own_ratio=_ratio(_own_values(result, metric, numbers)),
+        doubt="" if doubt is None else doubt.value,
+    )
+
+
+def _own_values(result: QueueComparison, metric: str, numbers: list[int]) -> Floats:
+    if result.own_summary is None:
+        return np.full(2, np.nan)
+    return np.asarray(result.own_summary[metric].to_numpy(np.float64)[numbers])
+
+
+def _ratio(pair: Floats) -> float:
+    """Divide the first value by the second. Equal values have the ratio 1, even if they are 0."""
+    if pair[0] == pair[1]:
+        return 1.0
+    with np.errstate(divide="ignore"):
+        return float(pair[0] / pair[1])
