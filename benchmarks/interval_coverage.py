@@ -181,7 +181,8 @@ def main() -> None:
     options = parser.parse_args()
     measured = []
     for case in CASES:
-        truth = Truth(case.true_waits_s(traces=1000), case.true_median_s(traces=200))
+        # Wide jobs take longer to simulate.
+        truth = Truth(case.true_waits_s(traces=600 if case.is_wide else 1000), case.true_median_s(traces=200))
         measured.append((case, truth, [examine(case, seed, options.samples) for seed in range(options.traces)]))
     if failures := report(measured):
         sys.exit("\n".join(failures))

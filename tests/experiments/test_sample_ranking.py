@@ -90,6 +90,21 @@ def test_order_needs_a_small_p_value_and_a_smaller_one_with_drift(shift, p_value
     assert [order_doubt(pair, pair[:, 0], 14, drifts=drifts) for drifts in (False, True)] == [steady, drifting]
 
 
+@pytest.mark.parametrize(
+    ("waits", "drifts", "expected"),
+    [
+        ([1, 9] * 10, False, None),
+        ([1, 9] * 10, True, "spread"),
+        ([1, 9] * 9, False, "spread"),
+        ([1.1, 9] * 10, False, "spread"),
+        ([1, 8] * 9 + [1, 10], False, "spread"),
+    ],
+)
+def test_half_the_wait_needs_no_test_if_all_of_twenty_samples_agree(waits, drifts, expected):
+    pair = np.array([waits, [10] * len(waits)], dtype=float)
+    assert order_doubt(pair, np.array([1, 2]), 14, drifts=drifts) == expected
+
+
 def test_order_is_in_doubt_if_one_large_loss_outweighs_many_wins():
     pair = np.array([[1] * 99 + [1100], [2] * 99 + [900]], dtype=float)
     assert order_doubt(pair, np.array([2, 1]), 100, drifts=False) == "spread"

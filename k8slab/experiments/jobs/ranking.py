@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 _LEVEL: Final = 0.015
 # Samples of a drifting load vary too little.
 _LEVEL_WITH_DRIFT: Final = 0.005
+# A lead of this factor needs no test if it is a lead in each of at least this many samples.
+_LARGE_FACTOR: Final = 2
+_UNANIMOUS_SAMPLES: Final = 20
 # Each of these times contains the one before it.
 _NESTED_TIMES: Final = ("wait", "total_wait", "jct")
 _ROUNDING_S: Final = 1e-6
@@ -61,17 +64,25 @@ def order_doubt(pair: Floats, own: Floats, blocks: int, *, drifts: bool) -> Orde
     own  : float64[2]  the same on the trace itself; NaN if it was not replayed
     """
     gaps = _gaps(pair)
-    if gaps.any():
-        relative = np.divide(gaps, np.abs(pair).sum(axis=0), out=np.zeros(len(gaps)), where=gaps != 0)
-        level = _LEVEL_WITH_DRIFT if drifts else _LEVEL
-        # The second condition fails if a queue wins most samples, but loses more in the others.
-        if statistics.resampled_p(relative, blocks) > level or relative.mean() * gaps.mean() <= 0:
-            return OrderDoubt.SPREAD
+    if gaps.any() and not _samples_agree(pair, blocks, drifts):
+        return OrderDoubt.SPREAD
     if np.isnan(own).any():
         return OrderDoubt.UNCHECKED
     if np.sign(_gaps(own)) != np.sign(gaps.mean()):
         return OrderDoubt.DISAGREEMENT
     return None
+
+
+def _samples_agree(pair: Floats, blocks: int, drifts: bool) -> bool:
+    gaps = _gaps(pair)
+    smaller, larger = np.sort(np.abs(pair).mean(axis=1))
+    is_unanimous = len(gaps) >= _UNANIMOUS_SAMPLES and bool((gaps < 0).all() or (gaps > 0).all())
+    if is_unanimous and larger >= _LARGE_FACTOR * smaller and not drifts:
+        return True
+    relative = np.divide(gaps, np.abs(pair).sum(axis=0), out=np.zeros(len(gaps)), where=gaps != 0)
+    if relative.mean() * gaps.mean() <= 0:  # one queue wins most samples, but loses more in the others
+        return False
+    return statistics.resampled_p(relative, blocks) <= (_LEVEL_WITH_DRIFT if drifts else _LEVEL)
 
 
 def _gaps(pair: Floats) -> Floats:
