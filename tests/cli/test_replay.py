@@ -117,5 +117,17 @@ def test_replay_shows_the_utilization_of_a_vendors_gpus(tmp_path, monkeypatch):
     assert "nvidia.com/gpu utilization 25.0 %" in " ".join(result.stdout.split())
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
+def test_resampled_replay_prints_its_ranking_as_json(tmp_path):
+    log = tmp_path / "days.swf"
+    log.write_text(
+        "; MaxProcs: 4\n" + "".join(f"{swf_line(job, job * 8640, 60, 1).rstrip()}\n" for job in range(1, 61))
+    )
+    result = replay(log, "--resample", 2, "--json", "--out", tmp_path / "out")
+    (rank,) = json.loads(result.stdout)["ranking"]
+    assert (rank["queue"], rank["lower"], rank["higher"], rank["ratio"], rank["doubt"]) == ("easy", 0, 0, 1, "")
+
+
 def test_help_lists_every_trace_format():
     assert set(TRACE_FORMATS) <= set(replay("--help").stdout.replace(",", " ").split())

@@ -213,10 +213,10 @@ def test_doubts_are_saved_and_shown_in_the_report(night_jobs, tmp_path, undrawn)
     assert [label.get_text() for label in night_jobs.plot.means("wait_mean").get_yticklabels()] == ["fcfs †", "sjf †"]
 
 
-def test_caution_groups_equal_causes_in_one_sentence():
+def test_caution_gives_each_metric_queue_and_reason_once():
     found = {"a": {"x": Doubt.HEAVY_TAIL, "y": Doubt.MAXIMUM}, "b": {"x": Doubt.HEAVY_TAIL}, "c": {}}
     assert caution_text(found) == (
-        "Unreliable intervals: for a and b under x, a few very long jobs dominate the run times; for a under y, a "
+        "Unreliable intervals: for some of a and b under x and y, a few very long jobs dominate the run times, or a "
         "maximum depends on one job."
     )
     assert caution_text({"c": {}}) == ""

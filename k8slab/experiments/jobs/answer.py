@@ -123,8 +123,8 @@ def _uncertain_size(result: QueueComparison) -> str:
         if doubts := result.doubts(metric):
             scope = f" under {joined(doubts)}" if len(doubts) < len(result.metrics) else ""
             first, *others = dict.fromkeys(doubts.values())
-            # `_trace_itself` describes a disagreement.
-            reason = "" if others or first is Doubt.DISAGREEMENT else f": {first.text}"
+            # One reason is enough, and `_trace_itself` gives it if the samples disagree with the trace.
+            reason = "" if others or _trace_itself(result) else f": {first.text}"
             return f"The size of the {subject} is uncertain{scope}{reason}."
     return ""
 

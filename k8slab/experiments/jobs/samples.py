@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from k8slab.analysis.jobs.job_frames import after_warmup
@@ -89,18 +89,14 @@ def own_run(metrics: Metrics, jobs: pd.DataFrame, warmup_ns: int, block_s: float
 
 def caution_text(doubts: Mapping[str, Mapping[str, Doubt]]) -> str:
     """Say in one sentence which intervals are unreliable, and why. `doubts` is keyed by metric and then by queue."""
-    metrics_by_cause: dict[tuple[Doubt, Sequence[str]], list[str]] = {}
-    for metric, by_queue in doubts.items():
-        for doubt in dict.fromkeys(by_queue.values()):
-            queues = tuple(queue for queue, found in by_queue.items() if found is doubt)
-            metrics_by_cause.setdefault((doubt, queues), []).append(metric)
-    if not metrics_by_cause:
+    flagged = {metric: by_queue for metric, by_queue in doubts.items() if by_queue}
+    if not flagged:
         return ""
-    causes = [
-        f"for {joined(metrics)} under {joined(queues)}, {doubt.text}"
-        for (doubt, queues), metrics in metrics_by_cause.items()
-    ]
-    return f"Unreliable intervals: {'; '.join(causes)}."
+    queues = dict.fromkeys(queue for by_queue in flagged.values() for queue in by_queue)
+    reasons = dict.fromkeys(doubt.text for by_queue in flagged.values() for doubt in by_queue.values())
+    is_each = all(len(by_queue) == len(queues) for by_queue in flagged.values())
+    scope = f"{'' if is_each else 'some of '}{joined(flagged)} under {joined(queues)}"
+    return f"Unreliable intervals: for {scope}, {', or '.join(reasons)}."
 
 
 def backlog_notices(runs: pd.DataFrame, block_s: float) -> tuple[Notice, ...]:
