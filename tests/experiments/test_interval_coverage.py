@@ -55,7 +55,7 @@ def test_benchmark_equals_replay(name, doubt):
 def test_rates_are_within_their_limits(case):
     traces = 60 if case is EASY else 20
     truth = coverage.Truth(case.true_waits_s(300), case.true_median_s(50))
-    found = [coverage.examine(case, seed, 8) for seed in range(traces)]
+    found = [coverage.examine(case, seed, 20) for seed in range(traces)]
     intervals, orders = coverage.interval_rates(case, truth, found), coverage.order_rates(case, truth, found)
     assert coverage.case_failures(case, intervals, orders, traces) == []
     assert intervals.loc["wait_mean", "missed"] <= 0.1
