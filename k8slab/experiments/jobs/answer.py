@@ -82,7 +82,7 @@ def _order_doubts(ranks: list[Rank]) -> str:
             clauses.append(f"for {joined(queues)} ({reason})")
     if clauses:
         return f"The ranking is in doubt {joined(clauses)}."
-    return "The trace itself agrees." if ranks and not any(rank.doubt for rank in ranks) else ""
+    return "The trace itself gives the same order." if ranks and not any(rank.doubt for rank in ranks) else ""
 
 
 def _completion_times(result: QueueComparison, rows: pd.DataFrame) -> str:
