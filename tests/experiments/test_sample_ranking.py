@@ -49,8 +49,8 @@ def test_order_stands_although_the_size_of_the_difference_is_unknown():
     assert rank == ("b", "a", "jct_mean", 8, 0, 8, ratio, ratio, "")
     assert result.ranking("b", "wait_mean").loc[0, ["queue", "lower", "higher", "doubt"]].tolist() == ["a", 0, 8, ""]
     assert result.text == (
-        "In 8 of 8 samples, b beat a, at 0.69 times the mean job completion time. The trace itself gives the same order. "
-        "The mean job completion time of about 50 jobs was 4m 44s under a."
+        "In 8 of 8 samples, b beat a, at 0.69 times the mean job completion time. The trace itself gives the same "
+        "order. The mean job completion time of about 50 jobs was 4m 44s under a."
     )
 
 
