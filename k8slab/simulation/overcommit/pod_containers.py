@@ -12,13 +12,13 @@ from k8slab.application.runtime.labels import REVISION
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.simulation.overcommit.container_shares import ContainerShares, Moments, shares_of
+from k8slab.simulation.overcommit.sized_containers import WorkloadContainers
 from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler
 from k8slab.simulation.workloads.declared_containers import AXES, CONTAINERS, DeclaredPod
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.state.tables import Column
 
 if TYPE_CHECKING:
-    from k8slab.simulation.overcommit.sized_containers import WorkloadContainers
     from k8slab.simulation.runtime.settings import RunInputs
     from k8slab.simulation.runtime.world import World
 
@@ -178,8 +178,6 @@ class PodContainers:
 
     def sized(self, owner: int, pod_rows: Ints) -> WorkloadContainers | None:
         """Return the containers of a workload for its vertical autoscaler, if the usage of these pods names any."""
-        from k8slab.simulation.overcommit.sized_containers import WorkloadContainers
-
         names = sorted(
             {name for shares in self.shares.values() for row in pod_rows.tolist() for name in shares.names(row)}
         )

@@ -87,8 +87,8 @@ def test_allowed_range_applies_to_each_container():
 
 
 def test_sum_of_the_containers_stays_within_a_limit_range():
-    web = Deployment("web", {"cpu": "100m", "memory": "320Mi"}, replicas=2, limits={"cpu": "100m"})
-    namespace = Namespace(name="default", limits=[LimitRange(max={"cpu": "110m"})])
+    web = Deployment("web", {"cpu": "100m", "memory": "320Mi"}, replicas=2)
+    namespace = Namespace(name="default", limits=[LimitRange(max={"cpu": "110m"}, default={"cpu": "100m"})])
     usage = by_container({"main": ("50m", "300Mi"), "proxy": ("50m", "20Mi")})
     sizer = VerticalAutoscaler("web", "in-place")
     run = k8slab.Simulation(nodes(), web, autoscalers=[sizer], usage=usage, namespaces=[namespace]).run(121)
