@@ -58,7 +58,7 @@ def built_in_reporters() -> tuple[Reporter, ...]:
     from k8slab.analysis.node_autoscaling.overload import OverloadReporter
     from k8slab.analysis.node_autoscaling.spot_reporter import SpotReporter
     from k8slab.analysis.overcommit.reporter import OvercommitReporter
-    from k8slab.analysis.pod_autoscaling.recommendations import RecommendationReporter
+    from k8slab.analysis.pod_autoscaling.reporter import RecommendationReporter
     from k8slab.analysis.raft.store_frames import StoreReporter
     from k8slab.analysis.runtime.descheduling_frames import DeschedulingReporter
     from k8slab.analysis.runtime.health_frames import HealthReporter

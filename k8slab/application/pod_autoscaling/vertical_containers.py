@@ -103,4 +103,4 @@ def apportioned(total: int, weights: Ints | Floats) -> Ints:
     """
     sums = np.cumsum(weights if weights.any() else np.ones(len(weights)), dtype=np.float64)
     ends = np.rint(total * (sums / sums[-1])).astype(np.int64)
-    return np.diff(ends, prepend=0)
+    return np.asarray(np.diff(ends, prepend=0))

@@ -1,29 +1,25 @@
-"""The frame, the notices and the report section about the recommendations of vertical autoscalers."""
+"""The notices and the report section about the recommendations of vertical autoscalers."""
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-import numpy as np
 import pandas as pd
 
-from k8slab.analysis.frames import texts
+from k8slab.analysis.pod_autoscaling.frame import COLUMNS, FRAME, by_activity, recommendations_frame, recommendations_of
 from k8slab.analysis.runtime.reporter import Frames, Reporter, Section
 from k8slab.application.pod_autoscaling.recommendation_log import ESTIMATES
 from k8slab.application.pod_autoscaling.vertical_autoscaler import VerticalAutoscaler as VerticalAutoscalerLoop
 from k8slab.application.pod_autoscaling.vertical_containers import WholePod
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import CPU, MEMORY
-from k8slab.simulation.pod_autoscaling.vertical import VerticalAutoscaler
+from k8slab.domain.resources import CPU
 from k8slab.simulation.workloads.imported import ImportedWorkload
 from k8slab.units import counted, format_amount, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
 
-FRAME: Final = "recommendations"
-COLUMNS: Final = {CPU: "cpu_milli", MEMORY: "memory_bytes"}
 _PLOTS_SHOWN: Final = 3
 _NAMES_SHOWN: Final = 3
 
@@ -33,7 +29,7 @@ class RecommendationReporter(Reporter):
 
     def frames(self, run: RunRecord) -> Frames:
         controller = run.world.find_controller(VerticalAutoscalerLoop)
-        return {} if controller is None else {FRAME: partial(_frame, run, controller)}
+        return {} if controller is None else {FRAME: partial(recommendations_frame, run, controller)}
 
     def notices(self, run: RunRecord) -> list[Notice]:
         controller = run.world.find_controller(VerticalAutoscalerLoop)
@@ -54,38 +50,6 @@ class RecommendationReporter(Reporter):
         shown = workloads[:_PLOTS_SHOWN]
         figures = {f"Recommendations for {name} over time": partial(recommendations, run, name) for name in shown}
         return [Section("Vertical autoscaling", text, table=_last_table(frame), figures=figures)]
-
-
-def recommendations_of(run: RunRecord) -> pd.DataFrame | None:
-    """Return the built-in frame of a new or a loaded run, if it has one."""
-    if FRAME not in run.frames:
-        return None
-    frame = run.frames._built_in(FRAME)
-    # In a run without the built-in frame, the name may be that of a custom one.
-    columns = {"time_ns", "workload", "container", "uncapped_cpu_milli", "uncapped_memory_bytes"}
-    return frame if columns <= set(frame) else None
-
-
-def by_activity(frame: pd.DataFrame) -> list[str]:
-    """Return the workloads, starting with the one whose targets changed most often."""
-    targets = frame.groupby(["workload", "container"])[[f"target_{column}" for column in COLUMNS.values()]]
-    changes = targets.diff().fillna(0).ne(0).any(axis="columns").groupby(frame["workload"]).sum()
-    return list(changes.sort_values(ascending=False, kind="stable").index)
-
-
-def _frame(run: RunRecord, controller: VerticalAutoscalerLoop) -> pd.DataFrame:
-    rows = controller.log.rows()
-    scalers = [item for item in run.simulation.autoscalers if isinstance(item, VerticalAutoscaler)]
-    listed = zip(rows.workload.tolist(), rows.position.tolist(), strict=True)
-    frame: dict[str, Any] = {
-        "time_ns": rows.at_ns.astype(np.int64),
-        "autoscaler": texts(item.name for item in scalers)[rows.workload],
-        "workload": texts(item.name for item in controller.sized)[rows.workload],
-        "container": texts(controller.containers[number].names[position] for number, position in listed),
-    }
-    for axis, column in enumerate(COLUMNS.values()):
-        frame |= {f"{kind}_{column}": rows.amounts[:, index, axis] for index, kind in enumerate(ESTIMATES)}
-    return pd.DataFrame(frame)
 
 
 def _last_table(frame: pd.DataFrame) -> pd.DataFrame:
