@@ -45,7 +45,7 @@ IMPORTS = {
     ),
     "overcommit": "disruption health pod_autoscaling runtime scheduling workloads",
     "plans": "admission adoption claims disruption node_autoscaling readers removal scheduling trials what_if",
-    "pod_autoscaling": "admission disruption overcommit runtime storage workloads",
+    "pod_autoscaling": "admission disruption overcommit runtime saved storage workloads",
     "prometheus": "",
     "raft": "health runtime storage sweeps workloads",
     "readers": "admission claims disruption kueue node_autoscaling",
