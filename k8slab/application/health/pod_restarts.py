@@ -7,7 +7,7 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, restart_after_exit, should_reschedule
 from k8slab.domain.instants import SECOND_NS
@@ -28,7 +28,8 @@ class PodRestarts:
                  None means never, as in Kubernetes
     move       : called with pod rows, a reason and the time
     restarted  : called with the rows of pods that have restarted or will restart
-    stopped    : called with the rows of terminating pods whose containers have exited. These never restart
+    stopped    : called with the rows of terminating pods whose containers have exited, which then do not restart.
+                 An orchestrator passes None and restarts them, because its stored logs must replay as they were written
 
     No timers are needed: the restart time is known at the exit and is written to the state.
     """
@@ -67,7 +68,7 @@ class PodRestarts:
         if self._move_after is not None and self._move is not None:
             counts = state.pod_restarts[rows].tolist()
             exhausted = np.array([should_reschedule(count, self._move_after) for count in counts], dtype=np.bool_)
-            exhausted &= ~is_terminating(state, rows)
+            exhausted &= ~self._stays_stopped(rows)
             if exhausted.any():
                 self._move(rows[exhausted], reason, now_ns)
             rows = rows[~exhausted]
@@ -88,6 +89,10 @@ class PodRestarts:
         """Replace `backoffs`."""
         self._entries = dict(backoffs)
 
+    def _stays_stopped(self, rows: Ints) -> Mask:
+        """The kubelet does not restart the containers of a pod that is being deleted."""
+        return np.asarray(is_terminating(self._state, rows) & (self._stopped is not None))
+
     def _decide(self, row: int, policy: str, exit_code: int, now_ns: int) -> int:
         bound_ns = int(self._state.pod_started[row])
         stored = self._entries.get(row)
@@ -103,8 +108,7 @@ class PodRestarts:
     def _apply(self, rows: Ints, at_ns: Ints, reason: str, now_ns: int, exit_code: int, detail: str) -> None:
         state = self._state
         finished = at_ns == NEVER
-        # The kubelet does not restart the containers of a pod that is being deleted.
-        stopped = ~finished & is_terminating(state, rows)
+        stopped = ~finished & self._stays_stopped(rows)
         restarts = ~finished & ~stopped
         nodes = state.pod_node[rows].astype(np.int64)
         for at in np.unique(at_ns[restarts]).tolist():
