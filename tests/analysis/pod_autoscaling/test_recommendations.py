@@ -43,6 +43,7 @@ def test_log_keeps_new_targets_larger_moves_of_a_bound_and_the_last_minute():
     assert log.rows().at_ns.tolist() == [0, 2, 3, 5]
 
 
+@pytest.mark.long
 def test_plot_says_why_there_is_nothing_to_draw():
     with pytest.raises(InputError, match="no recommendation"):
         simulated(30).plot.recommendations()

@@ -105,7 +105,7 @@ def test_one_container_outside_its_bounds_updates_the_pod():
     assert len(from_dump(swapped, by_container(USAGE, "shop/web")).run(301).frames.right_sizing) == 2
 
 
-@pytest.mark.parametrize("mode", ["recreate", "in-place"])
+@pytest.mark.parametrize("mode", ["recreate", pytest.param("in-place", marks=pytest.mark.long)])
 def test_kill_raises_the_request_and_the_limit_of_its_container_only(mode):
     main = container("main", {"cpu": "247m", "memory": "4Gi"}, {"memory": "4Gi"})
     proxy = container("proxy", {"cpu": "12m", "memory": "100Mi"}, {"memory": "100Mi"})
