@@ -87,8 +87,8 @@ def test_allowed_range_applies_to_each_container():
 
 
 def test_sum_of_the_containers_stays_within_a_limit_range():
-    web = Deployment("web", {"cpu": "100m", "memory": "320Mi"}, replicas=2, limits={"cpu": "100m"})
-    namespace = Namespace(name="default", limits=[LimitRange(max={"cpu": "110m"})])
+    web = Deployment("web", {"cpu": "100m", "memory": "320Mi"}, replicas=2)
+    namespace = Namespace(name="default", limits=[LimitRange(max={"cpu": "110m"}, default={"cpu": "100m"})])
     usage = by_container({"main": ("50m", "300Mi"), "proxy": ("50m", "20Mi")})
     sizer = VerticalAutoscaler("web", "in-place")
     run = k8slab.Simulation(nodes(), web, autoscalers=[sizer], usage=usage, namespaces=[namespace]).run(121)
@@ -105,7 +105,7 @@ def test_one_container_outside_its_bounds_updates_the_pod():
     assert len(from_dump(swapped, by_container(USAGE, "shop/web")).run(301).frames.right_sizing) == 2
 
 
-@pytest.mark.parametrize("mode", ["recreate", "in-place"])
+@pytest.mark.parametrize("mode", ["recreate", pytest.param("in-place", marks=pytest.mark.long)])
 def test_kill_raises_the_request_and_the_limit_of_its_container_only(mode):
     main = container("main", {"cpu": "247m", "memory": "4Gi"}, {"memory": "4Gi"})
     proxy = container("proxy", {"cpu": "12m", "memory": "100Mi"}, {"memory": "100Mi"})
