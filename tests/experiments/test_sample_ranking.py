@@ -67,7 +67,7 @@ def test_answer_doubts_only_the_orders_that_are_in_doubt():
         "In 8 of 8 samples, fast beat a, at 0.68 times the mean job completion time; noisy did in 3, at 1.03; slow "
         "did in 0, at 1.65. In every sample, same tied with a. The ranking is in doubt for noisy (the samples vary too "
         "much). The mean job completion time of about 50 jobs was 4m 44s under a. The size of the means is uncertain: "
-        "the load drifts from block to block."
+        "the load may drift from block to block."
     )
 
 

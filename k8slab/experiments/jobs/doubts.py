@@ -59,7 +59,7 @@ class Doubt(StrEnum):
 
 _REASONS: Final = {
     Doubt.DISAGREEMENT: "the samples disagree with the trace's own result",
-    Doubt.DRIFT: "the load drifts from block to block",
+    Doubt.DRIFT: "the load may drift from block to block",
     Doubt.HEAVY_TAIL: "a few very long jobs dominate the run times",
     Doubt.FEW_BACKLOGS: "at most three backlogs carry most of the wait",
     Doubt.LONG_BACKLOGS: "much of the wait is in long backlogs",

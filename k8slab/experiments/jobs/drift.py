@@ -3,55 +3,107 @@
 Samples treat the blocks of a trace as independent. That holds for busy and quiet days in random order, and for a daily
 cycle. It fails if each block starts at the level at which the block before it ended: the trace then shows only a few of
 the levels that the load can take, and its samples mix them.
+
+The test is a Bayes factor on the sums of each quarter of a block. It compares an autoregressive level with two models
+under which resampling is valid: a steady level, and an independent level for each block.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from functools import lru_cache
+from typing import Final, NamedTuple
 
 import numpy as np
 
 from k8slab.datasets.traces.resampling import Blocks, work_seconds
-from k8slab.domain.arrays import Floats, Ints
+from k8slab.domain.arrays import Floats
 
-# The ends of blocks and the starts of the next blocks must have this correlation.
-_LEAST_CORRELATION: Final = 0.2
-# Their covariance must also exceed that of independent jobs by this many standard errors.
-_LEAST_ERRORS: Final = 1.5
+_PARTS: Final = 4
+# The correlation time of the drift, in blocks.
+_MEMORY: Final = 3
+# The variances of the level that each model considers, as multiples of the variance of Poisson arrivals.
+_VARIANCES: Final = np.geomspace(0.1, 100, 16)
+# The limit is slightly below 0, because a missed drift gives a wrong interval, and a false one only a warning.
+_LEAST_LOG_FACTOR: Final = -0.3
+# The time of a decomposition is cubic in its size, so a long trace is examined in segments of at most so many blocks.
+_SEGMENT_BLOCKS: Final = 40
+
+
+class _Spectrum(NamedTuple):
+    """The eigendecomposition of a model's covariance, without the mean of each part of a block."""
+
+    values: Floats
+    vectors: Floats
+
+    def log_likelihoods(self, sums: Floats, variances: Floats) -> Floats:
+        """Return the log-likelihood of standardized sums for each variance of the level, up to a constant."""
+        totals = 1 + variances[:, None] * self.values
+        return np.asarray(-0.5 * (np.log(totals) + (sums @ self.vectors) ** 2 / totals).sum(axis=1))
+
+
+class _Models(NamedTuple):
+    """A level that drifts, and a level that is independent in each block."""
+
+    drifting: _Spectrum
+    independent: _Spectrum
 
 
 def load_drifts(blocks: Blocks) -> bool:
-    """Return whether the number or the size of the jobs drifts over the blocks of a trace."""
+    """Return whether the number or the size of the jobs may drift over the blocks of a trace."""
     position = (blocks.trace.jobs["submit_s"].to_numpy() - blocks.start_s) / blocks.length_s
     is_used = position < blocks.count
     position = position[is_used]
-    if _carries_over(position, np.ones(len(position)), blocks.count):
-        return True
+    series = [np.ones(len(position))]
     for work in work_seconds(blocks.trace).values():
         # The square root keeps a few huge jobs from hiding a change in all others.
         sizes = np.sqrt(work[is_used])
-        if np.ptp(sizes) > 0 and _carries_over(position, sizes - sizes.mean(), blocks.count):
-            return True
-    return False
+        if np.ptp(sizes) > 0:
+            series.append(sizes - sizes.mean())
+    factors = (_log_bayes_factor(_standardized_sums(position, values, blocks.count)) for values in series)
+    return any(factor > _LEAST_LOG_FACTOR for factor in factors)
 
 
-def _carries_over(position: Floats, values: Floats, count: int) -> bool:
-    """Return whether the sum of `values` late in a block predicts the sum early in the next block.
+def _standardized_sums(position: Floats, values: Floats, count: int) -> Floats:
+    """Return the sum of `values` in each part of each block, in standard errors, as float64[count, parts].
 
     position : float64[jobs]  the submit time of each job, in blocks
     """
-    block = position.astype(np.int64)
-    lateness = position - block
-    ends = _deviations(block, values * lateness, count)
-    starts = _deviations(block, values * (1 - lateness), count)
-    spread = ends.std() * starts.std()
-    # Subtracting the means gives independent blocks a correlation of -1 / count, which is added back.
-    covariance = np.mean(ends[:-1] * starts[1:]) + spread / count
+    part = (position * _PARTS).astype(np.int64)
+    sums = np.bincount(part, values, count * _PARTS).reshape(count, _PARTS)
     # With Poisson arrivals, the variance of a sum of values is the expected sum of their squares.
-    noise = np.linalg.norm(values * lateness) * np.linalg.norm(values * (1 - lateness)) / count
-    return bool(covariance > max(_LEAST_CORRELATION * spread, _LEAST_ERRORS * noise / np.sqrt(count - 1)))
+    variances = np.bincount(part, values**2, count * _PARTS).reshape(count, _PARTS).mean(axis=0)
+    return np.asarray(sums / np.sqrt(np.where(variances > 0, variances, 1)))
 
 
-def _deviations(block: Ints, values: Floats, count: int) -> Floats:
-    sums = np.bincount(block, values, count)
-    return np.asarray(sums - sums.mean())
+def _log_bayes_factor(sums: Floats) -> float:
+    """Return the logarithm of the evidence for a drift, against a steady or an independent level at equal odds."""
+    drifting = np.zeros(len(_VARIANCES))
+    independent = np.zeros(len(_VARIANCES))
+    steady = 0.0
+    for segment in np.array_split(sums, -(-len(sums) // _SEGMENT_BLOCKS)):
+        models = _models(len(segment))
+        drifting += models.drifting.log_likelihoods(segment.ravel(), _VARIANCES)
+        independent += models.independent.log_likelihoods(segment.ravel(), _VARIANCES)
+        steady += models.independent.log_likelihoods(segment.ravel(), np.zeros(1))[0]
+    return _log_mean(drifting) - _log_mean(np.array([steady, _log_mean(independent)]))
+
+
+def _log_mean(logarithms: Floats) -> float:
+    return float(np.logaddexp.reduce(logarithms) - np.log(len(logarithms)))
+
+
+@lru_cache(maxsize=_SEGMENT_BLOCKS)
+def _models(count: int) -> _Models:
+    times = np.arange(count * _PARTS) / _PARTS
+    # A cycle within the blocks is no drift, so only the contrasts between blocks count.
+    between_blocks = np.linalg.eigh(np.eye(count) - 1 / count)[1][:, 1:]
+    contrasts = np.kron(between_blocks, np.eye(_PARTS))
+
+    def spectrum(covariance: Floats) -> _Spectrum:
+        values, vectors = np.linalg.eigh(contrasts.T @ covariance @ contrasts)
+        return _Spectrum(values, contrasts @ vectors)
+
+    return _Models(
+        drifting=spectrum(np.exp(-np.abs(times[:, None] - times) / _MEMORY)),
+        independent=spectrum(np.kron(np.eye(count), np.ones((_PARTS, _PARTS)))),
+    )
