@@ -1,98 +1,109 @@
-"""A SimPy model of single requests, which `ResponseTime` is checked against. It shares no code with that reporter."""
+"""A simulation of single requests, which `ResponseTime` is checked against. It shares no code with that reporter.
 
-import math
-from collections import deque
-from dataclasses import dataclass, field
+It follows the kernel's page on CFS bandwidth control. Every 100 ms, a replica's quota is set to its limit times that
+period. Running threads spend the quota, and all of them stop when it is spent. Each refill and each stop is an event.
+"""
 
+from typing import NamedTuple
+
+import numba
 import numpy as np
-import pandas as pd
-import simpy
+
+PERIOD_S = 0.1
+_DONE_S = 1e-10
 
 
-@dataclass
-class Request:
-    arrived_s: float
-    work_s: float
+class Served(NamedTuple):
+    """The response time of each request, the periods in which a replica had work, and those in which it was stopped."""
+
+    response_s: np.ndarray
+    periods: int
+    throttled_periods: int
 
 
-@dataclass
-class Replica:
-    """It works on as many requests at once as it has cores, rounded up. The others wait in order."""
-
-    node: "Node"
-    limit: float
-    ready_s: float
-    running: list = field(default_factory=list)
-    waiting: deque = field(default_factory=deque)
-    speed: float = 0.0
+def draw_work(rng, count, mean_s, sigma):
+    """Return CPU times: log-normal, or exponential without a sigma."""
+    if sigma is None:
+        return rng.exponential(mean_s, count)
+    return rng.lognormal(np.log(mean_s) - sigma**2 / 2, sigma, count)
 
 
-class Node:
-    """Shares its cores fairly among its replicas. A replica shares its part among its running requests."""
-
-    def __init__(self, env, cores, responses):
-        self.env, self.cores, self.responses = env, cores, responses
-        self.replicas = []
-        self.updated_s = 0.0
-        self.next_end = None
-
-    def submit(self, replica, work_s):
-        replica.waiting.append(Request(self.env.now, work_s))
-        self.update()
-
-    def update(self):
-        elapsed_s = self.env.now - self.updated_s
-        self.updated_s = self.env.now
-        for replica in self.replicas:
-            for request in list(replica.running):
-                request.work_s -= elapsed_s * replica.speed
-                if request.work_s < 1e-9:
-                    replica.running.remove(request)
-                    self.responses.append((request.arrived_s, self.env.now - request.arrived_s))
-            while replica.waiting and len(replica.running) < math.ceil(replica.limit):
-                replica.running.append(replica.waiting.popleft())
-        busy = sorted((item for item in self.replicas if item.running), key=_wanted)
-        free = self.cores
-        for position, replica in enumerate(busy):
-            share = min(_wanted(replica), free / (len(busy) - position))
-            replica.speed = share / len(replica.running)
-            free -= share
-        if busy:
-            self.next_end = self.env.timeout(min(job.work_s / item.speed for item in busy for job in item.running))
-            self.next_end.callbacks.append(self.on_end)
-
-    def on_end(self, event):
-        if event is self.next_end:
-            self.update()
+def serve(arrival_s, work_s, replica, *, limit, threads, node_cores, compiled=True):
+    """Serve requests, in order of arrival, on the replicas of one node. `replica` is the number of each one's replica."""
+    queues = np.full((replica.max() + 1, np.bincount(replica).max() + 1), len(replica))
+    for number, queue in enumerate(queues):
+        own = np.flatnonzero(replica == number)
+        queue[: len(own)] = own
+    loop = _compiled_serve if compiled else _serve
+    return Served(*loop(np.append(arrival_s, np.inf), work_s, queues, limit * PERIOD_S, threads, float(node_cores)))
 
 
-def _wanted(replica):
-    return min(len(replica.running), replica.limit)
+def _serve(arrival_s, work_s, queues, quota_s, threads, node_cores):
+    replicas = len(queues)
+    response_s = np.zeros(len(work_s))
+    left_s = work_s.copy()
+    running = np.zeros((replicas, threads), np.int64)
+    busy = np.zeros(replicas, np.int64)
+    started = np.zeros(replicas, np.int64)
+    cores = np.zeros(replicas)
+    runtime_s = np.full(replicas, quota_s)
+    # The timers of different containers are not aligned.
+    refill_s = PERIOD_S * (1 + np.arange(replicas)) / replicas
+    has_run = np.zeros(replicas, np.bool_)
+    was_stopped = np.zeros(replicas, np.bool_)
+    now_s = 0.0
+    finished = periods = throttled = 0
+    while finished < len(work_s):
+        next_s = np.inf
+        runnable = 0
+        for pod in range(replicas):
+            if now_s >= refill_s[pod]:
+                periods += has_run[pod]
+                throttled += was_stopped[pod]
+                was_stopped[pod] = False
+                has_run[pod] = False
+                runtime_s[pod] = quota_s
+                refill_s[pod] += PERIOD_S * (1 + np.floor((now_s - refill_s[pod]) / PERIOD_S))
+            while busy[pod] < threads and arrival_s[queues[pod, started[pod]]] <= now_s:
+                running[pod, busy[pod]] = queues[pod, started[pod]]
+                busy[pod] += 1
+                started[pod] += 1
+            if busy[pod] < threads:
+                next_s = min(next_s, arrival_s[queues[pod, started[pod]]])
+            if busy[pod]:
+                has_run[pod] = True
+                was_stopped[pod] |= runtime_s[pod] <= _DONE_S and refill_s[pod] - now_s > 1e-7
+                next_s = min(next_s, refill_s[pod])
+            cores[pod] = busy[pod] if runtime_s[pod] > _DONE_S else 0
+            runnable += cores[pod] > 0
+        if cores.sum() > node_cores:
+            # Replicas have equal weights, and one that wants less than its share leaves the rest to the others.
+            free = node_cores
+            for pod in np.argsort(cores):
+                if cores[pod]:
+                    cores[pod] = min(cores[pod], free / runnable)
+                    free -= cores[pod]
+                    runnable -= 1
+        step_s = next_s - now_s
+        for pod in range(replicas):
+            if cores[pod]:
+                step_s = min(step_s, runtime_s[pod] / cores[pod])
+                for thread in range(busy[pod]):
+                    step_s = min(step_s, left_s[running[pod, thread]] * busy[pod] / cores[pod])
+        now_s = next_s if step_s == next_s - now_s else now_s + step_s
+        for pod in range(replicas):
+            if cores[pod]:
+                runtime_s[pod] -= step_s * cores[pod]
+                progress_s = step_s * cores[pod] / busy[pod]
+                for thread in range(busy[pod] - 1, -1, -1):
+                    request = running[pod, thread]
+                    left_s[request] -= progress_s
+                    if left_s[request] <= _DONE_S:
+                        response_s[request] = now_s - arrival_s[request]
+                        finished += 1
+                        busy[pod] -= 1
+                        running[pod, thread] = running[pod, busy[pod]]
+    return response_s, periods, throttled
 
 
-def simulate_requests(pods, node_cores, limit, load, until_s, cpu_time_s, seed):
-    """Return `arrived_s` and `response_ms` of each request.
-
-    `pods` has the node and the time of readiness of each replica, and `load` maps times to cores from then on.
-    """
-    env, rng, responses = simpy.Environment(), np.random.default_rng(seed), []
-    nodes = {name: Node(env, node_cores, responses) for name, _ in pods}
-    replicas = [Replica(nodes[name], limit, ready_s) for name, ready_s in pods]
-    for replica in replicas:
-        replica.node.replicas.append(replica)
-
-    def arrivals():
-        for (start_s, cores), end_s in zip(load.items(), [*list(load)[1:], until_s], strict=True):
-            count = rng.poisson(cores / cpu_time_s * (end_s - start_s))
-            times_s = np.sort(rng.uniform(start_s, end_s, count)).tolist()
-            draws = zip(times_s, rng.random(count).tolist(), rng.exponential(cpu_time_s, count).tolist(), strict=True)
-            for time_s, choice, work_s in draws:
-                yield env.timeout(max(time_s - env.now, 0))
-                ready = [replica for replica in replicas if replica.ready_s <= time_s]
-                replica = ready[int(choice * len(ready))]
-                replica.node.submit(replica, work_s)
-
-    env.process(arrivals())
-    env.run()
-    arrived_s, response_s = np.array(responses).T
-    return pd.DataFrame({"arrived_s": arrived_s, "response_ms": 1000 * response_s})
+_compiled_serve = numba.njit(_serve)

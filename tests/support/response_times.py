@@ -1,15 +1,16 @@
-"""Runs in which `ResponseTime` and the SimPy model of single requests see the same load and the same replicas."""
+"""Runs in which `ResponseTime` and the simulation of single requests see the same load and the same replicas."""
 
 import warnings
 from typing import NamedTuple
 
+import numpy as np
 import pandas as pd
 
 import k8slab
 from k8slab.analysis import ResponseTime
 from k8slab.errors import InputWarning
 from k8slab.simulation import Deployment, HorizontalAutoscaler, RecordedLoad
-from tests.reference.request_queues import simulate_requests
+from tests.reference.request_queues import draw_work, serve
 
 STARTUP_S, WARMUP_S, STEP_S, UNTIL_S = 120, 180, 300, 600
 
@@ -23,6 +24,8 @@ class Case(NamedTuple):
     cpu_time_s: float = 0.02
     limit: float | None = None
     node_cores: int = 64
+    sigma: float | None = None
+    balancer: str = "random"
 
 
 def compare_with_requests(case, seeds):
@@ -37,15 +40,14 @@ def compare_with_requests(case, seeds):
         k8slab.Cluster.from_frame({"node": ["a"], "cpu": case.node_cores, "memory": "64Gi"}),
         web,
         autoscalers=[HorizontalAutoscaler("web", min_replicas=2, max_replicas=8, metrics=[{"utilization": 55}])],
-        reporters=[ResponseTime("web", case.cpu_time_s, goal_s)],
+        reporters=[ResponseTime("web", case.cpu_time_s, goal_s, sigma=case.sigma, balancer=case.balancer)],
     )
     with warnings.catch_warnings(action="ignore", category=InputWarning):
         run = simulation.run(UNTIL_S, progress=False)
     bound = run.frames.pods.dropna(subset="bound_s")
-    pods = list(zip(bound["node"], bound["bound_s"] + STARTUP_S, strict=True))
-    assert STEP_S + STARTUP_S <= pods[-1][1] < UNTIL_S
-    runs = [simulate_requests(pods, case.node_cores, limit, load, UNTIL_S, case.cpu_time_s, seed) for seed in seeds]
-    times_ms = pd.concat(runs)["response_ms"]
+    ready_s = np.sort(bound["bound_s"]) + STARTUP_S
+    assert STEP_S + STARTUP_S <= ready_s[-1] < UNTIL_S
+    times_ms = 1000 * pd.Series(np.concatenate([_response_times_s(case, load, ready_s, seed) for seed in seeds]))
     simulated = {
         "mean": times_ms.mean(),
         "p95": times_ms.quantile(0.95),
@@ -54,3 +56,19 @@ def compare_with_requests(case, seeds):
     }
     modeled = {name: run.metrics[f"response_time_{name}"][0] for name in simulated}
     return pd.DataFrame({"modeled": modeled, "simulated": simulated}), run.metrics["response_time_unchecked_percent"][0]
+
+
+def _response_times_s(case, load, ready_s, seed):
+    """`load` maps times to cores from then on, and `ready_s` has the ascending times at which replicas get ready."""
+    rng = np.random.default_rng(seed)
+    parts = []
+    for (start_s, cores), end_s in zip(load.items(), [*list(load)[1:], UNTIL_S], strict=True):
+        parts.append(rng.uniform(start_s, end_s, rng.poisson(cores / case.cpu_time_s * (end_s - start_s))))
+    arrival_s = np.sort(np.concatenate(parts))
+    ready = ready_s.searchsorted(arrival_s, side="right")
+    replica = rng.integers(ready) if case.balancer == "random" else np.arange(len(ready)) % ready
+    work_s = draw_work(rng, len(arrival_s), case.cpu_time_s, case.sigma)
+    limit = case.limit or case.cores
+    return serve(
+        arrival_s, work_s, replica, limit=limit, threads=case.node_cores, node_cores=case.node_cores
+    ).response_s

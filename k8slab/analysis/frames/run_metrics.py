@@ -278,6 +278,21 @@ _MEASURES: Final = (
         "percent",
         "The share of requests for which the queueing model is less accurate",
     ),
+    MetricDefinition(
+        "<name>response_time_throttled_periods_percent",
+        "throttled periods behind the <name>response time",
+        "percent",
+        "The share of the replicas' periods with work in which a CPU quota ran out",
+    ),
+    MetricDefinition(
+        "<name>response_time_p99_low",
+        "lowest likely p99 <name>response time",
+        "ms",
+        "The lowest p99 over the usual values of `sigma` and `balancer`, where these are not given",
+    ),
+    MetricDefinition(
+        "<name>response_time_p99_high", "highest likely p99 <name>response time", "ms", "The highest such p99"
+    ),
     MetricDefinition("energy", "energy", "kWh", "The energy that the nodes used"),
     MetricDefinition("carbon", "carbon", "kg CO2e", "The emissions of the energy. Only with a carbon intensity."),
     MetricDefinition("traffic_within_nodes", "traffic within nodes", "GB", "Bytes between pods on the same node"),

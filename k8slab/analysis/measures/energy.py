@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.measures.physical_gpus import gpu_columns, physical_gpus
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Section
 from k8slab.analysis.runtime.time_steps import SteppedReporter, check_node_rows, step_edges_ns
 from k8slab.datasets.tables.measures import (
@@ -23,7 +24,6 @@ from k8slab.datasets.tables.measures import (
 from k8slab.domain.arrays import Floats
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
-from k8slab.domain.resources import is_gpu, resource_of
 from k8slab.errors import InputError
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.spot_prices import seconds_since_1970
@@ -53,7 +53,9 @@ class Energy(SteppedReporter):
     power : path, pandas.DataFrame or mapping of columns
         One row per `node_type`, which is a node's name, instance type or group, or "*" for all other nodes. It has
         `idle_watts` and `max_watts`, and optionally points in between, such as `watts_at_50` for half the allocatable
-        CPU. `gpu_idle_watts` and `gpu_max_watts` are added for each GPU.
+        CPU. `gpu_idle_watts` and `gpu_max_watts` are added for each physical GPU. Node labels such as
+        `nvidia.com/gpu.count` and `nvidia.com/gpu.replicas` show which GPUs are time-sliced or divided by MIG. Such a
+        GPU is at its maximum when all its parts are fully used.
     carbon : float, path, pandas.DataFrame or mapping of columns, optional
         The carbon intensity in grams of CO2e per kWh: a constant, or a table with `time`, `carbon_intensity` and
         optionally `zone`. Times are dates, or seconds from the start of the run. A value holds until the next one.
@@ -116,7 +118,7 @@ class Energy(SteppedReporter):
         edges_s = step_edges_ns(run.until_ns, duration_ns(self.step)) / SECOND_NS
         keys = ["node", "start_s"]
         pods["row"] = pd.MultiIndex.from_frame(nodes[keys]).get_indexer(pd.MultiIndex.from_frame(pods[keys]))
-        nodes["kwh"], pods["kwh"] = self._energy(nodes, pods, _gpu_columns(run))
+        nodes["kwh"], pods["kwh"] = self._energy(nodes, pods, physical_gpus(run).by_column)
         booting = self._booting(run, machines, edges_s)
         bins = pd.concat([nodes[booting.columns], booting], ignore_index=True) if len(booting) else nodes
         by_node = pd.DataFrame({"energy_kwh": bins["kwh"]})
@@ -146,7 +148,7 @@ class Energy(SteppedReporter):
         if unused := [name for name in curves["node_type"] if name not in (*used.unique(), _ANY_TYPE)]:
             problems.append(f"The power curves of {_listed(unused, 'node type')} match no node.")
         nodes = run.frames.nodes.join(self._machines(run).drop(columns="zone"), on="node")
-        gpus = _gpu_columns(run)
+        gpus = gpu_columns(run)
         has_gpus = nodes[[f"allocatable_{column}" for column in gpus.values()]].any(axis="columns")
         if len(lacking := nodes.loc[has_gpus & nodes["gpu_max_watts"].isna(), "node"]):
             problems.append(
@@ -155,8 +157,8 @@ class Energy(SteppedReporter):
             )
         if (has_gpus & nodes["gpu_max_watts"].notna()).any():
             problems += map(run.assumed_usage, gpus)
-        if nodes.filter(regex="^allocatable_.*/mig-").any(axis=None):
-            problems.append("The power does not follow the usage of MIG slices.")
+            if estimated := physical_gpus(run).estimated:
+                problems.append(f"The number of GPUs of {_listed(estimated, 'node')} is estimated from MIG profiles.")
         if nodes.filter(like="cpu_unattributed").any(axis=None):
             problems.append("Requests that belong to no known pod use nothing, so the energy is too low.")
         notices: list[Notice | str] = [*self._power.notices]
@@ -218,11 +220,11 @@ class Energy(SteppedReporter):
         curves = self._power.frame.set_index("node_type", drop=False).loc[node_types]
         return curves[["node_type", "idle_watts", "gpu_idle_watts", "gpu_max_watts"]].set_axis(zones.index).join(zones)
 
-    def _energy(self, nodes: pd.DataFrame, pods: pd.DataFrame, gpus: dict[str, str]) -> tuple[Floats, Floats]:
-        """Return the kWh of each row of `node_usage` and of `pod_usage`."""
+    def _energy(self, nodes: pd.DataFrame, pods: pd.DataFrame, gpus: pd.DataFrame) -> tuple[Floats, Floats]:
+        """Return the kWh of each row of `node_usage` and of `pod_usage`, given the physical GPUs of each node."""
         row, present_s = pods["row"].to_numpy(), nodes["present_s"].to_numpy()
         node_kwh, pod_kwh = np.zeros(len(nodes)), np.zeros(len(pods))
-        for column in ("cpu_milli", *gpus.values()):
+        for column in ("cpu_milli", *gpus.columns):
             stem = column.removesuffix("_milli")
             capacity = nodes[column].to_numpy() * present_s
             used, requested = (
@@ -235,7 +237,7 @@ class Energy(SteppedReporter):
                 idle_watts = nodes["idle_watts"].to_numpy()
                 watts = self._cpu_watts(nodes["node_type"], utilization)
             else:
-                devices = nodes[column].to_numpy() / (1 if stem == column else 1000)
+                devices = gpus[column].reindex(nodes["node"]).to_numpy()
                 idle_watts, max_watts = devices * nodes[["gpu_idle_watts", "gpu_max_watts"]].fillna(0).to_numpy().T
                 watts = idle_watts + utilization * (max_watts - idle_watts)
             total, idle = watts * present_s / _JOULES_PER_KWH, idle_watts * present_s / _JOULES_PER_KWH
@@ -294,12 +296,6 @@ class Energy(SteppedReporter):
                 subject = f"The carbon intensities of {zone}" if zone else "The carbon intensities"
                 problems.append(f"{subject} do not cover the whole run. The nearest one applies to the rest.")
         return problems
-
-
-def _gpu_columns(run: RunRecord) -> dict[str, str]:
-    """Return the column in `node_usage` of each resource that counts whole GPUs."""
-    columns = [name.removeprefix("allocatable_") for name in run.frames.nodes if name.startswith("allocatable_")]
-    return {resource: column for column in columns if is_gpu(resource := resource_of(column) or "")}
 
 
 def _step_means(series: pd.DataFrame, start_s: Floats, end_s: Floats) -> Floats:

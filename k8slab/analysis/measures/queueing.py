@@ -1,4 +1,4 @@
-"""Response times of M/M/c queues with any amount of CPU, and of mixtures of such queues."""
+"""Response times of M/M/c queues with any amount of CPU, of tabulated queues, and of mixtures of queues."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from scipy import special
 from k8slab.domain.arrays import Floats, Ints
 
 # The steady state has no finite wait at a utilization of 1, but a queue never gets there in finite time.
-_MIN_SLACK: Final = 0.02
+MIN_SLACK: Final = 0.02
 # Quantiles are bracketed between these times, in seconds, and found to 6 digits.
 _SHORTEST_S: Final = 1e-9
 _LONGEST_S: Final = 1e12
@@ -47,7 +47,7 @@ class Queues(NamedTuple):
         blocking = poisson / special.gammaincc(workers, offered)
         waiting = blocking * utilization / (1 - utilization + blocking * utilization)
         # Above a utilization of 1, random fluctuations add about as much to the backlog as they cause below it.
-        slack = np.maximum(np.abs(cores - load), _MIN_SLACK * cores)
+        slack = np.maximum(np.abs(cores - load), MIN_SLACK * cores)
         busy_service_s = cpu_time_s * workers / cores
         service_s = cpu_time_s + blocking * (busy_service_s - cpu_time_s)
         return cls(np.zeros(len(cores)), waiting, cpu_time_s / slack, busy_service_s, service_s)
@@ -65,16 +65,82 @@ class Queues(NamedTuple):
         after_wait = np.exp(-served) + added
         return np.asarray(self.waiting * after_wait + (1 - self.waiting) * np.exp(-rest_s / self.service_s))
 
-    def quantiles_s(self, level: float, requests: Floats, group: Ints, failed: Floats, timeout_s: float) -> Floats:
-        """Return float64[G]: a quantile for the requests of each group of queues, or NaN if it has none.
 
-        `requests` and `group` are [n]. `failed`, float64[G], are further requests that take `timeout_s`.
-        """
-        total = np.bincount(group, requests, len(failed)) + failed
-        low, high = np.full(len(failed), _SHORTEST_S), np.full(len(failed), _LONGEST_S)
+class TabulatedQueues(NamedTuple):
+    """The distribution of the response time in each of n queues, as a row of a table.
+
+    delay_s : float64[n]     the fixed time behind a backlog
+    curve   : int64[n]       the row of the table
+    unit_s  : float64[n]     the unit of `mean` and `times`
+    mean    : float64[n]     the mean response time without the delay
+    table   : float64[C, T]  the share of responses that take longer than each time
+    times   : float64[T]     a geometric series
+    """
+
+    delay_s: Floats
+    curve: Ints
+    unit_s: Floats
+    mean: Floats
+    table: Floats
+    times: Floats
+
+    def mean_s(self) -> Floats:
+        """Return the mean response times."""
+        return self.delay_s + self.unit_s * self.mean
+
+    def share_above(self, time_s: Floats | float) -> Floats:
+        """Return the probability that a response takes longer than a time."""
+        rest = np.clip((time_s - self.delay_s) / self.unit_s, self.times[0], self.times[-2])
+        position = np.log(rest / self.times[0]) / np.log(self.times[1] / self.times[0])
+        column = position.astype(np.int64)
+        before = self.table[self.curve, column]
+        return np.asarray(before + (position - column) * (self.table[self.curve, column + 1] - before))
+
+
+class Part(NamedTuple):
+    """Some queues, with the group and the number of requests of each."""
+
+    queues: Queues | TabulatedQueues
+    group: Ints
+    requests: Floats
+
+
+class Mixture(NamedTuple):
+    """The requests of G groups of queues. All results are float64[G].
+
+    failed : float64[G]  further requests, which take `timeout_s`
+    """
+
+    parts: list[Part]
+    failed: Floats
+    timeout_s: float
+
+    def counts(self) -> Floats:
+        """Return the number of requests."""
+        return self.failed + self._summed([np.ones(len(part.group)) for part in self.parts])
+
+    def total_times_s(self) -> Floats:
+        """Return the sum of the response times."""
+        return self.failed * self.timeout_s + self._summed([part.queues.mean_s() for part in self.parts])
+
+    def slower_than(self, times_s: Floats) -> Floats:
+        """Return the number of requests that take longer than their group's time."""
+        shares = [part.queues.share_above(times_s[part.group]) for part in self.parts]
+        return self.failed * (times_s < self.timeout_s) + self._summed(shares)
+
+    def quantiles_s(self, level: float) -> Floats:
+        """Return a quantile of the response times, or NaN for a group without requests."""
+        counts = self.counts()
+        low, high = np.full(len(counts), _SHORTEST_S), np.full(len(counts), _LONGEST_S)
         for _ in range(_BISECTIONS):
             middle = np.sqrt(low * high)
-            slower = np.bincount(group, requests * self.share_above(middle[group]), len(failed))
-            is_short = slower + failed * (middle < timeout_s) > (1 - level) * total
+            is_short = self.slower_than(middle) > (1 - level) * counts
             low, high = np.where(is_short, middle, low), np.where(is_short, high, middle)
-        return np.where(total > 0, high, np.nan)
+        return np.where(counts > 0, high, np.nan)
+
+    def _summed(self, values: list[Floats]) -> Floats:
+        """Add up a value of each request, given for the queues of each part."""
+        total = np.zeros(len(self.failed))
+        for part, value in zip(self.parts, values, strict=True):
+            total += np.bincount(part.group, part.requests * value, len(total))
+        return total

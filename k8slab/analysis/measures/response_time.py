@@ -10,37 +10,50 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.measures.queueing import Queues
+from k8slab.analysis.measures.queueing import Mixture
+from k8slab.analysis.measures.replica_queues import (
+    MAX_SETTLING_S,
+    MAX_UTILIZATION,
+    RANDOM,
+    ROUND_ROBIN,
+    ReplicaQueues,
+    Server,
+    distinct_replicas,
+    replica_queues,
+)
+from k8slab.analysis.measures.response_text import USUAL_SIGMAS, assumption_sentence, spread_text
+from k8slab.analysis.overcommit.containers import Containers
 from k8slab.analysis.measures.workload_names import find_load, find_workload
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Section
 from k8slab.analysis.runtime.time_steps import SteppedReporter, check_node_rows, step_edges_ns
-from k8slab.domain.arrays import Floats
+from k8slab.domain.arrays import Floats, Ints, Mask
+from k8slab.domain.columns import NEVER
+from k8slab.domain.resources import CPU
 from k8slab.domain.instants import SECOND_NS
-from k8slab.errors import InputError
+from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import PodHangs
-from k8slab.units import duration_ns, format_duration
-from k8slab.validation import check_integer
+from k8slab.units import counted, duration_ns, format_duration
+from k8slab.validation import check_integer, check_number
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation import Load, RecordedLoad
 
-# The range in which benchmarks/test_response_time.py finds the model within 10 % of a simulation of single requests.
-_MAX_UTILIZATION: Final = 0.85
-_MAX_SETTLING_S: Final = 30.0
-# The probability that replicas which compete for a node keep all its cores busy.
-_MAX_NODE_BUSY: Final = 0.1
-# A backlog grows or shrinks within a time bin, so it is sampled this often.
-_BACKLOG_SAMPLES: Final = 8
 _MIN_CORES: Final = 1e-3
+# Above this, most of the CPU time belongs to requests that are too rare to be sampled.
+_MAX_SIGMA: Final = 3
+# A limit that is within this factor of the node's free cores hardly throttles.
+_MIN_BURST: Final = 1.01
+_LATER_METRICS: Final = ("throttled_periods_percent", "p99_low", "p99_high")
 
 
 @dataclass
 class ResponseTime(SteppedReporter):
     """Reports the response times of a workload that has a load, and the share of requests that miss a goal.
 
-    Each serving replica is a queue with the CPU that its limit and the other pods on its node leave it.
+    Each serving replica is a queue on the cores that the other pods of its node leave free. Its CPU limit is a quota
+    for each period of 100 ms: requests run at full speed until the quota is spent, and then wait for the next period.
 
     Parameters
     ----------
@@ -51,7 +64,8 @@ class ResponseTime(SteppedReporter):
     goal : str or float
         A request misses the goal if it takes longer, or gets no response.
     threads : int, optional
-        The most requests that a replica works on at once, such as 1 for Node.js. By default, it can use all its CPU.
+        The most requests that a replica works on at once, such as 1 for Node.js. By default, it works on one for each
+        free core of its node.
     timeout : str or float, default "30s"
         The time that is counted for a request that reaches no serving replica. It must exceed the goal.
     warmup : str or float, default 0
@@ -61,18 +75,31 @@ class ResponseTime(SteppedReporter):
     name : str, default "response_time"
         The name of the frame, and the start of the other names. With several workloads, use "api_response_time" and
         so on.
+    sigma : float, optional
+        The spread of CPU times, from 0 to 3. They are log-normal, and this is the standard deviation of their
+        logarithm: ln(p99 / median) / 2.33 on an idle replica. By default, they are assumed to be exponential.
+    balancer : {"random", "round-robin"}, optional
+        How requests reach the replicas. kube-proxy's iptables mode is random, and so is the default assumption.
+        "round-robin" is one proxy that takes the replicas in turn. Many independent proxies are closer to random.
 
     Raises
     ------
     InputError
         If an argument is invalid. `Simulation` raises it if the workload is unknown or has no load.
 
+    Notes
+    -----
+    The metrics `response_time_p99_low` and `response_time_p99_high` show roughly how far the p99 moves over the usual
+    values of the arguments that you leave out: a `sigma` of 0.5 to 1.5, and both balancers.
+
+    Queues without a formula are sampled with a fixed seed, so their results are repeatable but a few percent off.
+
     Examples
     --------
     >>> import k8slab
     >>> from k8slab.simulation import Deployment, Load
     >>> web = Deployment("web", {"cpu": 1}, limits={"cpu": 1}, replicas=4, load=Load(cpu=2))
-    >>> reporter = ResponseTime("web", cpu_time="10ms", goal="100ms")
+    >>> reporter = ResponseTime("web", cpu_time="10ms", goal="100ms", threads=1)
     >>> run = k8slab.Simulation(k8slab.Cluster.synthetic(nodes=2), web, reporters=[reporter]).run("1h")
     >>> round(run.metrics["response_time_mean"][0])
     20
@@ -87,6 +114,8 @@ class ResponseTime(SteppedReporter):
     warmup: str | float = 0
     step: str | float = "15s"
     name: str = "response_time"
+    sigma: float | None = None
+    balancer: str | None = None
 
     def __post_init__(self) -> None:
         for argument in ("cpu_time", "goal", "timeout", "step"):
@@ -96,6 +125,10 @@ class ResponseTime(SteppedReporter):
             raise InputError(f"ResponseTime: timeout={self.timeout!r}; expected more than the goal of {self.goal}")
         if self.threads is not None:
             check_integer(self.threads, "ResponseTime, threads", 1)
+        if self.sigma is not None:
+            check_number(self.sigma, "ResponseTime, sigma", 0, _MAX_SIGMA)
+        if self.balancer not in (None, RANDOM, ROUND_ROBIN):
+            raise UnknownName("balancer", str(self.balancer), [RANDOM, ROUND_ROBIN], "In ResponseTime.")
         if not re.fullmatch(r"(?:[a-z][a-z0-9_]{0,50}_)?response_time", str(self.name)):
             raise InputError(f"ResponseTime: name={self.name!r}; expected a name such as 'api_response_time'")
 
@@ -112,7 +145,8 @@ class ResponseTime(SteppedReporter):
         if not is_counted.any():
             raise InputError(f"warmup={self.warmup!r} leaves nothing of a run of {format_duration(run.until_ns)}")
         replicas = self._replicas(run, workload, edges_s)
-        queues = self._queues(replicas)
+        distinct = distinct_replicas(replicas)
+        queues = replica_queues(distinct, self._server())
         failed = self._failed_requests(run, workload, edges_s)
         by_bin = self._statistics(queues, failed)
         by_bin.insert(0, "start_s", edges_s[:-1])
@@ -120,15 +154,33 @@ class ResponseTime(SteppedReporter):
         sums = replicas[["serving_s", "demand_s", "capacity_s"]].groupby(replicas["bin"]).sum().reindex(by_bin.index)
         by_bin.insert(2, "replicas", sums["serving_s"].fillna(0) / np.diff(edges_s))
         by_bin.insert(3, "utilization_percent", 100 * sums["demand_s"] / sums["capacity_s"])
-        counted = queues[is_counted[queues["bin"]]].assign(bin=0)
-        total = self._statistics(counted, failed[is_counted].sum(keepdims=True))
+        all_failed = failed[is_counted].sum(keepdims=True)
+        total = self._statistics(_in_one_bin(queues, is_counted), all_failed)
+        p99s_ms = [total["p99_ms"].item()]
+        for server in self._extreme_servers():
+            extreme = _in_one_bin(replica_queues(distinct, server, is_rough=True), is_counted)
+            p99s_ms.append(1000 * self._requests(extreme, all_failed).quantiles_s(0.99).item())
+        total = total.assign(p99_low_ms=min(p99s_ms), p99_high_ms=max(p99s_ms))
         return {self.name: by_bin, f"{self.name}_total": total}
 
     def metrics(self, run: RunRecord) -> Metrics:
         total = self._total(run)
         times = {f"{self.name}_{name}": (total[f"{name}_ms"], "ms") for name in ("mean", "p95", "p99")}
         shares = {f"{self.name}_{name}": (total[name], "percent") for name in ("missed_percent", "unchecked_percent")}
-        return times | shares
+        throttled = {f"{self.name}_throttled_periods_percent": (total["throttled_periods_percent"], "percent")}
+        extremes = {f"{self.name}_{name}": (total[f"{name}_ms"], "ms") for name in ("p99_low", "p99_high")}
+        return times | shares | throttled | extremes
+
+    def __k8slab_later_metrics__(self) -> list[str]:
+        """Return the metrics that give way to those of other reporters, which may have used their names first."""
+        return [f"{self.name}_{name}" for name in _LATER_METRICS]
+
+    def __k8slab_answer__(self, run: RunRecord) -> str:
+        """Return the sentences that the text of a run gains."""
+        total = self._total(run)
+        if not total["requests"]:
+            return ""
+        return assumption_sentence(self.workload, total, sigma=self.sigma, balancer=self.balancer)
 
     def notices(self, run: RunRecord) -> list[str]:
         total, problems = self._total(run), []
@@ -141,8 +193,9 @@ class ResponseTime(SteppedReporter):
             )
         if total["unchecked_percent"] > 0:
             problems.append(
-                f"some requests met a backlog, a utilization above {_MAX_UTILIZATION:.0%}, replicas that compete "
-                f"for a busy node, or a queue that takes over {_MAX_SETTLING_S:.0f} s to settle. That is outside the "
+                f"some requests met a backlog, a utilization above {MAX_UTILIZATION:.0%}, replicas that compete "
+                f"for a busy node, a queue that takes over {MAX_SETTLING_S:.0f} s to settle, or one whose percentiles "
+                "jump with the load or depend on rare requests. That is outside the "
                 f"checked range of the model, so their times are rough. {self.name}_unchecked_percent is their share."
             )
         if assumed := run.assumed_usage("cpu"):
@@ -155,17 +208,17 @@ class ResponseTime(SteppedReporter):
         return [f"Response times of {self.workload}: {problem}" for problem in problems]
 
     def assumptions(self, run: RunRecord) -> list[str]:
-        threads = "" if self.threads is None else f" (at most {self.threads})"
+        threads = "one request for each free core" if self.threads is None else counted(self.threads, "request")
         warmup = f" The first {_text(self.warmup)} are left out." if _seconds(self.warmup) else ""
+        route = "to the ready replicas in turn" if self.balancer == ROUND_ROBIN else "to a random ready replica"
         return [
-            f"Requests to {self.workload} arrive as a Poisson process, go to a random ready replica, and need an "
-            f"exponential CPU time with a mean of {_text(self.cpu_time)} on one core; the goal is {_text(self.goal)}."
-            f"{warmup}",
-            f"Each replica of {self.workload} is a first-come, first-served M/M/c queue, where c is the cores "
-            f"that its limit and the mean usage of its neighbors leave it{threads}, in steps of {_text(self.step)}.",
-            "A backlog stays with its replica, a CPU limit slows requests evenly, and a request that reaches no "
-            f"serving replica counts as taking {_text(self.timeout)}. Retries, the network and calls to other services "
-            "are not modeled.",
+            f"Requests to {self.workload} arrive as a Poisson process, go {route}, and have {spread_text(self.sigma)} "
+            f"and a mean of {_text(self.cpu_time)} on one core; the goal is {_text(self.goal)}.{warmup}",
+            f"Each replica of {self.workload} is a first-come, first-served queue that works on {threads} at a time, "
+            f"on the cores that the mean usage of its neighbors leaves it, in steps of {_text(self.step)}.",
+            "A backlog stays with its replica, a CPU limit is a quota for each period of 100 ms, and a request that "
+            f"reaches no serving replica counts as taking {_text(self.timeout)}. Retries, the network and calls to "
+            "other services are not modeled.",
         ]
 
     def sections(self, run: RunRecord) -> list[Section]:
@@ -175,11 +228,12 @@ class ResponseTime(SteppedReporter):
         text = (
             f"{total['missed_percent']:.3g} % of {total['requests']:,.0f} requests missed the goal of "
             f"{_text(self.goal)}. {total['failed_percent']:.3g} % got no response, and "
-            f"{total['unchecked_percent']:.3g} % were outside the checked range of the model."
+            f"{total['unchecked_percent']:.3g} % were outside the checked range of the model. A CPU limit throttled "
+            f"{total['throttled_periods_percent']:.3g} % of the periods. {self.__k8slab_answer__(run)}"
         )
         plots = {
             "Response times over time": partial(plot_response_times, frame, 1000 * _seconds(self.goal)),
-            "Utilization of the replicas over time": partial(plot_utilization, frame, 100 * _MAX_UTILIZATION),
+            "Utilization of the replicas over time": partial(plot_utilization, frame, 100 * MAX_UTILIZATION),
         }
         return [Section(f"Response times of {self.workload}", text if total["requests"] else "No requests.", plots)]
 
@@ -189,10 +243,24 @@ class ResponseTime(SteppedReporter):
     def _load(self, simulation: Simulation) -> Load | RecordedLoad:
         return find_load(simulation, self.workload, "ResponseTime", "its rate of requests")
 
+    def _server(self) -> Server:
+        return Server(_seconds(self.cpu_time), self.threads, self.sigma, self.balancer or RANDOM)
+
+    def _extreme_servers(self) -> list[Server]:
+        """Return the usual values of the arguments that were left out which give the lowest and the highest p99."""
+        given = self._server()
+        sigmas = USUAL_SIGMAS if self.sigma is None else (self.sigma, self.sigma)
+        balancers = (ROUND_ROBIN, RANDOM) if self.balancer is None else (self.balancer, self.balancer)
+        servers = [
+            given._replace(sigma=sigma, balancer=balancer) for sigma, balancer in zip(sigmas, balancers, strict=True)
+        ]
+        return [server for server in servers if server != given]
+
     def _replicas(self, run: RunRecord, workload: str, edges_s: Floats) -> pd.DataFrame:
         """Return one row per serving replica and bin, in order of time, with amounts in cores.
 
         `cores` is what the replica can get alone, and `node_cores` what the `siblings` on its node can get together.
+        `burst_cores` is what it can use until its quota is spent, and `serving` is the number of replicas.
         """
         pods = run.pod_usage(self.step, workload).query("serving_s > 0")
         nodes = run.node_usage(self.step)
@@ -208,37 +276,20 @@ class ResponseTime(SteppedReporter):
         )
         node_cores = np.fmax(node_cores, (siblings * load + pods["spare"]).where(pods["spare"] > 0))
         cores = np.minimum(available, self.threads or np.inf)
+        free = np.minimum(pods["spare"] + pods["cpu_used_milli"] / 1000, self.threads or np.inf)
+        can_burst = pods["pod_row"].isin(_pods_with_cpu_limit(run)) & (free > _MIN_BURST * cores)
+        serving = pods.groupby("start_s")["serving_s"].transform("sum") / (pods["end_s"] - pods["start_s"])
         replicas = pods[["pod_row", "node", "serving_s"]].assign(
-            bin=edges_s.searchsorted(pods["start_s"]), load=load, cores=cores, siblings=siblings, node_cores=node_cores
+            bin=edges_s.searchsorted(pods["start_s"]),
+            load=load,
+            cores=cores,
+            burst_cores=np.where(can_burst, free, cores),
+            siblings=siblings,
+            node_cores=node_cores,
+            serving=serving.round().clip(lower=1),
         )
         capacity = np.minimum(cores, node_cores / siblings)
         return replicas.assign(demand_s=load * pods["serving_s"], capacity_s=capacity * pods["serving_s"])
-
-    def _queues(self, replicas: pd.DataFrame) -> pd.DataFrame:
-        """Return the fields of `Queues`, `bin`, `requests` and `is_unchecked`. Equal replicas share a row."""
-        cpu_time_s = _seconds(self.cpu_time)
-        rows = replicas.assign(backlog_s=_backlogs(replicas)).drop(columns=["pod_row", "node"])
-        rows = rows.groupby(list(rows.columns), as_index=False).size()
-        load = rows["load"].to_numpy()
-        cores = rows["cores"].to_numpy()
-        siblings = rows["siblings"].to_numpy()
-        node_cores = rows["node_cores"].to_numpy()
-        # The replica's own CPU and that of its node are two bottlenecks, and the tighter one counts.
-        alone = Queues.steady(cores, load, cpu_time_s)
-        together = Queues.steady(node_cores, siblings * load, cpu_time_s)
-        queues = pd.DataFrame(np.where(together.mean_s() > alone.mean_s(), together, alone).T, columns=Queues._fields)
-        utilization = rows["demand_s"] / rows["capacity_s"]
-        competes = (siblings > 1) & (node_cores < 0.999 * siblings * cores)
-        # The relaxation time of an M/M/1 queue is its service time divided by this.
-        settling = (1 - np.sqrt(load / cores)) ** 2
-        queues["is_unchecked"] = (
-            (utilization.round(3) > _MAX_UTILIZATION)
-            | (competes & (together.waiting > _MAX_NODE_BUSY))
-            | (cpu_time_s / cores > _MAX_SETTLING_S * settling)
-        )
-        queues["bin"] = rows["bin"]
-        queues["requests"] = rows["size"] * rows["demand_s"] / cpu_time_s
-        return _with_backlogs(queues, rows)
 
     def _failed_requests(self, run: RunRecord, workload: str, edges_s: Floats) -> Floats:
         """Return the requests of each bin that found no ready replica, or one whose machine was down."""
@@ -252,46 +303,41 @@ class ResponseTime(SteppedReporter):
         time_bin = edges_s.searchsorted(times_s[:-1], side="right") - 1
         return np.bincount(time_bin, work_s, len(edges_s) - 1) / _seconds(self.cpu_time)
 
-    def _statistics(self, rows: pd.DataFrame, failed: Floats) -> pd.DataFrame:
-        """Return one row per bin, given the rows of `_queues` and the failed requests of each bin."""
-        queues = Queues(*(rows[name].to_numpy() for name in Queues._fields))
-        requests, time_bin = rows["requests"].to_numpy(), rows["bin"].to_numpy()
+    def _requests(self, queues: ReplicaQueues, failed: Floats) -> Mixture:
+        return Mixture(queues.parts(), failed, _seconds(self.timeout))
 
-        def summed(values: Floats | float) -> pd.Series[float]:
-            return pd.Series(np.bincount(time_bin, requests * values, len(failed)), dtype=np.float64)
+    def _statistics(self, queues: ReplicaQueues, failed: Floats) -> pd.DataFrame:
+        """Return one row per bin, given the queues and the failed requests of each bin."""
+        rows, requests = queues.rows, self._requests(queues, failed)
 
-        total, timeout_s = summed(1) + failed, _seconds(self.timeout)
+        def summed(values: pd.Series[float]) -> pd.Series[float]:
+            return pd.Series(np.bincount(rows["bin"], values, len(failed)), dtype=np.float64)
+
+        total = pd.Series(requests.counts())
         columns = {
             "requests": total,
-            "mean_ms": 1000 * (summed(queues.mean_s()) + failed * timeout_s) / total,
-            "p95_ms": 1000 * queues.quantiles_s(0.95, requests, time_bin, failed, timeout_s),
-            "p99_ms": 1000 * queues.quantiles_s(0.99, requests, time_bin, failed, timeout_s),
-            "missed_percent": 100 * (summed(queues.share_above(_seconds(self.goal))) + failed) / total,
+            "mean_ms": 1000 * requests.total_times_s() / total,
+            "p95_ms": 1000 * requests.quantiles_s(0.95),
+            "p99_ms": 1000 * requests.quantiles_s(0.99),
+            "missed_percent": 100 * requests.slower_than(np.full(len(failed), _seconds(self.goal))) / total,
             "failed_percent": 100 * failed / total,
-            "unchecked_percent": 100 * summed(rows["is_unchecked"].to_numpy()) / total,
+            "unchecked_percent": 100 * summed(rows["requests"] * rows["is_unchecked"]) / total,
+            "throttled_periods_percent": (100 * summed(rows["throttled_s"]) / summed(rows["active_s"])).fillna(0),
         }
         return pd.DataFrame(columns)
 
 
-def _backlogs(replicas: pd.DataFrame) -> pd.Series[float]:
-    """Return the CPU time that waits at each replica at the start of each bin, by Lindley's recursion."""
-    pod = replicas["pod_row"]
-    excess_s = (replicas["demand_s"] - replicas["capacity_s"]).groupby(pod).cumsum()
-    at_end_s = excess_s - excess_s.groupby(pod).cummin().clip(upper=0)
-    return at_end_s.groupby(pod).shift(fill_value=0)
+def _in_one_bin(queues: ReplicaQueues, is_counted: Mask) -> ReplicaQueues:
+    """Keep the queues of the bins that count, and put them all in the first bin."""
+    return queues._replace(rows=queues.rows[is_counted[queues.rows["bin"]]].assign(bin=0))
 
 
-def _with_backlogs(queues: pd.DataFrame, replicas: pd.DataFrame) -> pd.DataFrame:
-    """Replace each queue that has a backlog during its bin by several, with the delays at even intervals."""
-    growth_s = replicas["demand_s"] - replicas["capacity_s"]
-    has_backlog = (replicas["backlog_s"] > 0) | (growth_s > 0)
-    capacity = replicas["capacity_s"] / replicas["serving_s"]
-    parts = [queues[~has_backlog]]
-    for fraction in (np.arange(_BACKLOG_SAMPLES) + 0.5) / _BACKLOG_SAMPLES:
-        delay_s = (replicas["backlog_s"] + fraction * growth_s).clip(lower=0) / capacity
-        sample = queues.assign(delay_s=delay_s, requests=queues["requests"] / _BACKLOG_SAMPLES, is_unchecked=True)
-        parts.append(sample[has_backlog])
-    return pd.concat(parts)
+def _pods_with_cpu_limit(run: RunRecord) -> Ints:
+    """Return the positions in `frames.pods` of the pods that ran under a CPU limit."""
+    containers = Containers(run)
+    limits = containers.limits(np.arange(len(containers.pod)), CPU)
+    pods = containers.pod[limits.container[np.isfinite(limits.amount)]]
+    return np.asarray((np.cumsum(run.history.arrived_ns < NEVER) - 1)[pods])
 
 
 def _seconds(duration: str | float) -> float:

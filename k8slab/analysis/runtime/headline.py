@@ -88,6 +88,9 @@ def headline(run: RunRecord) -> str:
     )
     # A reader must learn of an interruption, however long the text is.
     optional = [arrivals, _waits(value, has_events=bool(events)), _utilization(value)]
+    # The user asked for what a reporter measures, so its sentences are the last to be left out.
+    position = 1 if run.interrupted else 0
+    optional[position:position] = run.reporter_sentences
     required = 1 if run.interrupted or not events else 0
     rejections = _rejections(run)
     while len(optional) > required and len(_sentences(*lead, *optional, rejections).split()) > MAX_WORDS:

@@ -226,6 +226,8 @@ class RunRecord(TextFromAnswer):
         The simulated end time, in nanoseconds. The arguments are stored under their own names.
     """
 
+    _later_metrics: frozenset[str] = frozenset()
+
     def __init__(
         self, simulation: Simulation, world: World, *, interrupted: bool = False, to_completion: bool = False
     ) -> None:
@@ -371,6 +373,13 @@ class RunRecord(TextFromAnswer):
                 sentences += reporting.assumptions_of(reporter, self)
         return tuple(dict.fromkeys(sentences))
 
+    @cached_property
+    def reporter_sentences(self) -> tuple[str, ...]:
+        """The sentences that the reporters of k8slab add to `answer()`. It is internal."""
+        self._run_custom_reporters()
+        hooks = [getattr(reporter, "__k8slab_answer__", None) for reporter in self._reporters.values()]
+        return tuple(filter(None, (hook(self) for hook in hooks if hook)))
+
     def _run_custom_reporters(self) -> None:
         # While a reporter runs, none is pending, so it sees the results so far. One that fails stays pending.
         pending, self._pending = self._pending, []
@@ -393,10 +402,25 @@ class RunRecord(TextFromAnswer):
                 self._claim(owner, "frame", name, frames._cache, taken=is_taken)
                 frames._cache[name] = partial(build, name, frame) if callable(frame) else build(name, frame)
         with reporting.blamed_on(owner, "metrics"):
+            later = getattr(reporter, "__k8slab_later_metrics__", list)()
             for name, metric in reporting.checked_names(reporter.metrics(self), "metric").items():
+                name = self._give_way(name, is_later=name in later)
                 is_taken = name in RESERVED_METRICS or (name in FIRST_METRICS and name in metrics)
                 self._claim(owner, "metric", name, metrics, taken=is_taken)
                 metrics[name] = reporting.checked_metric(name, metric)
+
+    def _give_way(self, name: str, *, is_later: bool) -> str:
+        """Return the name of a reporter's metric. One that a reporter of k8slab gained later gives way to a user's."""
+        is_owned = ("metric", name) in self._owners
+        if is_later and is_owned:
+            return DISPLACED + name
+        if is_later:
+            self._later_metrics |= {name}
+        elif name in self._later_metrics:
+            self._later_metrics -= {name}
+            self._metrics[DISPLACED + name] = self._metrics.pop(name)
+            self._owners["metric", DISPLACED + name] = self._owners.pop(("metric", name))
+        return name
 
     def _claim(self, owner: str, kind: str, name: str, results: dict[str, Any], *, taken: bool) -> None:
         """Give a name to a custom reporter, and move a built-in result of that name aside."""

@@ -97,6 +97,7 @@ def write_run(run: Run, output: OutputFolder, suffix: str) -> dict[str, Path]:
         **({"custom_metrics": run.custom_metrics} if run.custom_metrics else {}),
         **({"custom_sections": run.custom_sections} if run.custom_sections else {}),
         **({"assumptions": run.assumptions} if run.assumptions else {}),
+        **({"reporter_sentences": run.reporter_sentences} if run.reporter_sentences else {}),
         **({"failed_work": run.failed_work._asdict()} if any(run.failed_work) else {}),
         usage_sentences=run.usage_sentences,
         input_sentences=run.input_sentences,

@@ -1,6 +1,7 @@
 """`Energy` against calculations by hand, and its tables, notices and errors."""
 
 import dataclasses
+import warnings
 
 import pandas as pd
 import pytest
@@ -77,6 +78,61 @@ def test_gpus_add_their_power_by_their_usage():
     run = run_with(Energy(power), training, nodes=NODES | {"gpu": [4, 0]}, usage=usage)
     assert column(run.frames.energy, "energy_kwh") == pytest.approx({"a": 2 * (0.1 + 4 * 0.05 + 0.2), "b": 0.2})
     assert column(run.frames.energy_by_workload, "energy_kwh")["training"] == pytest.approx(2 * (2 * 0.05 + 0.2))
+
+
+def gpu_node(resources, labels):
+    amounts = {"cpu": "10", "memory": "16Gi", "pods": "110"} | {name: str(count) for name, count in resources.items()}
+    status = {"allocatable": amounts, "conditions": [{"type": "Ready", "status": "True"}]}
+    return {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a", "labels": labels}, "status": status}
+
+
+def nvidia(**labels):
+    return {f"nvidia.com/gpu.{name}": str(value) for name, value in labels.items()}
+
+
+def gpu_watts(resources, labels, *workloads, **settings):
+    cluster = k8slab.Cluster.from_kubernetes({"kind": "List", "items": [gpu_node(resources, labels)]})
+    power = {"node_type": ["*"], "idle_watts": 0, "max_watts": 0, "gpu_idle_watts": 50, "gpu_max_watts": 250}
+    with warnings.catch_warnings(action="ignore", category=InputWarning):
+        run = k8slab.Simulation(cluster, workloads, reporters=[Energy(power)], **settings).run("1h")
+    is_estimated = any("estimated from MIG profiles" in str(notice) for notice in run.notices)
+    return 1000 * run.metrics["energy"][0], is_estimated
+
+
+GPU = "nvidia.com/gpu"
+GKE = {"cloud.google.com/gke-max-shared-clients-per-gpu": "3"}
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("resources", "labels", "gpus", "is_estimated"),
+    [
+        ({GPU: 8}, nvidia(count=1, replicas=8), 1, False),
+        ({GPU: 8}, nvidia(count=2), 2, False),
+        ({GPU: 8}, nvidia(replicas=4), 2, False),
+        ({GPU: 8}, nvidia(count=8, replicas=1), 8, False),
+        ({f"{GPU}.shared": 20}, nvidia(count=2, replicas=10), 2, False),
+        ({GPU: 6}, GKE, 2, False),
+        ({GPU: 21}, GKE | {"cloud.google.com/gke-gpu-partition-size": "1g.5gb"}, 1, True),
+        ({GPU: 56}, nvidia(count=56, product="A100-SXM4-40GB-MIG-1g.5gb"), 8, True),
+        ({GPU: 32}, nvidia(count=32, product="A100-SXM4-40GB-MIG-1g.10gb"), 8, True),
+        ({GPU: 28}, nvidia(count=14, replicas=2, product="NVIDIA-H100-80GB-HBM3-MIG-1g.10gb-SHARED"), 2, True),
+        ({GPU: 8}, nvidia(count=8, product="NVIDIA-A30-MIG-1g.6gb"), 2, True),
+        ({GPU: 1, "nvidia.com/mig-3g.20gb": 1, "nvidia.com/mig-1g.5gb": 6}, nvidia(count=3), 3, False),
+        ({"nvidia.com/mig-3g.20gb": 1, "nvidia.com/mig-1g.5gb": 2}, {}, 1, True),
+    ],
+)
+def test_idle_power_counts_physical_gpus(resources, labels, gpus, is_estimated):
+    idle = Deployment("web", {"cpu": 1}, load=Load(cpu=0))
+    assert gpu_watts(resources, labels, idle) == (pytest.approx(50 * gpus), is_estimated)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("pods", "watts"), [(4, 150), (8, 250)])
+def test_time_sliced_gpu_reaches_its_maximum_once(pods, watts):
+    inference = Deployment("inference", {GPU: 1}, replicas=pods, load=Load(cpu=0))
+    usage = pd.DataFrame({"workload": ["inference"], GPU: [1]})
+    assert gpu_watts({GPU: 8}, nvidia(count=1, replicas=8), inference, usage=usage)[0] == pytest.approx(watts)
 
 
 @pytest.mark.long

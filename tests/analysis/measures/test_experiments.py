@@ -12,7 +12,7 @@ SCENARIO = """
 cluster = { file = "nodes.csv" }
 deployment = [{ name = "web", requests = { cpu = 1 }, limits = { cpu = 1 }, replicas = 2, load = { cpu = 1 } }]
 reporter = [
-    { kind = "response-time", workload = "web", cpu_time = "10ms", goal = "50ms" },
+    { kind = "response-time", workload = "web", cpu_time = "10ms", goal = "50ms", threads = 1 },
     { kind = "energy", power = "power.csv", carbon = 500 },
     { kind = "traffic", flows = [{ source = "web", destination = "web", bytes_per_second = 1e6 }] },
 ]

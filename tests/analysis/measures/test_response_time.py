@@ -12,8 +12,12 @@ from k8slab.analysis import ResponseTime
 from k8slab.errors import InputError, InputWarning, PluginError, UnknownName
 from k8slab.simulation import Deployment, ListedFailures, Load, PodHangs, RecordedLoad, Usage
 from tests.support.response_times import Case, compare_with_requests
+from tests.support.steady_requests import Steady, modeled, simulated
 
 REPORTER = ResponseTime("web", "10ms", "50ms")
+# With one thread and a limit of one core, the quota never runs out, and a replica is an M/M/1 queue.
+ONE_THREAD = ResponseTime("web", "10ms", "50ms", threads=1, balancer="random")
+GIVEN = ResponseTime("web", "10ms", "50ms", threads=1, sigma=0.5, balancer="round-robin")
 
 
 def web(cores=1, replicas=2, load=1.0, *, limited=True, **options):
@@ -22,7 +26,7 @@ def web(cores=1, replicas=2, load=1.0, *, limited=True, **options):
     return Deployment("web", {"cpu": cores}, limits=limits, replicas=replicas, load=load, **options)
 
 
-def run_with(*workloads, reporter=REPORTER, nodes=("a",), cores=16, **settings):
+def run_with(*workloads, reporter=ONE_THREAD, nodes=("a",), cores=16, **settings):
     cluster = k8slab.Cluster.from_frame({"node": list(nodes), "cpu": cores, "memory": "16Gi"})
     return k8slab.Simulation(cluster, workloads, reporters=[reporter], **settings).run("5m")
 
@@ -37,13 +41,15 @@ def test_replica_with_one_core_or_less_is_an_mm1_queue(cores, load):
     mean_ms = 10 / (cores - load)
     expected = {"mean": mean_ms, "p95": mean_ms * math.log(20), "p99": mean_ms * math.log(100)}
     expected |= {"missed_percent": 100 * math.exp(-50 / mean_ms), "unchecked_percent": 0}
-    assert values(run_with(web(cores, 3, 3 * load))) == pytest.approx(expected, rel=1e-5)
+    result = values(run_with(web(cores, 1, load, limited=False), cores=cores, reporter=REPORTER))
+    assert {name: result[name] for name in expected} == pytest.approx(expected, rel=1e-5)
+    assert result["throttled_periods_percent"] == 0
 
 
 @pytest.mark.long
 def test_replica_with_two_cores_is_an_mm2_queue():
     # At a load of 1, a third of the requests wait, for one service time on average.
-    result = values(run_with(web(2, 1, 1)))
+    result = values(run_with(web(2, 1, 1), cores=2, reporter=REPORTER))
     assert result["mean"] == pytest.approx(10 * (1 + 1 / 3))
     assert result["missed_percent"] == pytest.approx(100 * math.exp(-5) * (1 + 5 / 3))
 
@@ -52,7 +58,91 @@ def test_replica_with_two_cores_is_an_mm2_queue():
 def test_mean_with_fractional_cores_follows_the_birth_death_chain():
     weights = np.cumprod([1, *(1.9 / np.minimum(np.arange(1, 400), 2.5))])
     in_system = (weights * np.arange(400)).sum() / weights.sum()
-    assert values(run_with(web(2.5, 1, 1.9)))["mean"] == pytest.approx(10 * in_system / 1.9)
+    run = run_with(web(2.5, 1, 1.9, limited=False), cores=2.5, reporter=REPORTER)
+    assert values(run)["mean"] == pytest.approx(10 * in_system / 1.9)
+
+
+@pytest.mark.long
+def test_cpu_limit_is_a_quota_and_not_a_slower_core():
+    # A core at a quarter of the speed would give a mean of 25 ms. The figures are from 400,000 single requests.
+    reporter = ResponseTime("web", "5ms", "1s", balancer="random")
+    run = run_with(web(0.25, 1, 0.05), reporter=reporter, cores=8, usage="workloads")
+    expected = {"mean": 6.2, "p95": 17, "p99": 61, "throttled_periods_percent": 3.5, "unchecked_percent": 0}
+    assert {name: values(run)[name] for name in expected} == pytest.approx(expected, rel=0.07)
+    assert run.metrics["cpu_throttled_percent"][0] == 0
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "case",
+    [
+        Steady(0.3, 0.05, 0.52, threads=8, sigma=1, balancer="round-robin", replicas=3),
+        Steady(0.96, 0.1, 0.27, threads=1, sigma=0.5),
+    ],
+)
+def test_steady_load_agrees_with_single_requests(case):
+    model, truth = modeled(case), simulated(case, 200_000)
+    assert {name: model[name] for name in truth} == pytest.approx(truth, rel=0.15)
+    assert model["unchecked_percent"] == 0
+
+
+@pytest.mark.long
+def test_simulation_of_single_requests_agrees_with_formulas():
+    assert simulated(Steady(2, 0.01, 0.5, threads=2), 200_000)["mean"] == pytest.approx(10 * (1 + 1 / 3), rel=0.02)
+    pollaczek_khinchine = 10 * (1 + math.e / 2)
+    assert simulated(Steady(1, 0.01, 0.5, 1, sigma=1), 400_000)["mean"] == pytest.approx(pollaczek_khinchine, rel=0.03)
+
+
+@pytest.mark.long
+def test_text_names_the_assumed_values_and_the_range_of_the_p99(tmp_path, undrawn):
+    run = run_with(web(), reporter=ResponseTime("web", "10ms", "50ms", threads=1))
+    assert run.text.startswith(
+        "The p99 response time of web was 92.1\u00a0ms, assuming exponential CPU times and random"
+    )
+    assert "ms with a sigma of 0.5 to 1.5 and either balancer." in run.text
+    low = simulated(Steady(1, 0.01, 0.5, 1, 0.5, "round-robin", replicas=2), 200_000)["p99"]
+    high = simulated(Steady(1, 0.01, 0.5, 1, 1.5), 1_000_000)["p99"]
+    assert (values(run)["p99_low"], values(run)["p99_high"]) == pytest.approx((low, high), rel=0.2)
+    run.save(tmp_path)
+    assert k8slab.load(tmp_path).text == run.text
+
+
+def test_given_values_are_not_varied():
+    run = run_with(web(load=0.2), reporter=GIVEN)
+    assert values(run)["p99_low"] == values(run)["p99"] == values(run)["p99_high"]
+    assert "assuming" not in run.text
+    assert "go to the ready replicas in turn, and have log-normal CPU times with a sigma of 0.5" in run.methods()
+
+
+class OwnThrottling(k8slab.Reporter):
+    def metrics(self, run):
+        return {"response_time_throttled_periods_percent": (7, "EUR")}
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize("reporters", [[GIVEN, OwnThrottling()], [OwnThrottling(), GIVEN]])
+def test_later_metric_gives_way_to_that_of_a_user(reporters):
+    cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "16Gi"})
+    run = k8slab.Simulation(cluster, web(load=0.2), reporters=reporters).run("1m")
+    assert run.metrics["response_time_throttled_periods_percent"] == (7, "EUR")
+    assert run.metrics["k8slab.response_time_throttled_periods_percent"] == (0, "percent")
+
+
+@pytest.mark.long
+def test_backlog_under_a_limit_throttles_every_period():
+    with pytest.warns(InputWarning, match="outside the checked range"):
+        run = run_with(web(0.5, 1, 1), reporter=GIVEN)
+    assert values(run)["throttled_periods_percent"] == pytest.approx(100)
+    assert "(rough)" in run.text
+
+
+@pytest.mark.long
+def test_percentile_that_jumps_with_the_load_is_flagged():
+    # Between the utilizations of 0.25 and 0.3, throttling begins to reach one request in a hundred.
+    reporter = ResponseTime("web", "5ms", "1s", sigma=0, balancer="random")
+    with pytest.warns(InputWarning, match="jump with the load"):
+        run = run_with(web(0.25, 1, 0.25 * 0.27), reporter=reporter)
+    assert values(run)["unchecked_percent"] == pytest.approx(100)
 
 
 @pytest.mark.long
@@ -72,7 +162,7 @@ def test_neighbors_leave_the_spare_cpu_or_the_share_by_requests(neighbor_cores, 
 @pytest.mark.long
 def test_replicas_without_limits_share_their_node_as_one_queue():
     with pytest.warns(InputWarning, match="compete for a busy node"):
-        result = values(run_with(web(0.25, 4, 1, limited=False), cores=2))
+        result = values(run_with(web(0.25, 4, 1, limited=False), cores=2, reporter=REPORTER))
     assert result["mean"] == pytest.approx(10 * (1 + 1 / 3))
     assert result["unchecked_percent"] == pytest.approx(100)
 
@@ -89,7 +179,7 @@ def test_backlog_carries_over_and_is_flagged():
 
 def test_slow_requests_are_flagged_because_their_queue_settles_slowly():
     with pytest.warns(InputWarning, match="to settle"):
-        run = run_with(web(1, 1, 0.8), reporter=ResponseTime("web", "2s", "5s"))
+        run = run_with(web(1, 1, 0.8), reporter=ResponseTime("web", "2s", "5s", threads=1))
     assert values(run)["unchecked_percent"] == pytest.approx(100)
 
 
@@ -101,7 +191,9 @@ def test_requests_before_the_first_ready_replica_fail_unless_they_are_warmup():
     assert result["mean"] == pytest.approx((30_000 + 29 * 20) / 30)
     assert result["p95"] == pytest.approx(20 * math.log(29 / 0.5), rel=1e-5)
     assert result["missed_percent"] == pytest.approx(100 * (1 + 29 * math.exp(-2.5)) / 30)
-    warmed_up = run_with(web(startup="10s"), reporter=ResponseTime("web", "10ms", "50ms", warmup="10s"))
+    warmed_up = run_with(
+        web(startup="10s"), reporter=ResponseTime("web", "10ms", "50ms", threads=1, balancer="random", warmup="10s")
+    )
     assert values(warmed_up) == pytest.approx(values(run_with(web())))
 
 
@@ -145,6 +237,11 @@ def test_invalid_inputs_are_rejected():
         k8slab.Simulation(k8slab.Cluster.synthetic(1), web(), reporters=[REPORTER, REPORTER])
     with pytest.raises(PluginError, match="leaves nothing of a run of 5m"):
         run_with(web(), reporter=ResponseTime("web", "10ms", "1s", warmup="1h"))
+    with pytest.raises(UnknownName, match="did you mean 'round-robin'"):
+        ResponseTime("web", "10ms", "1s", balancer="round_robin")
+    for sigma in (-1, 4, math.nan, "wide"):
+        with pytest.raises(InputError, match="sigma"):
+            ResponseTime("web", "10ms", "1s", sigma=sigma)
     for argument in ({"cpu_time": 0}, {"goal": "fast"}, {"threads": 0}, {"timeout": "1s"}, {"name": "latency"}):
         with pytest.raises(InputError, match=next(iter(argument))):
             ResponseTime(**{"workload": "web", "cpu_time": "10ms", "goal": "1s"} | argument)

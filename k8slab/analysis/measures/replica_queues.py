@@ -1,0 +1,245 @@
+"""The queue of each replica in each time bin: by a formula where there is one, and otherwise from sampled queues.
+
+Only a grid of settings is sampled, so the time that this takes hardly grows with the length of a run. A replica is a
+mixture of the two settings next to its utilization. Its other amounts are rounded to the grid.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import numpy as np
+import pandas as pd
+
+from k8slab.analysis.measures.queueing import MIN_SLACK, Part, Queues, TabulatedQueues
+from k8slab.analysis.measures.sampled_queues import TIMES, Sample, Setting, sample_queues
+from k8slab.domain.arrays import Floats, Ints, Mask
+
+RANDOM: Final = "random"
+ROUND_ROBIN: Final = "round-robin"
+# The kubelet's default cpuCFSQuotaPeriod.
+PERIOD_S: Final = 0.1
+# The range in which benchmarks/test_response_time.py compares the model with a simulation of single requests.
+MAX_UTILIZATION: Final = 0.85
+MAX_SETTLING_S: Final = 30.0
+# The probability that replicas which compete for a node keep all its cores busy.
+_MAX_NODE_BUSY: Final = 0.1
+# The relative standard error of a sampled mean or percentile. Its estimate is up to twice the true one.
+_MAX_ERROR: Final = 0.15
+# A percentile jumps where throttling begins to reach it. Between settings that differ by this factor, it is unsure.
+_MAX_JUMP: Final = 1.6
+# A backlog grows or shrinks within a time bin, so it is sampled this often.
+_BACKLOG_SAMPLES: Final = 8
+
+_UTILIZATIONS: Final = np.array([1, 2.5, *range(5, 91, 5)]) / 100
+_ROUGH_UTILIZATIONS: Final = np.array([1, *range(10, 91, 10)]) / 100
+_DECADES: Final = 10.0 ** np.arange(-3, 4)
+# The usual limits are on this grid, and any other is within 7 % of it.
+_CAPACITIES: Final = np.outer(
+    _DECADES, [1, 1.1, 1.25, 1.4, 1.5, 1.6, 1.8, 2, 2.25, 2.5, 2.75, 3, 3.25, 3.5, 4, 4.5, 5, 5.5, 6, 7, 7.5, 8, 9]
+).ravel()
+# The cores on which a replica spends its quota matter less than the quota.
+_BURSTS: Final = np.outer(_DECADES, [1, 1.25, 1.5, 2, 3, 4, 6, 8]).ravel()
+_MAX_QUOTA: Final = 0.97
+_ROTATIONS: Final = np.array([1, 2, 3, 4, 5, 6, 8, 10, 14, 20, 32, 64])
+# More threads than this, or than four per core of the capacity, are almost never all busy.
+_MANY_THREADS: Final = 40
+
+
+class Server(NamedTuple):
+    """What is given or assumed about all replicas of a workload. The fields are arguments of `ResponseTime`."""
+
+    cpu_time_s: float
+    threads: int | None
+    sigma: float | None
+    balancer: str
+
+
+class ReplicaQueues(NamedTuple):
+    """The queues of a workload.
+
+    rows  : the fields of `Queues` and of `TabulatedQueues`, of which `curve` is -1 where the former apply. It also has
+            `bin`, `requests`, `is_unchecked`, and the seconds of `active_s` and `throttled_s` periods
+    table : the distributions to which `curve` refers
+    """
+
+    rows: pd.DataFrame
+    table: Floats
+
+    def parts(self) -> list[Part]:
+        """Return the queues with a formula and the tabulated ones, grouped by bin."""
+        exact = self.rows[self.rows["curve"] < 0]
+        sampled = self.rows[self.rows["curve"] >= 0]
+        formulas = Queues(*(exact[name].to_numpy() for name in Queues._fields))
+        tabulated = TabulatedQueues(
+            delay_s=sampled["delay_s"].to_numpy(),
+            curve=sampled["curve"].to_numpy(),
+            unit_s=sampled["unit_s"].to_numpy(),
+            mean=sampled["mean"].to_numpy(),
+            table=self.table,
+            times=TIMES,
+        )
+        parts = [
+            Part(formulas, exact["bin"].to_numpy(), exact["requests"].to_numpy()),
+            Part(tabulated, sampled["bin"].to_numpy(), sampled["requests"].to_numpy()),
+        ]
+        return [part for part in parts if len(part.group)]
+
+
+def distinct_replicas(replicas: pd.DataFrame) -> pd.DataFrame:
+    """Add the backlog to the rows of each replica and bin, and combine equal rows. `size` is their number."""
+    pod = replicas["pod_row"]
+    # This is Lindley's recursion for the CPU time that waits at the end of each bin.
+    excess_s = (replicas["demand_s"] - replicas["capacity_s"]).groupby(pod).cumsum()
+    at_end_s = excess_s - excess_s.groupby(pod).cummin().clip(upper=0)
+    rows = replicas.assign(backlog_s=at_end_s.groupby(pod).shift(fill_value=0)).drop(columns=["pod_row", "node"])
+    return pd.DataFrame(rows.groupby(list(rows.columns), as_index=False).size())
+
+
+def replica_queues(replicas: pd.DataFrame, server: Server, *, is_rough: bool = False) -> ReplicaQueues:
+    """Return the queues of `distinct_replicas`. With `is_rough`, a coarser grid and smaller samples are enough."""
+    queues = _by_formula(replicas, server.cpu_time_s)
+    has_quota = replicas["burst_cores"] > replicas["cores"]
+    has_rotation = (replicas["serving"] > 1) & (server.balancer == ROUND_ROBIN)
+    is_sampled = has_quota | has_rotation | (server.sigma is not None)
+    table = np.zeros((0, len(TIMES)))
+    if is_sampled.any():
+        sampled, table = _by_sampling(queues[is_sampled], replicas[is_sampled], server, is_rough=is_rough)
+        queues = pd.concat([queues[~is_sampled], sampled])
+    return ReplicaQueues(_with_backlogs(queues.reset_index(drop=True), replicas.loc[queues.index]), table)
+
+
+def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
+    """Return the rows of `ReplicaQueues` as if each replica were an M/M/c queue."""
+    load = replicas["load"].to_numpy()
+    cores = replicas["cores"].to_numpy()
+    siblings = replicas["siblings"].to_numpy()
+    node_cores = replicas["node_cores"].to_numpy()
+    # The replica's own CPU and that of its node are two bottlenecks, and the tighter one counts.
+    alone = Queues.steady(replicas["burst_cores"].to_numpy(), load, cpu_time_s)
+    together = Queues.steady(node_cores, siblings * load, cpu_time_s)
+    node_wait_s = np.maximum(together.mean_s() - alone.mean_s(), 0)
+    queues = pd.DataFrame(np.where(node_wait_s > 0, together, alone).T, columns=Queues._fields)
+    utilization = replicas["demand_s"] / replicas["capacity_s"]
+    competes = (siblings > 1) & (node_cores < 0.999 * siblings * cores)
+    # The relaxation time of an M/M/1 queue is its service time divided by this.
+    settling = (1 - np.sqrt(load / cores)) ** 2
+    is_unchecked = (
+        (utilization.round(3) > MAX_UTILIZATION)
+        | (competes & (together.waiting > _MAX_NODE_BUSY))
+        | (cpu_time_s / cores > MAX_SETTLING_S * settling)
+    )
+    return queues.assign(
+        curve=-1,
+        unit_s=cpu_time_s,
+        mean=0.0,
+        node_wait_s=node_wait_s,
+        bin=replicas["bin"],
+        requests=replicas["size"] * replicas["demand_s"] / cpu_time_s,
+        is_unchecked=is_unchecked,
+        active_s=replicas["size"] * replicas["serving_s"] * (load > 0),
+        throttled_s=0.0,
+    )
+
+
+def _by_sampling(
+    queues: pd.DataFrame, replicas: pd.DataFrame, server: Server, *, is_rough: bool
+) -> tuple[pd.DataFrame, Floats]:
+    """Replace each row of `_by_formula` by one for each of the two settings next to it, and return their table."""
+    grid = _ROUGH_UTILIZATIONS if is_rough else _UTILIZATIONS
+    # Above a utilization of 1, random fluctuations add about as much to the backlog as they cause below it.
+    slack = (1 - replicas["load"] / replicas["cores"]).abs().clip(MIN_SLACK, 1 - grid[0]).to_numpy()
+    # Response times are nearly linear in the inverse of the slack, and beyond the grid nearly proportional to it.
+    position = np.interp(1 / slack, 1 / (1 - grid), np.arange(len(grid))).round(6)
+    beyond_grid = np.maximum((1 - grid[-1]) / slack, 1)
+    lower = np.floor(position).astype(np.int64)
+    upper = np.ceil(position).astype(np.int64)
+    shapes, slowdown = _shapes(replicas, server)
+    neighbors = pd.concat([shapes.assign(utilization=grid[lower]), shapes.assign(utilization=grid[upper])])
+    curves, samples = _sample_distinct(neighbors, server, is_rough=is_rough)
+    statistics = np.array([sample.statistics for sample in samples])
+    below, above = curves.reshape(2, -1)
+    jumps = (statistics[above] > _MAX_JUMP * statistics[below]).any(axis=1)
+    unit_s = server.cpu_time_s * slowdown * beyond_grid
+    parts = []
+    for curve, weight in ((below, 1 - position + lower), (above, position - lower)):
+        mean = statistics[curve, 0]
+        is_noisy = np.array([sample.error > _MAX_ERROR for sample in samples])[curve]
+        part = queues.assign(
+            curve=curve,
+            mean=mean,
+            unit_s=unit_s + queues["node_wait_s"] / mean,
+            requests=weight * queues["requests"],
+            is_unchecked=queues["is_unchecked"] | is_noisy | jumps,
+            active_s=weight * queues["active_s"] * np.array([sample.active for sample in samples])[curve],
+            throttled_s=weight * queues["active_s"] * np.array([sample.throttled for sample in samples])[curve],
+        )
+        parts.append(part[weight > 0])
+    return pd.concat(parts), np.array([sample.share_above for sample in samples])
+
+
+def _shapes(replicas: pd.DataFrame, server: Server) -> tuple[pd.DataFrame, Floats]:
+    """Return the fields of `Setting` that differ by replica, and the factor by which each replica is slower."""
+    capacity = _nearest(replicas["cores"].to_numpy(), _CAPACITIES)
+    most_threads = np.maximum(np.ceil(4 * capacity), _MANY_THREADS)
+    burst = _nearest(np.minimum(replicas["burst_cores"].to_numpy(), most_threads), _BURSTS)
+    has_quota: Mask = (replicas["burst_cores"] > replicas["cores"]).to_numpy()
+    # Rounding must not remove a quota, because even one just below the cores throttles in many periods.
+    limit = np.where(has_quota, np.minimum(capacity, _MAX_QUOTA * burst), np.inf)
+    # Without a quota, a part of a core is the same as a slower core.
+    cores = np.where(has_quota, burst, np.maximum(capacity, 1))
+    slowdown = np.where(has_quota, 1, np.maximum(1 / replicas["cores"].to_numpy(), 1))
+    threads = np.ceil(cores) if server.threads is None else np.minimum(server.threads, most_threads)
+    shapes = pd.DataFrame({"cores": cores, "limit": limit, "threads": threads})
+    shapes["rotation"] = _nearest(replicas["serving"].to_numpy(), _ROTATIONS) if server.balancer == ROUND_ROBIN else 1
+    return shapes, slowdown
+
+
+def _sample_distinct(shapes: pd.DataFrame, server: Server, *, is_rough: bool) -> tuple[Ints, list[Sample]]:
+    """Sample each distinct row, and return the position of each row's sample."""
+    groups = shapes.groupby(list(shapes.columns), as_index=False)
+    settings = [
+        Setting(
+            cores=row["cores"],
+            limit=row["limit"],
+            threads=int(row["threads"]),
+            utilization=row["utilization"],
+            # Without a quota the period is arbitrary, so all CPU times share a setting.
+            work=server.cpu_time_s / PERIOD_S if np.isfinite(row["limit"]) else 1.0,
+            sigma=server.sigma,
+            rotation=int(row["rotation"]),
+            is_rough=is_rough,
+        )
+        for row in groups.size().to_dict("records")
+    ]
+    return groups.ngroup().to_numpy(), sample_queues(settings)
+
+
+def _nearest(values: Floats, grid: Floats | Ints) -> Floats:
+    """Return the points of an ascending grid that differ from the values by the smallest factor."""
+    return np.asarray(grid[np.sqrt(grid[:-1] * grid[1:]).searchsorted(values)].round(6), dtype=np.float64)
+
+
+def _with_backlogs(queues: pd.DataFrame, replicas: pd.DataFrame) -> pd.DataFrame:
+    """Replace each queue that has a backlog during its bin by several, with the delays at even intervals."""
+    replicas = replicas.set_axis(queues.index)
+    growth_s = replicas["demand_s"] - replicas["capacity_s"]
+    has_backlog = (replicas["backlog_s"] > 0) | (growth_s > 0)
+    if not has_backlog.any():
+        return queues
+    capacity = replicas["capacity_s"] / replicas["serving_s"]
+    shares = queues[["requests", "active_s", "throttled_s"]] / _BACKLOG_SAMPLES
+    parts = [queues[~has_backlog]]
+    for fraction in (np.arange(_BACKLOG_SAMPLES) + 0.5) / _BACKLOG_SAMPLES:
+        delay_s = (replicas["backlog_s"] + fraction * growth_s).clip(lower=0) / capacity
+        # Behind a backlog, a replica spends every quota.
+        spends_quota = (delay_s > 0) & (replicas["burst_cores"] > replicas["cores"])
+        sample = queues.assign(
+            delay_s=delay_s,
+            requests=shares["requests"],
+            active_s=shares["active_s"],
+            throttled_s=shares["throttled_s"].mask(spends_quota, shares["active_s"]),
+            is_unchecked=True,
+        )
+        parts.append(sample[has_backlog])
+    return pd.concat(parts)
