@@ -355,7 +355,7 @@ REPORTED_FRAMES = ("response_time", "response_time_total", "energy", "energy_by_
 
 
 def reported(simulation):
-    """The nodes draw 100 W and 40 W, 5 MB/s cross the zones, and each replica is an M/M/1 queue at a load of 0.5."""
+    """The nodes draw 100 W and 40 W, 5 MB/s cross the zones, and each replica uses half of its CPU quota."""
     run = simulation.run("1h", progress=False)
     exact = (
         "energy",
