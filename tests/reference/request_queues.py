@@ -29,7 +29,7 @@ def draw_work(rng, count, mean_s, sigma):
 
 
 def serve(arrival_s, work_s, replica, *, limit, threads, node_cores, compiled=True):
-    """Serve requests, in order of arrival, on the replicas of one node. `replica` is the number of each one's replica."""
+    """Serve requests, in order of arrival, on the replicas of one node. `replica` numbers each one's replica."""
     queues = np.full((replica.max() + 1, np.bincount(replica).max() + 1), len(replica))
     for number, queue in enumerate(queues):
         own = np.flatnonzero(replica == number)
@@ -55,7 +55,6 @@ def _serve(arrival_s, work_s, queues, quota_s, threads, node_cores):
     finished = periods = throttled = 0
     while finished < len(work_s):
         next_s = np.inf
-        runnable = 0
         for pod in range(replicas):
             if now_s >= refill_s[pod]:
                 periods += has_run[pod]
@@ -75,15 +74,19 @@ def _serve(arrival_s, work_s, queues, quota_s, threads, node_cores):
                 was_stopped[pod] |= runtime_s[pod] <= _DONE_S and refill_s[pod] - now_s > 1e-7
                 next_s = min(next_s, refill_s[pod])
             cores[pod] = busy[pod] if runtime_s[pod] > _DONE_S else 0
-            runnable += cores[pod] > 0
         if cores.sum() > node_cores:
             # Replicas have equal weights, and one that wants less than its share leaves the rest to the others.
-            free = node_cores
-            for pod in np.argsort(cores):
-                if cores[pod]:
-                    cores[pod] = min(cores[pod], free / runnable)
-                    free -= cores[pod]
-                    runnable -= 1
+            share = 0.0
+            for _ in range(replicas):
+                free, greedy = node_cores, 0
+                for pod in range(replicas):
+                    if cores[pod] > share:
+                        greedy += 1
+                    else:
+                        free -= cores[pod]
+                share = free / greedy
+            for pod in range(replicas):
+                cores[pod] = min(cores[pod], share)
         step_s = next_s - now_s
         for pod in range(replicas):
             if cores[pod]:
@@ -106,4 +109,4 @@ def _serve(arrival_s, work_s, queues, quota_s, threads, node_cores):
     return response_s, periods, throttled
 
 
-_compiled_serve = numba.njit(_serve)
+_compiled_serve = numba.njit(_serve, cache=True)

@@ -1,4 +1,4 @@
-"""The physical GPUs behind the GPU resources that nodes advertise, from the labels of NVIDIA's GPU feature discovery or GKE.
+"""The physical GPUs behind the GPU resources that nodes advertise, from the node labels of NVIDIA or of GKE.
 
 With time-slicing or MPS, a node advertises each device several times. With MIG, each device is a part of a GPU.
 """

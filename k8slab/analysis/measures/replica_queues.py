@@ -24,7 +24,7 @@ MAX_UTILIZATION: Final = 0.85
 MAX_SETTLING_S: Final = 30.0
 # The probability that replicas which compete for a node keep all its cores busy.
 _MAX_NODE_BUSY: Final = 0.1
-# The relative standard error of a sampled mean or percentile. Its estimate is up to twice the true one.
+# The relative standard error of a sampled mean or percentile. It is overestimated, because the work is stratified.
 _MAX_ERROR: Final = 0.15
 # A percentile jumps where throttling begins to reach it. Between settings that differ by this factor, it is unsure.
 _MAX_JUMP: Final = 1.6
@@ -40,8 +40,10 @@ _CAPACITIES: Final = np.outer(
 ).ravel()
 # The cores on which a replica spends its quota matter less than the quota.
 _BURSTS: Final = np.outer(_DECADES, [1, 1.25, 1.5, 2, 3, 4, 6, 8]).ravel()
+_ROUGH_BURSTS: Final = np.outer(_DECADES, [1, 2, 4]).ravel()
 _MAX_QUOTA: Final = 0.97
 _ROTATIONS: Final = np.array([1, 2, 3, 4, 5, 6, 8, 10, 14, 20, 32, 64])
+_ROUGH_ROTATIONS: Final = np.array([1, 2, 3, 6, 20])
 # More threads than this, or than four per core of the capacity, are almost never all busy.
 _MANY_THREADS: Final = 40
 
@@ -154,7 +156,7 @@ def _by_sampling(
     beyond_grid = np.maximum((1 - grid[-1]) / slack, 1)
     lower = np.floor(position).astype(np.int64)
     upper = np.ceil(position).astype(np.int64)
-    shapes, slowdown = _shapes(replicas, server)
+    shapes, slowdown = _shapes(replicas, server, is_rough=is_rough)
     neighbors = pd.concat([shapes.assign(utilization=grid[lower]), shapes.assign(utilization=grid[upper])])
     curves, samples = _sample_distinct(neighbors, server, is_rough=is_rough)
     statistics = np.array([sample.statistics for sample in samples])
@@ -178,11 +180,12 @@ def _by_sampling(
     return pd.concat(parts), np.array([sample.share_above for sample in samples])
 
 
-def _shapes(replicas: pd.DataFrame, server: Server) -> tuple[pd.DataFrame, Floats]:
+def _shapes(replicas: pd.DataFrame, server: Server, *, is_rough: bool) -> tuple[pd.DataFrame, Floats]:
     """Return the fields of `Setting` that differ by replica, and the factor by which each replica is slower."""
+    bursts, rotations = (_ROUGH_BURSTS, _ROUGH_ROTATIONS) if is_rough else (_BURSTS, _ROTATIONS)
     capacity = _nearest(replicas["cores"].to_numpy(), _CAPACITIES)
     most_threads = np.maximum(np.ceil(4 * capacity), _MANY_THREADS)
-    burst = _nearest(np.minimum(replicas["burst_cores"].to_numpy(), most_threads), _BURSTS)
+    burst = _nearest(np.minimum(replicas["burst_cores"].to_numpy(), most_threads), bursts).clip(min=capacity)
     has_quota: Mask = (replicas["burst_cores"] > replicas["cores"]).to_numpy()
     # Rounding must not remove a quota, because even one just below the cores throttles in many periods.
     limit = np.where(has_quota, np.minimum(capacity, _MAX_QUOTA * burst), np.inf)
@@ -191,7 +194,7 @@ def _shapes(replicas: pd.DataFrame, server: Server) -> tuple[pd.DataFrame, Float
     slowdown = np.where(has_quota, 1, np.maximum(1 / replicas["cores"].to_numpy(), 1))
     threads = np.ceil(cores) if server.threads is None else np.minimum(server.threads, most_threads)
     shapes = pd.DataFrame({"cores": cores, "limit": limit, "threads": threads})
-    shapes["rotation"] = _nearest(replicas["serving"].to_numpy(), _ROTATIONS) if server.balancer == ROUND_ROBIN else 1
+    shapes["rotation"] = _nearest(replicas["serving"].to_numpy(), rotations) if server.balancer == ROUND_ROBIN else 1
     return shapes, slowdown
 
 
@@ -208,7 +211,7 @@ def _sample_distinct(shapes: pd.DataFrame, server: Server, *, is_rough: bool) ->
             work=server.cpu_time_s / PERIOD_S if np.isfinite(row["limit"]) else 1.0,
             sigma=server.sigma,
             rotation=int(row["rotation"]),
-            is_rough=is_rough,
+            is_rough=is_rough or row["utilization"] > MAX_UTILIZATION,
         )
         for row in groups.size().to_dict("records")
     ]

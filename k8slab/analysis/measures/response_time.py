@@ -22,14 +22,14 @@ from k8slab.analysis.measures.replica_queues import (
     replica_queues,
 )
 from k8slab.analysis.measures.response_text import USUAL_SIGMAS, assumption_sentence, spread_text
-from k8slab.analysis.overcommit.containers import Containers
 from k8slab.analysis.measures.workload_names import find_load, find_workload
+from k8slab.analysis.overcommit.containers import Containers
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Section
 from k8slab.analysis.runtime.time_steps import SteppedReporter, check_node_rows, step_edges_ns
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
-from k8slab.domain.resources import CPU
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import PodHangs
 from k8slab.units import counted, duration_ns, format_duration

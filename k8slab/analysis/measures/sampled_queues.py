@@ -168,10 +168,7 @@ def _draw_requests(setting: Setting) -> tuple[Floats, Floats]:
     random = np.random.default_rng(_SEED)
     # Evenly spaced quantiles have the right number of rare, expensive requests, which independent draws would not.
     levels = (random.permutation(count) + 0.5) / count
-    if setting.sigma is None:
-        work = -np.log(levels)
-    else:
-        work = np.exp(setting.sigma * special.ndtri(levels))
+    work = -np.log(levels) if setting.sigma is None else np.exp(setting.sigma * special.ndtri(levels))
     gaps = random.standard_gamma(setting.rotation, count)
     work *= setting.work / work.mean()
     gaps *= setting.work / setting.load / gaps.mean()

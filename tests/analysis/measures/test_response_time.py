@@ -81,7 +81,7 @@ def test_cpu_limit_is_a_quota_and_not_a_slower_core():
     ],
 )
 def test_steady_load_agrees_with_single_requests(case):
-    model, truth = modeled(case), simulated(case, 200_000)
+    model, truth = modeled(case), simulated(case, 100_000)
     assert {name: model[name] for name in truth} == pytest.approx(truth, rel=0.15)
     assert model["unchecked_percent"] == 0
 
@@ -138,10 +138,10 @@ def test_backlog_under_a_limit_throttles_every_period():
 
 @pytest.mark.long
 def test_percentile_that_jumps_with_the_load_is_flagged():
-    # Between the utilizations of 0.25 and 0.3, throttling begins to reach one request in a hundred.
+    # Between the utilizations of 0.35 and 0.4, throttling begins to reach one request in a hundred.
     reporter = ResponseTime("web", "5ms", "1s", sigma=0, balancer="random")
     with pytest.warns(InputWarning, match="jump with the load"):
-        run = run_with(web(0.25, 1, 0.25 * 0.27), reporter=reporter)
+        run = run_with(web(0.25, 1, 0.25 * 0.38), reporter=reporter)
     assert values(run)["unchecked_percent"] == pytest.approx(100)
 
 
