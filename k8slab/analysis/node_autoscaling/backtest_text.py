@@ -8,7 +8,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD, REQUESTED, ZERO_IS_BEST
-from k8slab.analysis.runtime.metric_text import metric_label
+from k8slab.analysis.runtime.metric_text import format_metric, metric_label
 from k8slab.analysis.trials.text import omission_sentences
 from k8slab.units import counted, format_duration, joined
 
@@ -28,6 +28,7 @@ def answer(result: Backtest) -> str:
     for metric in result.frame.filter(regex="response_time_missed_percent$"):
         goal = metric_label(str(metric).removesuffix("_missed_percent"))
         text += _drawback(result, str(metric), f"of the requests missed the {goal} goal")
+        text += _assumed_range(result, str(metric).replace("_missed_percent", "_p99"))
     for name in elasticity_reporters(result):
         text += _provisioning(result, name)
     return text + _seed_note(result)
@@ -70,6 +71,21 @@ def _drawback(result: Backtest, metric: str, meaning: str) -> str:
     text = f" With {chosen}, {percent[chosen]:.2f} % {meaning}"
     text += "." if best == chosen else f"; with {best}, {percent[best]:.2f} %."
     return text + _left_out(result, metric)
+
+
+def _assumed_range(result: Backtest, p99: str) -> str:
+    """Say how far the p99 of the cheapest variant depends on what `ResponseTime` assumed."""
+    ends = [f"{p99}_low", f"{p99}_high"]
+    cheapest = _lowest(result.trials.ranked_means([result.cost_metric])[result.cost_metric])
+    if not cheapest or not set(ends) <= set(result.frame):
+        return ""
+    low, high = result.frame.loc[result.frame["autoscaler"] == cheapest[0], ends].mean()
+    if not low < high:
+        return ""
+    return (
+        f" With {cheapest[0]}, the {metric_label(p99)} is {format_metric(low, 'ms')} to {format_metric(high, 'ms')}, "
+        "depending on the assumed sigma or balancer, which methods() names."
+    )
 
 
 def _requests_and_wait(result: Backtest) -> str:

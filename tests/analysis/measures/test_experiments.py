@@ -71,6 +71,7 @@ def test_backtest_has_the_metrics_and_the_assumptions(run):
     result = k8slab.backtest(run, variants, seeds=1, workers=1, progress=False)
     assert result.frame.loc[0, METRICS].tolist() == pytest.approx(EXPECTED)
     assert result.frame.loc[1, "response_time_p99"] < result.frame.loc[0, "response_time_p99"]
+    assert "depending on the assumed sigma or balancer" in result.text
     assert all(text in result.methods() for text in ASSUMPTIONS)
 
 

@@ -111,7 +111,8 @@ def test_given_values_are_not_varied():
     run = run_with(web(load=0.2), reporter=GIVEN)
     assert values(run)["p99_low"] == values(run)["p99"] == values(run)["p99_high"]
     assert "assuming" not in run.text
-    assert "go to the ready replicas in turn, and have log-normal CPU times with a sigma of 0.5" in run.methods()
+    assert "go to the ready replicas in turn" in run.methods()
+    assert "log-normal CPU times with a sigma of 0.5" in run.methods()
 
 
 class OwnThrottling(k8slab.Reporter):
