@@ -213,7 +213,8 @@ class ResponseTime(SteppedReporter):
         route = "to the ready replicas in turn" if self.balancer == ROUND_ROBIN else "to a random ready replica"
         return [
             f"Requests to {self.workload} arrive as a Poisson process, go {route}, and take a mean of "
-            f"{_text(self.cpu_time)} on one core, with {spread_text(self.sigma)}; the goal is {_text(self.goal)}.{warmup}",
+            f"{_text(self.cpu_time)} on one core, with {spread_text(self.sigma)}; "
+            f"the goal is {_text(self.goal)}.{warmup}",
             f"Each replica of {self.workload} is a first-come, first-served queue that works on {threads} at a time, "
             f"on the cores that the mean usage of its neighbors leaves it, in steps of {_text(self.step)}.",
             "A backlog stays with its replica, a CPU limit is a quota for each period of 100 ms, and a request that "
