@@ -131,7 +131,7 @@ def test_idle_power_counts_physical_gpus(resources, labels, gpus, is_estimated):
 @pytest.mark.parametrize(("pods", "watts"), [(4, 150), (8, 250)])
 def test_time_sliced_gpu_reaches_its_maximum_once(pods, watts):
     inference = Deployment("inference", {GPU: 1}, replicas=pods, load=Load(cpu=0))
-    usage = pd.DataFrame({"workload": ["inference"], GPU: [1]})
+    usage = pd.DataFrame({"workload": ["inference"], "gpu": [1]})
     assert gpu_watts({GPU: 8}, nvidia(count=1, replicas=8), inference, usage=usage)[0] == pytest.approx(watts)
 
 
