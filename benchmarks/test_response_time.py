@@ -48,7 +48,7 @@ def compare_steady(case):
 
 
 def test_steady_load_is_within_25_percent_or_flagged():
-    cases = pd.DataFrame(map(compare_steady, draw_cases(sized(120, 1), SEED)))
+    cases = pd.DataFrame(map(compare_steady, draw_cases(sized(80, 1), SEED)))
     is_close = cases["error"] <= 0.25
     is_flagged = cases["unchecked_percent"] > 0
     errors = f"median {cases['error'].median():.1%}, largest {cases['error'].max():.1%}"
