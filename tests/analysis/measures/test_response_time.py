@@ -180,7 +180,7 @@ def test_backlog_carries_over_and_is_flagged():
 
 def test_slow_requests_are_flagged_because_their_queue_settles_slowly():
     with pytest.warns(InputWarning, match="to settle"):
-        run = run_with(web(1, 1, 0.8), reporter=ResponseTime("web", "2s", "5s", threads=1))
+        run = run_with(web(1, 1, 0.5), reporter=ResponseTime("web", "5s", "10s", threads=1))
     assert values(run)["unchecked_percent"] == pytest.approx(100)
 
 
