@@ -12,7 +12,7 @@ SCENARIO = """
 cluster = { file = "nodes.csv" }
 deployment = [{ name = "web", requests = { cpu = 1 }, limits = { cpu = 1 }, replicas = 2, load = { cpu = 1 } }]
 reporter = [
-    { kind = "response-time", workload = "web", cpu_time = "10ms", goal = "50ms" },
+    { kind = "response-time", workload = "web", cpu_time = "10ms", goal = "50ms", threads = 1 },
     { kind = "energy", power = "power.csv", carbon = 500 },
     { kind = "traffic", flows = [{ source = "web", destination = "web", bytes_per_second = 1e6 }] },
 ]
@@ -71,6 +71,7 @@ def test_backtest_has_the_metrics_and_the_assumptions(run):
     result = k8slab.backtest(run, variants, seeds=1, workers=1, progress=False)
     assert result.frame.loc[0, METRICS].tolist() == pytest.approx(EXPECTED)
     assert result.frame.loc[1, "response_time_p99"] < result.frame.loc[0, "response_time_p99"]
+    assert "depending on the assumed sigma or balancer" in result.text
     assert all(text in result.methods() for text in ASSUMPTIONS)
 
 
