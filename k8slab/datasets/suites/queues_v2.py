@@ -82,6 +82,7 @@ SUITE: Final = Suite(
     "replay",
     "bounded_slowdown_mean",
     higher_is_better=False,
-    seeds=16,
+    # The queue "kubernetes" takes seconds for each run, and ten seeds can still show a loss among 26 queues.
+    seeds=10,
     inputs=generated_inputs(_TUNE, _REPORT),
 )

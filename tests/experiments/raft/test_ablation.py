@@ -26,14 +26,14 @@ class _HeterogeneousCluster(SimulatedCluster):
     """
 
     def __init__(self, schedule, config, loss, rates):
-        self.loss, self.dice = loss.tolist(), RandomStream(schedule.seed, "links")
+        self.loss, self.link_random = loss.tolist(), RandomStream(schedule.seed, "links")
         self.rates = dict(zip(schedule.members, rates, strict=True))
         self.place = {name: number for number, name in enumerate(schedule.members)}
         self.period_ns, self.next_tick_ns, self.alarm_ns = {}, {}, {}
         super().__init__(schedule, config, check_invariants=False)
 
     def _send(self, member, message):
-        if not self.dice.chance(self.loss[self.place[message.source]][self.place[message.target]]):
+        if not self.link_random.chance(self.loss[self.place[message.source]][self.place[message.target]]):
             super()._send(member, message)
 
     def _start_clock(self, member):
