@@ -236,7 +236,7 @@ class _Copies:
         # The margin keeps a rounding error from making work that just fits a quota wait for the next one.
         whole_periods = np.ceil(later / per_period - 1e-7) - 1
         after_refill = refill + whole_periods + (later - whole_periods * per_period) / speed
-        return np.where(whole_periods < 0, self.now + work / speed, after_refill)
+        return np.asarray(np.where(whole_periods < 0, self.now + work / speed, after_refill))
 
     def _run_until(self, end: Floats, speed: Floats) -> Floats:
         """Move the clock, spend the quotas, count the periods that end, and return the work that was done."""

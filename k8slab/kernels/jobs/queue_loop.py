@@ -242,7 +242,7 @@ def _start_in_order(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> in
     head = _start_heads(loop, placing, sort, now_ns)
     if loop.jobs.mode == HOLD:
         counts[TURN] = head + 1
-    return head
+    return int(head)
 
 
 @no_refcount_kernel
