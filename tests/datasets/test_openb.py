@@ -154,5 +154,5 @@ def test_unknown_list_folder_or_file_is_reported(folder):
 def test_datasets_exports_only_its_public_names():
     traces = {"TRACE_FORMATS", "Trace", "TraceCard", "example_trace", "load_trace", "swf"}
     built_in = {"OPENB_CARD", "example_snapshot", "openb", "webshop"}
-    suites = {"Suite", "load_suite"}
+    suites = {"Suite", "load_suite", "window_suite"}
     assert set(datasets.__all__) == {"ZONE", "Cluster", "Workload", "read_vbp", *built_in, *traces, *suites}

@@ -160,7 +160,8 @@ class Containers:
         if resource not in self._may_exceed:
             self._may_exceed[resource] = self.peak_demand(resource) > self._parts.safe_demand(self.pod, resource)
         held = chosen[self._may_exceed[resource][chosen]]
-        parts = [Steps(*(column[~np.isin(limits.container, held)] for column in limits))]
+        is_other = ~np.isin(limits.container, held)
+        parts = [Steps(limits.container[is_other], limits.at_ns[is_other], limits.amount[is_other])]
         for start in range(0, len(held), _SPLIT_AT_ONCE):
             parts.append(self._held_limits(held[start : start + _SPLIT_AT_ONCE], resource, limits))
         return merged(parts)

@@ -404,7 +404,7 @@ class RunRecord(TextFromAnswer):
                 self._claim(owner, "frame", name, frames._cache, taken=is_taken)
                 frames._cache[name] = partial(build, name, frame) if callable(frame) else build(name, frame)
         with reporting.blamed_on(owner, "metrics"):
-            later = getattr(reporter, "__k8slab_later_metrics__", list)()
+            later: list[str] = getattr(reporter, "__k8slab_later_metrics__", list)()
             for name, metric in reporting.checked_names(reporter.metrics(self), "metric").items():
                 name = self._give_way(name, is_later=name in later)
                 is_taken = name in RESERVED_METRICS or (name in FIRST_METRICS and name in metrics)

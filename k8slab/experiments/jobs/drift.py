@@ -105,5 +105,5 @@ def _models(count: int) -> _Models:
 
     return _Models(
         drifting=spectrum(np.exp(-np.abs(times[:, None] - times) / _MEMORY)),
-        independent=spectrum(np.kron(np.eye(count), np.ones((_PARTS, _PARTS)))),
+        independent=spectrum(np.equal.outer(times // 1, times // 1).astype(np.float64)),
     )

@@ -17,7 +17,7 @@ from k8slab.simulation.workloads.imported import Imported
 from k8slab.simulation.workloads.pod_names import PodOwner, match_pods
 from k8slab.simulation.workloads.specs import DaemonSet, Deployment, Job, Part, StatefulSet
 from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Assignment, Containers, Track
-from k8slab.simulation.workloads.usage_tracks import Samples, Sampling, as_track, samples_of
+from k8slab.simulation.workloads.usage_tracks import Samples, SampleTimes, as_track, samples_of
 from k8slab.simulation.workloads.workload_usage import ONLY_MEAN, MeasuredLoad, Segment, WorkloadUsage
 from k8slab.units import parse_quantity
 
@@ -112,7 +112,9 @@ class RecordedSeries:
             if not _singles_out(controlled[owner], [self.usage.names[number] for number in numbers])
         }
 
-    def _derive(self, owner: int, members: list[int], present: dict[str, int], samplings: dict[str, Sampling]) -> None:
+    def _derive(
+        self, owner: int, members: list[int], present: dict[str, int], samplings: dict[str, SampleTimes]
+    ) -> None:
         """Add the series of a workload's new pods, and of its present pods whose own samples are not enough."""
         recorded = len(self.usage.names)
         usages = self._workloads[owner] = {
@@ -184,7 +186,7 @@ class RecordedSeries:
         """Find the series of each pod by its own name, or by that of its job or workload."""
         pods, owners = world.state.pod_columns(pod_rows), world.state.pod_owner[pod_rows]
         if self.usage.subject == "pod":
-            return Assignment(self._series_of_pods(pods, owners), np.zeros_like(pod_rows), {})
+            return Assignment(self._series_of_pods(pods, owners.tolist()), np.zeros_like(pod_rows), {})
         if self.usage.subject == "workload":
             return Assignment(self._find(_workloads(world, pod_rows), pods), np.zeros_like(pod_rows), {})
         specs = {owner: world.workloads.spec(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
@@ -201,11 +203,11 @@ class RecordedSeries:
                     weights[row][owners == owner] = 1 / max(spec.replicas, 1)
         return Assignment(series, np.zeros_like(pod_rows), weights)
 
-    def _series_of_pods(self, pods: PodColumns, owners: Ints) -> Ints:
+    def _series_of_pods(self, pods: PodColumns, owners: Sequence[int]) -> Ints:
         series = self._find(pods.names, pods)
         if not self._mean_series:
             return series
-        for position, (name, owner) in enumerate(zip(_full_names(pods), owners.tolist(), strict=True)):
+        for position, (name, owner) in enumerate(zip(_full_names(pods), owners, strict=True)):
             own = series[position] if series[position] >= 0 else self._mean_series.get(owner, -1)
             series[position] = self._pod_series.get(name, own)
         return series

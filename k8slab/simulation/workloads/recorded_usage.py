@@ -15,7 +15,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import emit_warnings
 from k8slab.errors import InputError
 from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Containers
-from k8slab.simulation.workloads.usage_tracks import ContainerRows, Sampling, samples_of, sort_usage
+from k8slab.simulation.workloads.usage_tracks import ContainerRows, SampleTimes, samples_of, sort_usage
 from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
@@ -109,9 +109,9 @@ class RecordedUsage:
         rows = self._container_rows.get(resource, {}).get(number)
         return NO_CONTAINERS if rows is None else rows.beside(samples_of(self._tracks[resource], number))
 
-    def _sampling(self, resource: str) -> Sampling:
+    def _sampling(self, resource: str) -> SampleTimes:
         """Return how the series of a resource were sampled."""
-        return Sampling.of(self._tracks[resource].first, self._tracks[resource].at_ns, self._is_dated)
+        return SampleTimes.of(self._tracks[resource].first, self._tracks[resource].at_ns, self._is_dated)
 
     @property
     def frame(self) -> pd.DataFrame:

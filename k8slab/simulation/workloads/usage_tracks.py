@@ -40,7 +40,7 @@ class Samples(NamedTuple):
     value: Floats
 
 
-class Sampling(NamedTuple):
+class SampleTimes(NamedTuple):
     """How a source was sampled.
 
     step_ns  : the usual time between two samples of a series, or 0 if all samples have the same time
@@ -51,7 +51,7 @@ class Sampling(NamedTuple):
     is_dated: bool
 
     @classmethod
-    def of(cls, first: Ints, at_ns: Ints, is_dated: bool) -> Sampling:
+    def of(cls, first: Ints, at_ns: Ints, is_dated: bool) -> SampleTimes:
         """Find the step of series that are laid out as in a `Track`."""
         intervals = np.diff(at_ns, prepend=0)
         intervals[first[first < len(at_ns)]] = 0
@@ -143,7 +143,7 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
     if width == 1 and not samples.containers[0]:
         first = track.first[np.searchsorted(keys, np.arange(len(samples.names) + 1))]
         return SortedUsage(track._replace(first=first), {}, [])
-    sampling = Sampling.of(track.first, track.at_ns, samples.clock == "date")
+    sampling = SampleTimes.of(track.first, track.at_ns, samples.clock == "date")
     parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
     for series, key in enumerate(keys.tolist()):
         parts_by_name[key // width][samples.containers[key % width]] = samples_of(track, series)
@@ -166,7 +166,7 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
     return SortedUsage(as_track(totals, track.is_fraction), containers, notices)
 
 
-def _add_up(parts: dict[str, Samples], sampling: Sampling, lingers: bool) -> tuple[Samples, ContainerRows]:
+def _add_up(parts: dict[str, Samples], sampling: SampleTimes, lingers: bool) -> tuple[Samples, ContainerRows]:
     """Add up the containers of a pod. `lingers` says that the last value of one may be repeated after its end."""
     series = list(parts.values())
     if len(series) == 1:

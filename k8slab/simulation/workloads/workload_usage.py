@@ -16,7 +16,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.simulation.workloads.recorded_load import RecordedLoad
 from k8slab.simulation.workloads.usage_series import NO_CONTAINERS, Containers, Track
-from k8slab.simulation.workloads.usage_tracks import Samples, Sampling, common_times, current_samples, samples_of
+from k8slab.simulation.workloads.usage_tracks import Samples, SampleTimes, common_times, current_samples, samples_of
 
 # In place of the number of a pod's series: the mean of the workload's pods.
 MEAN: Final = -1
@@ -55,7 +55,7 @@ class WorkloadUsage:
     total, mean : over the pods that are running, at each time at which any is
     """
 
-    def __init__(self, track: Track, members: Sequence[int], sampling: Sampling) -> None:
+    def __init__(self, track: Track, members: Sequence[int], sampling: SampleTimes) -> None:
         self._sampling = sampling
         self._pods = {number: pod for number in members if len((pod := samples_of(track, number)).at_ns)}
         pods = list(self._pods.values())
