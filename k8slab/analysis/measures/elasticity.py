@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 import pandas as pd
 
-from k8slab.analysis.measures.workload_names import find_load, find_workload
+from k8slab.analysis.measures.workload_names import find_load, find_workload, load_in_run
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
@@ -93,7 +93,7 @@ class Elasticity(Reporter):
             raise InputError(f"Elasticity: name={self.name!r}; expected a name such as 'api_elasticity'")
 
     def check_inputs(self, simulation: Simulation) -> None:
-        self._load(simulation)
+        find_load(simulation, self.workload, "Elasticity", "its demand for replicas")
         self._capacity_milli(simulation)
         if sum(isinstance(other, Elasticity) and other.name == self.name for other in simulation.reporters) > 1:
             raise InputError(f"two reporters are named {self.name!r}. Give one a name such as 'api_elasticity'")
@@ -103,7 +103,7 @@ class Elasticity(Reporter):
         if start_ns >= run.until_ns:
             raise InputError(f"warmup={self.warmup!r} leaves nothing of a run of {format_duration(run.until_ns)}")
         workload = find_workload(run.simulation, self.workload, "Elasticity").name
-        load = self._load(run.simulation)
+        load = load_in_run(run, self.workload, "Elasticity")
         capacity_milli = self._capacity_milli(run.simulation)
         changes = run.frames.availability
         changes = changes[changes["workload"] == workload]
@@ -157,9 +157,6 @@ class Elasticity(Reporter):
 
         plots = {"Supply and demand over time": partial(plot_supply_and_demand, run.frames[self.name])}
         return [Section(f"Elasticity of {self.workload}", " ".join(self.assumptions(run)), plots)]
-
-    def _load(self, simulation: Simulation) -> Load | RecordedLoad:
-        return find_load(simulation, self.workload, "Elasticity", "its demand for replicas")
 
     def _capacity_milli(self, simulation: Simulation) -> int:
         if self.cpu_per_replica is not None:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import pandas as pd
 
+from k8slab.analysis.measures.cpu_quotas import container_quotas, has_unknown_quota, pods_with_cpu_limit
 from k8slab.analysis.measures.queueing import Mixture
 from k8slab.analysis.measures.replica_queues import (
     MAX_SETTLING_S,
@@ -22,14 +23,11 @@ from k8slab.analysis.measures.replica_queues import (
     replica_queues,
 )
 from k8slab.analysis.measures.response_text import USUAL_SIGMAS, assumption_sentence, spread_text
-from k8slab.analysis.measures.workload_names import find_load, find_workload
-from k8slab.analysis.overcommit.containers import Containers
+from k8slab.analysis.measures.workload_names import find_load, find_workload, load_in_run
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Section
 from k8slab.analysis.runtime.time_steps import SteppedReporter, check_node_rows, step_edges_ns
-from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import NEVER
+from k8slab.domain.arrays import Floats, Mask
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import PodHangs
 from k8slab.units import counted, duration_ns, format_duration
@@ -133,7 +131,7 @@ class ResponseTime(SteppedReporter):
             raise InputError(f"ResponseTime: name={self.name!r}; expected a name such as 'api_response_time'")
 
     def check_inputs(self, simulation: Simulation) -> None:
-        self._load(simulation)
+        find_load(simulation, self.workload, "ResponseTime", "its rate of requests")
         if sum(isinstance(other, ResponseTime) and other.name == self.name for other in simulation.reporters) > 1:
             raise InputError(f"two reporters are named {self.name!r}. Give one a name such as 'api_response_time'")
 
@@ -198,11 +196,13 @@ class ResponseTime(SteppedReporter):
                 "jump with the load or depend on rare requests. That is outside the "
                 f"checked range of the model, so their times are rough. {self.name}_unchecked_percent is their share."
             )
+        if has_unknown_quota(run, find_workload(run.simulation, self.workload, "ResponseTime")):
+            problems.append("they may be too low, because the CPU limits of its containers need usage by container.")
         if assumed := run.assumed_usage("cpu"):
             problems.append(f"they depend on the other pods of a node. {assumed}")
         if any(isinstance(fault, PodHangs) and fault.enabled for fault in run.simulation.faults):
             problems.append("a pod that hangs counts as serving until a probe fails, so they are too low.")
-        samples_ns = getattr(self._load(run.simulation), "times_ns", ())
+        samples_ns = getattr(self._load(run), "times_ns", ())
         if len(samples_ns) > 1 and np.median(np.diff(samples_ns)) < duration_ns(self.step):
             problems.append(f"bursts of its load are averaged over {_text(self.step)}. Pass a shorter step.")
         return [f"Response times of {self.workload}: {problem}" for problem in problems]
@@ -241,8 +241,8 @@ class ResponseTime(SteppedReporter):
     def _total(self, run: RunRecord) -> pd.Series[float]:
         return run.frames[f"{self.name}_total"].iloc[0]
 
-    def _load(self, simulation: Simulation) -> Load | RecordedLoad:
-        return find_load(simulation, self.workload, "ResponseTime", "its rate of requests")
+    def _load(self, run: RunRecord) -> Load | RecordedLoad:
+        return load_in_run(run, self.workload, "ResponseTime")
 
     def _server(self) -> Server:
         return Server(_seconds(self.cpu_time), self.threads, self.sigma, self.balancer or RANDOM)
@@ -268,7 +268,8 @@ class ResponseTime(SteppedReporter):
         nodes["spare"] = nodes["cpu_milli"] / 1000 * (1 - nodes["cpu_used_percent"] / 100)
         pods = pods.merge(nodes[["node", "start_s", "spare"]], how="left").sort_values("start_s", ignore_index=True)
         load = pods["cpu_demand_milli"] / 1000 * pods["running_s"] / pods["serving_s"]
-        available = np.maximum(pods["cpu_available_milli"] / 1000, _MIN_CORES)
+        quota_milli = pods["pod_row"].map(container_quotas(run, workload))
+        available = np.maximum(np.fmin(pods["cpu_available_milli"], quota_milli) / 1000, _MIN_CORES)
         others_s = pods.groupby(["node", "start_s"])["serving_s"].transform("sum") - pods["serving_s"]
         siblings = 1 + others_s / (pods["end_s"] - pods["start_s"])
         # They can always get what they use, and what one of them could add. On a full node, their requests are safe.
@@ -278,7 +279,8 @@ class ResponseTime(SteppedReporter):
         node_cores = np.fmax(node_cores, (siblings * load + pods["spare"]).where(pods["spare"] > 0))
         cores = np.minimum(available, self.threads or np.inf)
         free = np.minimum(pods["spare"] + pods["cpu_used_milli"] / 1000, self.threads or np.inf)
-        can_burst = pods["pod_row"].isin(_pods_with_cpu_limit(run)) & (free > _MIN_BURST * cores)
+        has_limit = pods["pod_row"].isin(pods_with_cpu_limit(run)) | quota_milli.notna()
+        can_burst = has_limit & (free > _MIN_BURST * cores)
         serving = pods.groupby("start_s")["serving_s"].transform("sum") / (pods["end_s"] - pods["start_s"])
         replicas = pods[["pod_row", "node", "serving_s"]].assign(
             bin=edges_s.searchsorted(pods["start_s"]),
@@ -299,7 +301,7 @@ class ResponseTime(SteppedReporter):
         lost = np.append(1, (1 - changes["serving"] / changes["ready"]).fillna(1))
         times_s = np.union1d(edges_s, changes["time_s"])
         middles_s = (times_s[:-1] + times_s[1:]) / 2
-        cores = self._load(run.simulation).at((middles_s * SECOND_NS).astype(np.int64)) / 1000
+        cores = self._load(run).at((middles_s * SECOND_NS).astype(np.int64)) / 1000
         work_s = cores * np.diff(times_s) * lost[changes["time_s"].searchsorted(middles_s)]
         time_bin = edges_s.searchsorted(times_s[:-1], side="right") - 1
         return np.bincount(time_bin, work_s, len(edges_s) - 1) / _seconds(self.cpu_time)
@@ -331,14 +333,6 @@ class ResponseTime(SteppedReporter):
 def _in_one_bin(queues: ReplicaQueues, is_counted: Mask) -> ReplicaQueues:
     """Keep the queues of the bins that count, and put them all in the first bin."""
     return queues._replace(rows=queues.rows[is_counted[queues.rows["bin"]]].assign(bin=0))
-
-
-def _pods_with_cpu_limit(run: RunRecord) -> Ints:
-    """Return the positions in `frames.pods` of the pods that ran under a CPU limit."""
-    containers = Containers(run)
-    limits = containers.limits(np.arange(len(containers.pod)), CPU)
-    pods = containers.pod[limits.container[np.isfinite(limits.amount)]]
-    return np.asarray((np.cumsum(run.history.arrived_ns < NEVER) - 1)[pods])
 
 
 def _seconds(duration: str | float) -> float:

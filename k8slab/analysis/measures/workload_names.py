@@ -8,6 +8,7 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.simulation import DaemonSet, Deployment, Job, StatefulSet
 
 if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation import Load, RecordedLoad
 
@@ -30,6 +31,16 @@ def find_load(simulation: Simulation, name: str, where: str, needed_for: str) ->
     if load is None:
         raise InputError(
             f"{where}: {part.name!r} has no load, so {needed_for} is unknown. Give a Deployment or a StatefulSet a "
-            "load, such as load=Load(cpu=4, swing=0.5), or pass loads to the simulation"
+            "load, such as load=Load(cpu=4, swing=0.5), or pass loads to the simulation. Measured CPU is a load only "
+            "under an HPA of a dump"
         )
+    return load
+
+
+def load_in_run(run: RunRecord, name: str, where: str) -> Load | RecordedLoad:
+    """Return the load that a workload had. Measured usage replaces the load that is assumed for the HPA of a dump."""
+    part = find_workload(run.simulation, name, where)
+    load = run.world.usage.loads_by_owner.get(run.world.workloads.owner(part.name))
+    if load is None:
+        raise InputError(f"{where}: the CPU of {part.name!r} follows the age of its pods, so it has no load")
     return load
