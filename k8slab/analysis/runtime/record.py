@@ -188,7 +188,9 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
             raise AttributeError(name)
         if name in self._cache or name in list(self):
             return self[name]
-        raise AttributeError(f"the run has no frame {name!r}. Available frames: {', '.join(self)}")
+        # A VerticalPodAutoscaler of a dump only applies the recommendation in its status.
+        hint = 'Pass autoscalers=[VerticalAutoscaler(WORKLOAD, "off")]. ' if name == "recommendations" else ""
+        raise AttributeError(f"the run has no frame {name!r}. {hint}Available frames: {', '.join(self)}")
 
     def __iter__(self) -> Iterator[str]:
         if self._complete is not None:

@@ -120,7 +120,7 @@ _MESSAGES: Final = {
     "resized-replacement": ("workload", "The new pods of {0} get other requests than their template has: {1}."),
     "vertical-autoscaler": (
         "VerticalPodAutoscaler", "Only what-if questions and simulations give new pods the recommendations of {0}, "
-        "and no pod is evicted to resize it: {1}."
+        "unless the mode is Off, and no pod is evicted to resize it: {1}."
     ),
     "other-scheduler": ("pod", "Skipped {0} of other schedulers: {1}."),
     "rejected": ("pod", "Skipped {0} that the API server would reject: {1}."),

@@ -62,6 +62,11 @@ class DeliveredUsage:
                 amounts[is_bound] = self._cpu_shares(pod_rows[is_bound], now_ns)
         return used
 
+    def cpu_within_limits(self, pod_rows: Ints, now_ns: int) -> Floats:
+        """Return float64[n]: the CPU that bound pods would use if their nodes had enough."""
+        demand = self._demand.by_resource(pod_rows, [self._cpu], now_ns)[0]
+        return np.minimum(self._within_containers(pod_rows, CPU, demand, now_ns), self.cpu_limits.of(pod_rows))
+
     def _within_containers(self, pod_rows: Ints, resource: str, demand: Ints | Floats, now_ns: int) -> Floats:
         """Return float64[n]: the demand of pods, without what each container wants above its own limit."""
         allowed = demand.astype(np.float64)

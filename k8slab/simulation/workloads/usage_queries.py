@@ -15,7 +15,7 @@ from k8slab.datasets.tables.amounts import MAX_PLAUSIBLE_POD_CORES
 from k8slab.datasets.tables.usage_samples import RESOURCES, UsageSamples
 from k8slab.datasets.usage_export import read_export
 from k8slab.domain.arrays import Floats
-from k8slab.domain.notices import Notice
+from k8slab.domain.notices import Notice, collected_warnings
 from k8slab.domain.resources import CPU, GPU, MEMORY
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_documents
@@ -24,7 +24,7 @@ from k8slab.infrastructure.prometheus.pod_series import ContainerSeries, Queried
 from k8slab.infrastructure.prometheus.responses import LabeledSeries, labeled_series, parse_compactly
 from k8slab.infrastructure.prometheus.usage_replies import usage_query
 from k8slab.simulation.workloads.recorded_load import is_range_query
-from k8slab.units import counted
+from k8slab.units import counted, joined
 
 _CPU_REMEDY: Final = "Query cores with rate(container_cpu_usage_seconds_total[5m])"
 _OTHER_METRICS: Final = {
@@ -41,6 +41,8 @@ _MOST_CORES_OR_GPUS: Final = 2000
 _COUNTER_RISING_SHARE: Final = 0.8
 # Memory may keep rising too, but by more than this number of bytes.
 _MOST_CPU_SECONDS_PER_SAMPLE: Final = 100_000
+# Queries that are run one after another end at slightly different times.
+_TOLERATED_OFFSET_S: Final = 3600
 
 
 def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
@@ -51,13 +53,33 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
             raise UnknownName("resource", str(resource), RESOURCES, "In usage, give one range query by resource.")
         is_file = isinstance(answer, str | PathLike)
         origin = origins[resource] = source_name(answer) if is_file else f"the query of {resource}"
-        found, skipped = _read_file(answer, origin, resource) if is_file else (labeled_series([answer], origin), [])
+        with collected_warnings() as warned:
+            found, skipped = _read_file(answer, origin, resource) if is_file else (labeled_series([answer], origin), [])
+        skipped += [Notice("prometheus-warning", message) for message in warned]
         results[resource] = container_series(_in_units(found, resource, origin), origin)
         results[resource].notices.extend(skipped)
     if len({result.subject for result in results.values()}) != 1:
         raise InputError("usage: expected range queries that are all by pod, or all by workload")
+    next(iter(results.values())).notices.extend(_period_notices(results))
     names = list(dict.fromkeys(series.name for result in results.values() for series in result.series))
     return [_as_samples(results.pop(resource), resource, names, origin) for resource, origin in origins.items()]
+
+
+def _period_notices(results: Mapping[str, QueriedUsage]) -> list[Notice]:
+    """Return a notice if the queries have less than half of their time in common."""
+    starts_s = {name: min(item.seconds.min() for item in result.series) for name, result in results.items()}
+    ends_s = {name: max(item.seconds.max() for item in result.series) for name, result in results.items()}
+    common_s = min(ends_s.values()) - max(starts_s.values())
+    uncommon_s = max(ends_s.values()) - min(starts_s.values()) - common_s
+    if uncommon_s <= max(common_s, _TOLERATED_OFFSET_S):
+        return []
+    periods = [f"{name} from {_minute(starts_s[name])} to {_minute(ends_s[name])}" for name in results]
+    message = f"usage: the queries cover different periods: {joined(periods)}. The nearest sample holds in between"
+    return [Notice("different-periods", message)]
+
+
+def _minute(seconds: float) -> str:
+    return f"{_date(seconds):%Y-%m-%d %H:%M}"
 
 
 def _read_file(path: str | PathLike[str], origin: str, resource: str) -> tuple[list[LabeledSeries], list[Notice]]:

@@ -12,6 +12,7 @@ from k8slab.units import counted, format_duration, joined
 
 # The columns that must not grow for any workload.
 HARMS: Final = ("wait_s", "evictions", "oom_kills", "rejections")
+_LEAST_SHORTAGE_PERCENT: Final = 1
 _NOUNS: Final = {"evictions": "eviction", "oom_kills": "OOM kill", "rejections": "rejection by a quota"}
 
 
@@ -50,14 +51,14 @@ class Replayed:
 
     @property
     def sentences(self) -> list[str]:
-        """The peak replicas, and the verdict."""
+        """The peak replicas, the verdict, and the CPU that the cut withholds."""
         replay = "a simulation of the HPAs"
         if self.duration_ns is not None:
             replay = f"a replay of {format_duration(self.duration_ns)} of usage"
         verdict = f"In {replay}, the new requests add no wait, eviction or OOM kill."
         if self.harm:
             verdict = f"The plan is not confirmed: in {replay}, the new requests add {self.harm}."
-        return [*self._peaks(), verdict]
+        return [*self._peaks(), verdict, *self._cpu_shortage()]
 
     @property
     def details(self) -> list[str]:
@@ -81,6 +82,18 @@ class Replayed:
 
     def _added(self, column: str) -> pd.Series[Any]:
         return (self.frame[column] - self.frame[f"old_{column}"]).clip(lower=0)
+
+    def _cpu_shortage(self) -> list[str]:
+        """A shortage of CPU slows pods down without stopping them, so it is for the user to accept."""
+        short = self.frame[self._added("cpu_shortage_percent") >= _LEAST_SHORTAGE_PERCENT]
+        if short.empty:
+            return []
+        worst = short.nlargest(1, "cpu_shortage_percent").iloc[0]
+        others = f" and {counted(len(short) - 1, 'other workload')}" if len(short) > 1 else ""
+        return [
+            f"However, full nodes withhold up to {worst['cpu_shortage_percent']:.0f}% of the CPU that pods of "
+            f"{worst['workload']}{others} want. A higher CPU percentile reduces that."
+        ]
 
     def _peaks(self) -> list[str]:
         scaled = self._autoscaled

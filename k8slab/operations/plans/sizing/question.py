@@ -14,7 +14,7 @@ from k8slab.operations.what_if.evaluation import Baseline
 
 P = TypeVar("P", bound=Plan)
 
-_OTHER_THAN_TEMPLATE: Final = "resized-replacement"
+_OTHER_THAN_TEMPLATE: Final = ("resized", "resized-replacement")
 
 
 def plan_with_requests(
@@ -28,8 +28,8 @@ def plan_with_requests(
     current = None if found.interrupted else search(baseline, None)
     notices = list(dict.fromkeys([*found.notices, *other.notices, *trial.notices]))
     if not any(item.resized for item in baseline.adoption.workloads):
-        # The simulation resizes pods and not templates, so this notice would only repeat the plan's own change.
-        notices = [notice for notice in notices if notice.code != _OTHER_THAN_TEMPLATE]
+        # The simulation resizes pods and not templates, so these notices would only repeat the plan's own change.
+        notices = [notice for notice in notices if notice.code not in _OTHER_THAN_TEMPLATE]
     return replace(
         found,
         notices=tuple(notices),

@@ -21,6 +21,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
 from k8slab.experiments.runtime.simulation import Simulation, continuing_dump
 from k8slab.kernels._numba.deferred import DeferredKernel
+from k8slab.operations.plans.sizing.cpu_shortage import CpuShortage
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.operations.what_if.forks import INPUTS
 from k8slab.simulation.adoption.inputs import Adoption, adopt
@@ -40,6 +41,7 @@ DAY_NS: Final = 86_400 * SECOND_NS
 _JOB_DURATION: Final = "3650d"
 # A replay advances by so much between two looks at its pods.
 _STRIDE_NS: Final = 900 * SECOND_NS
+_SAMPLE_NS: Final = 300 * SECOND_NS
 _OWNER: Final = "maintenance"
 # A checkpoint need not record these.
 _UNCHANGING: Final = (*INPUTS, DeferredKernel, RecordedUsage, Track, WorkloadUsage)
@@ -110,7 +112,13 @@ def remove_nodes(world: World, names: Sequence[str]) -> None:
 
 
 def run_windows(
-    world: World, windows: Sequence[Window], end_ns: int, stops: Callable[[], bool], on_step: Callable[[int], None]
+    world: World,
+    windows: Sequence[Window],
+    end_ns: int,
+    *,
+    stops: Callable[[], bool],
+    on_step: Callable[[int], None],
+    shortage: CpuShortage,
 ) -> None:
     """Run until `end_ns`, or until `stops`, which is called when a pod is Pending or has been evicted."""
     state = world.state
@@ -126,14 +134,19 @@ def run_windows(
                 until_ns = window.start_ns
                 if scaler is not None:
                     scaler.pause_until(until_ns)
-            world.calendar.run_until(until_ns, on_step)
+                world.calendar.run_until(until_ns, on_step)
+            else:
+                # Outside the windows, replicas that no HPA adds would look like a shortage.
+                for sample_ns in [*range(now_ns + _SAMPLE_NS, until_ns, _SAMPLE_NS), until_ns]:
+                    world.calendar.run_until(sample_ns, on_step)
+                    shortage.sample()
             has_news = len(state.pending_rows()) > 0 or world.sink.count("healing") > events
             events = world.sink.count("healing")
             if has_news and stops():
                 return
 
 
-def outcomes(world: World) -> pd.DataFrame:
+def outcomes(world: World, shortage: CpuShortage) -> pd.DataFrame:
     """Return what has happened so far, indexed by workload. A pod without a workload stands for itself.
 
     wait_s is the sum over the pods, rejections counts the pods that admission refused, and `last_ns` is when a pod last
@@ -160,7 +173,9 @@ def outcomes(world: World) -> pd.DataFrame:
         }
     )
     sums = dict.fromkeys(("wait_s", "evictions", "oom_kills"), "sum")
-    frame = pods.groupby(_subjects(world)).agg({**sums, "longest_wait_s": "max", "last_ns": "max"})
+    subjects = _subjects(world)
+    frame = pods.groupby(subjects).agg({**sums, "longest_wait_s": "max", "last_ns": "max"})
+    frame["cpu_shortage_percent"] = shortage.by_subject(subjects)
     events = world.sink.columns("events")
     rejected = Counter(detail.partition(": ")[0] for detail in events["detail"][events["event"] == "FailedCreate"])
     frame["rejections"] = [rejected[name] for name in frame.index]

@@ -20,6 +20,8 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
+from k8slab.operations.plans.sizing import caveats
+from k8slab.operations.plans.sizing.caveats import notice_about
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series, measure, running_workloads
 from k8slab.operations.plans.sizing.patches import patched
 from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
@@ -74,6 +76,7 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None) -
     steps: list[Step] = []
     rejected = []
     by_hand = []
+    affected: defaultdict[str, list[str]] = defaultdict(list)
     for name, autoscaler in found.autoscalers.items():
         pods = workloads[name].pods
         ranges = admission.limit_ranges(pods[0].namespace)
@@ -89,23 +92,23 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None) -
         steps += patch.steps
         if not patch.is_complete:
             by_hand.append(name)
+        for code in caveats.side_effects(pods[0], example):
+            affected[code].append(name)
     notices = [
         *found.notices,
-        *_notice("rejected-requests", "Admission rejects the new requests of {}", "workload", rejected),
-        *_notice("requests-by-hand", "A patch alone does not change the requests of {}", "workload", by_hand),
+        *notice_about("rejected-requests", "Admission rejects the new requests of {}", "workload", rejected),
+        *notice_about("requests-by-hand", "A patch alone does not change the requests of {}", "workload", by_hand),
     ]
+    for code, names in affected.items():
+        notices += notice_about(code, caveats.SIDE_EFFECTS[code], "workload", names)
+    frame = pd.DataFrame(rows, columns=_COLUMNS)
+    found.measured.unevaluated += caveats.container_metrics(baseline.dump, workloads, set(frame["workload"]))
     changed = replace(baseline, dump=dump, adoption=adopt_without_autoscalers(dump.copy()), steady_states={})
-    return Resized(changed, pd.DataFrame(rows, columns=_COLUMNS), notices, tuple(steps), found.measured)
-
-
-def _notice(code: str, text: str, noun: str, names: Sequence[str]) -> list[Notice]:
-    if not names:
-        return []
-    return [Notice(code, f"{text.format(counted(len(names), noun))}, such as {names[0]}.", len(names))]
+    return Resized(changed, frame, notices, tuple(steps), found.measured)
 
 
 def _unused(noun: str, names: Sequence[str]) -> list[Notice]:
-    return _notice("unused-requests", "Skipped {} without new requests for a running workload", noun, names)
+    return notice_about("unused-requests", "Skipped {} without new requests for a running workload", noun, names)
 
 
 def overcommitted(usage: pd.DataFrame) -> list[Notice]:
@@ -149,7 +152,9 @@ def _from_usage(baseline: Baseline, source: Any, rule: SizingRule) -> _Recommend
     workloads = running_workloads(baseline)
     measured = measure(baseline, source)
     if not measured.series:
-        raise InputError("no row of the usage table names a workload of the dump, or a pod of one")
+        example = f". For example, the dump has no {measured.unused[0]!r}" if measured.unused else ""
+        raise InputError(f"no row of the usage table names a workload of the dump, or a pod of one{example}")
+    measured.unevaluated += caveats.implausible_memory(measured)
     found = {}
     for name, series in measured.by_workload().items():
         pod = workloads[name].pods[0]
@@ -158,8 +163,9 @@ def _from_usage(baseline: Baseline, source: Any, rule: SizingRule) -> _Recommend
     notices = [
         Notice("usage-as-requests", rule.describe()),
         *measured.notices,
+        *caveats.partly_measured(measured, workloads),
         *_unused("row" if measured.history is None else "name", measured.unused),
-        *_notice(
+        *notice_about(
             "overridden-requests",
             "A VerticalPodAutoscaler overrides the new requests of {}",
             "workload",

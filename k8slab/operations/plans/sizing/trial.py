@@ -22,6 +22,7 @@ from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.operations.plans.answers.replayed import HARMS, Replayed
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.autoscaled import with_absolute_usage, with_sync_period
+from k8slab.operations.plans.sizing.cpu_shortage import CpuShortage
 from k8slab.operations.plans.sizing.measurements import Measurements
 from k8slab.operations.plans.sizing.replay import (
     RepeatedStart,
@@ -131,7 +132,7 @@ class Trial:
         after = self._last.outcomes
         before = self._before.reindex(after.index, fill_value=0)
         columns: dict[str, Any] = {"workload": after.index}
-        for name in ("peak_replicas", *HARMS, "longest_wait_s"):
+        for name in ("peak_replicas", *HARMS, "longest_wait_s", "cpu_shortage_percent"):
             columns[f"old_{name}"] = before[name].to_numpy()
             columns[name] = after[name].to_numpy()
         columns["max_replicas"] = pd.array([self._max_replicas.get(name) for name in after.index], dtype="Int64")
@@ -176,15 +177,17 @@ class Trial:
         return list(found.index[(found[list(HARMS)] > before[list(HARMS)]).any(axis="columns")])
 
     def _replay(self, world: World, windows: Sequence[Window], end_ns: int, *, stops_at_harm: bool) -> pd.DataFrame:
+        shortage = CpuShortage(world)
         with progress_bar("replaying the usage (%)", _PERCENT, show=self._current.progress, announce=False) as bar:
             run_windows(
                 world,
                 windows,
                 end_ns,
-                stops=lambda: stops_at_harm and bool(self._harmed(outcomes(world))),
+                stops=lambda: stops_at_harm and bool(self._harmed(outcomes(world, shortage))),
                 on_step=lambda now_ns: bar.set_completed(_PERCENT * now_ns // end_ns),
+                shortage=shortage,
             )
-        return outcomes(world)
+        return outcomes(world, shortage)
 
     def _simulation(self, dump: Dump) -> Simulation:
         if dump not in self._simulations:

@@ -6,7 +6,7 @@ from k8slab.operations.plans.answers.replayed import HARMS, Replayed
 
 
 def replayed(**columns):
-    zeros = {prefix + name: 0 for name in (*HARMS, "longest_wait_s") for prefix in ("old_", "")}
+    zeros = {prefix + name: 0 for name in (*HARMS, "longest_wait_s", "cpu_shortage_percent") for prefix in ("old_", "")}
     replicas = {"old_peak_replicas": [6, 1], "peak_replicas": [15, 1], "max_replicas": pd.array([15, None], "Int64")}
     return Replayed(pd.DataFrame({"workload": ["web", "db"], **replicas, **zeros, **columns}), 86_400 * 10**9, 2)
 
@@ -26,3 +26,9 @@ def test_relief_for_one_workload_does_not_hide_harm_to_another():
     assert found.harm == "waits of up to 10m (web) and 2 evictions (db)"
     assert found.sentences[-1].startswith("The plan is not confirmed")
     assert (found.summary["added_evictions"], found.summary["peak_replicas"]) == (2, 15)
+
+
+def test_added_shortage_of_cpu_is_stated_but_is_no_harm():
+    found = replayed(old_cpu_shortage_percent=[0, 80], cpu_shortage_percent=[67, 80])
+    assert "67% of the CPU that pods of web want" in found.sentences[-1]
+    assert not found.harm

@@ -129,3 +129,12 @@ def test_rounding_among_containers_leaves_a_plan_confirmed():
     plan = cluster.consolidate(requests=ONE_CORE.assign(memory="1000Mi"), effort=0.05)
     assert (len(plan.drainable), plan.ok, plan.replay) == (3, True, None)
     assert "than their template" not in plan.text
+
+
+@pytest.mark.parametrize(("gone", "expected"), [(HOSTS[:3], 67), (HOSTS[:2], 33), ([], 0)])
+def test_replay_measures_the_cpu_that_full_nodes_withhold(gone, expected):
+    """At their peak, four pods want 3 cores each, and a node has 4."""
+    usage = pd.DataFrame({"workload": "cart", "time": range(0, 1500, 300), "cpu": [0.2] * 4 + [3], "memory": GIB})
+    kept, replay = tried(shop(hosts=HOSTS[:4]), usage, gone, percentile=50)
+    row = replay.frame.iloc[0]
+    assert (kept, row["old_cpu_shortage_percent"], round(row["cpu_shortage_percent"])) == ([], 0, expected)

@@ -1,0 +1,100 @@
+"""What a plan must say about its new requests besides their values."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final
+
+import numpy as np
+
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.requests import effective_requests, is_sidecar
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import MEMORY
+from k8slab.operations.plans.sizing.measurements import Measurements
+from k8slab.operations.plans.sizing.patches import resources_by_container
+from k8slab.operations.plans.sizing.rule import RESOURCES
+from k8slab.simulation.adoption.hpa_versions import as_version_2
+from k8slab.simulation.adoption.workloads import AdoptedWorkload
+from k8slab.units import counted
+
+# One sleeping container can use less, but not all containers of a cluster.
+_LEAST_PEAK_BYTES: Final = 2**20
+# By the code of a notice: its text, with a place for the number of workloads.
+SIDE_EFFECTS: Final = {
+    "lower-limits": "The patches also lower the limits of {}",
+    "qos-class": "The new requests turn the Guaranteed pods of {} into Burstable pods",
+    "pod-level-requests": "Pod-level requests prevail over those of containers, and stay as they are for {}",
+}
+
+
+def notice_about(code: str, text: str, noun: str, names: Sequence[str]) -> list[Notice]:
+    """Return a notice that counts the names and gives the first, or none without names."""
+    if not names:
+        return []
+    return [Notice(code, f"{text.format(counted(len(names), noun))}, such as {names[0]}.", len(names))]
+
+
+def side_effects(pod: ApiObject, resized_pod: ApiObject) -> Iterator[str]:
+    """Yield the keys of `SIDE_EFFECTS` that apply to a change of a pod."""
+    if _lowers_limits(pod, resized_pod):
+        yield "lower-limits"
+    if _is_guaranteed(pod) and not _is_guaranteed(resized_pod):
+        yield "qos-class"
+    if pod.spec.inside("resources").quantities("requests"):
+        yield "pod-level-requests"
+
+
+def _lowers_limits(pod: ApiObject, resized_pod: ApiObject) -> bool:
+    before = resources_by_container(pod)
+    for name, resources in resources_by_container(resized_pod).items():
+        old_limits = before[name].quantities("limits")
+        if any(limit < old_limits.get(key, 0) for key, limit in resources.quantities("limits").items()):
+            return True
+    return False
+
+
+def _is_guaranteed(pod: ApiObject) -> bool:
+    for resources in resources_by_container(pod).values():
+        requests, limits = effective_requests(resources), resources.quantities("limits")
+        if not all(limits.get(key) and limits[key] == requests.get(key) for key in RESOURCES):
+            return False
+    return True
+
+
+def partly_measured(measured: Measurements, workloads: Mapping[str, AdoptedWorkload]) -> list[Notice]:
+    """Return a notice about the workloads that have more running pods than pods with samples."""
+    names = []
+    for name, series in measured.by_workload().items():
+        sampled_pods = sum({item.pod: item.pods for item in series}.values())
+        if sampled_pods < sum(bool(pod.spec.text("nodeName")) for pod in workloads[name].pods):
+            names.append(name)
+    return notice_about("partial-usage", "The usage covers only some pods of {}", "workload", names)
+
+
+def implausible_memory(measured: Measurements) -> list[Notice]:
+    """Return a notice if the samples of memory cannot be working sets."""
+    peaks = [np.fmax.reduce(item.values, initial=0) for item in measured.series if item.resource == MEMORY]
+    if not peaks or max(peaks) >= _LEAST_PEAK_BYTES:
+        return []
+    message = "No container uses even 1Mi of memory. Query container_memory_working_set_bytes, without rate()."
+    return [Notice("doubtful-usage", message)]
+
+
+def container_metrics(dump: Dump, workloads: Mapping[str, AdoptedWorkload], resized: Collection[str]) -> list[Notice]:
+    """Return a notice about the HPAs that read one of several containers, since a replay reads the whole pod."""
+    targets = {(workloads[name].controller.kind, workloads[name].controller.full_name): name for name in resized}
+    names = []
+    for hpa in map(as_version_2, dump.of("HorizontalPodAutoscaler")):
+        reference = hpa.spec.inside("scaleTargetRef")
+        name = targets.get((reference.text("kind"), f"{hpa.namespace}/{reference.text('name')}"))
+        reads_container = any(metric.text("type") == "ContainerResource" for metric in hpa.spec.items("metrics"))
+        if name is not None and reads_container and _running_containers(workloads[name].pods[0]) > 1:
+            names.append(hpa.full_name)
+    text = "The replicas were not predicted for {} with a ContainerResource metric"
+    return notice_about("container-metric", text, "HPA", names)
+
+
+def _running_containers(pod: ApiObject) -> int:
+    return len(pod.spec.items("containers")) + sum(map(is_sidecar, pod.spec.items("initContainers")))
