@@ -63,8 +63,8 @@ def test_steady_load_is_within_25_percent_or_flagged():
 
 
 def largest_error(name, case):
-    seeds = max(round(1000 * case.cpu_time_s / case.cores), 20)
-    table, unchecked_percent = compare_with_requests(case, range(sized(seeds, 1)))
+    # With 20 runs, the simulated p99 has an error of several percent itself.
+    table, unchecked_percent = compare_with_requests(case, range(sized(200, 1)))
     errors = table["modeled"] / table["simulated"] - 1
     report(name, ", ".join(f"{metric} {error:+.1%}" for metric, error in errors.items()))
     check_answer(table["modeled"].round(2))
