@@ -24,7 +24,7 @@ _MEMORY: Final = 3
 # The variances of the level that each model considers, as multiples of the variance of Poisson arrivals.
 _VARIANCES: Final = np.geomspace(0.1, 100, 16)
 # The limit is slightly below 0, because a missed drift gives a wrong interval, and a false one only a warning.
-_LEAST_LOG_FACTOR: Final = -0.3
+_LEAST_LOG_FACTOR: Final = -0.1
 # The time of a decomposition is cubic in its size, so a long trace is examined in segments of at most so many blocks.
 _SEGMENT_BLOCKS: Final = 40
 
