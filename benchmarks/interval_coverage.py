@@ -1,8 +1,8 @@
 """Measure the rankings and intervals of resampled replays: `python -m benchmarks.interval_coverage`.
 
 The blocks, intervals and doubts are those of `replay`. Only the waits come from a faster model. The thresholds of the
-doubts were chosen on the seeds from 1,000 on, which this measurement does not use. It exits with 1 if a rate is
-significantly beyond its limit.
+doubts were chosen on the seeds from 1,000 on, but the one for drift was checked on the first 60. It exits with 1 if
+a rate is significantly beyond its limit.
 """
 
 from __future__ import annotations
