@@ -12,7 +12,6 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.simulation import Deployment, HorizontalAutoscaler, Load
 from k8slab.simulation.runtime.assembly import build_autoscalers
 from k8slab.simulation.runtime.engine import new_world
-from tests.support.simulation.vpa_recordings import CASES, replay
 
 pytestmark = pytest.mark.benchmark(timer=time.process_time)
 SYNC_NS, HOUR_NS = 15 * SECOND_NS, 3600 * SECOND_NS
@@ -55,11 +54,3 @@ def test_a_million_vpa_samples_of_10000_workloads(benchmark):
     check_answer(found.target_cpu_milli)
     assert (found.target_cpu_milli > 1000).mean() > 0.9
     assert_full_size(benchmark.stats.stats.median < 2)
-
-
-def test_all_recorded_vpa_runs(benchmark):
-    """They last up to ten days, which is too long for the tests."""
-    cases = sized(list(CASES.values()), [CASES["oom-start-02"]])
-    found = benchmark.pedantic(lambda: [replay(case) for case in cases], rounds=1)
-    check_answer(found[0]["target"])
-    assert found == [case["recorded"] for case in cases]

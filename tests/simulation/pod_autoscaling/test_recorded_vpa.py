@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.support.simulation.vpa_recordings import CASES, MAX_MINUTES_IN_TESTS, replay
+from tests.support.simulation.vpa_recordings import CASES, replay
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", [name for name, case in CASES.items() if case["minutes"] <= MAX_MINUTES_IN_TESTS])
+@pytest.mark.parametrize("name", CASES)
 def test_updates_targets_and_bounds_equal_the_recording(name):
     assert replay(CASES[name]) == CASES[name]["recorded"]

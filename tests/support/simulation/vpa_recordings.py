@@ -19,8 +19,6 @@ from tests.support.paths import ROOT
 with gzip.open(ROOT / "tests/recorded/vpa/cases.json.gz", "rt") as file:
     CASES = {case["name"]: case for case in json.load(file)["cases"]}
 NODE_BYTES = 2**38
-# Longer cases are replayed by a benchmark.
-MAX_MINUTES_IN_TESTS = 840
 
 
 def samples(shape, minutes):
