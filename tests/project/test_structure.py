@@ -38,7 +38,7 @@ IMPORTS = {
         "topology workloads"
     ),
     "kueue": "jobs readers runtime saved scheduling topology workloads",
-    "measures": "node_autoscaling overcommit readers runtime",
+    "measures": "node_autoscaling overcommit readers runtime workloads",
     "node_autoscaling": (
         "admission claims custom_controllers disruption health jobs pod_autoscaling readers runtime saved scheduling "
         "sweeps trials workloads"
