@@ -199,7 +199,9 @@ def _from_recorded(baseline: Baseline, usage: RecordedUsage) -> Measurements:
         usage = _with_amounts(usage, workloads)
     unused = [name for name in usage.names if name not in workloads]
     for number, name in enumerate(usage.names):
-        for series in _series_of(usage, number, workloads[name]) if name in workloads else ():
+        if name not in workloads:
+            continue
+        for series in _series_of(usage, number, workloads[name]):
             if _has_container(workloads[name], series.container):
                 found.series.append(series)
             else:
