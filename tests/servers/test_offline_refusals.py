@@ -8,7 +8,7 @@ import pytest
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.operations.what_if.change import Change
-from k8slab.operations.what_if.checks.verdict import REFUSALS, unevaluated
+from k8slab.operations.what_if.checks.verdict import is_refusal, unevaluated
 from tests.servers.control_plane import ControlPlane, collection_path
 from tests.servers.processes import program
 from tests.support.kubernetes.cluster_objects import manifest, pod_spec
@@ -88,8 +88,8 @@ def test_offline_checks_agree_with_the_api_server(plane, applied, is_refused):
     snapshot = [redact(item) for kind, version in KINDS.items() for item in plane.list(kind, version)]
     before = Dump.read(snapshot)
     after = Change(apply=[applied]).edited(before, ())
-    codes = {notice.code for notice in unevaluated(after.report.since(before.report).notices())}
-    assert (bool(codes), codes <= REFUSALS) == (is_refused, True)
+    notices = unevaluated(after.report.since(before.report).notices())
+    assert (bool(notices), all(map(is_refusal, notices))) == (is_refused, True)
 
     options = ["--kubeconfig", plane.kubeconfig, "--cache-dir", plane.folder / "cache"]
     command = [program("kubectl"), *options, "apply", "--dry-run=server", "--validate=false", "-f", "-"]

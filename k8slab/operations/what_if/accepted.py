@@ -18,7 +18,7 @@ from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
-from k8slab.operations.what_if.checks.verdict import REFUSALS
+from k8slab.operations.what_if.checks.verdict import is_refusal
 from k8slab.operations.what_if.manifest_files import Manifest, Manifests
 from k8slab.units import counted, joined
 
@@ -95,7 +95,7 @@ def differing_workloads(dump: Dump, without: Dump) -> Iterator[ApiObject]:
 def remaining_notices(everything: Report, caused: Report) -> list[Notice]:
     """Return the refusals, and the other notices without the occurrences that accepted objects have caused."""
     remaining = {notice.code: notice for notice in everything.since(caused).notices()}
-    remaining |= {notice.code: notice for notice in everything.notices() if notice.code in REFUSALS}
+    remaining |= {notice.code: notice for notice in everything.notices() if is_refusal(notice)}
     return [remaining[notice.code] for notice in everything.notices() if notice.code in remaining]
 
 

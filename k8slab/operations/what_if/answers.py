@@ -19,7 +19,7 @@ from k8slab.domain.notices import Notice
 from k8slab.files.output import write_text
 from k8slab.operations.what_if import caveats, descheduling, kueue, outcomes
 from k8slab.operations.what_if.autoscaling import Autoscaling
-from k8slab.operations.what_if.checks.verdict import REFUSALS
+from k8slab.operations.what_if.checks.verdict import is_refusal
 from k8slab.operations.what_if.findings.table import (
     DEFAULT_FAILURES,
     NOT_ADMITTED,
@@ -216,7 +216,7 @@ class Answer(SuggestsNames, ABC):
 
     @property
     def _is_refused(self) -> bool:
-        return any(notice.code in REFUSALS for notice in self.unevaluated)
+        return any(is_refusal(notice) for notice in self.unevaluated)
 
     def _with_verdict(self, text: str) -> str:
         """Return the result of a question that is not about safety, after the verdict if that limits it."""

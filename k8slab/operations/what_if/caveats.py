@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.notice_kinds import Effect, effect_of
 from k8slab.domain.notices import Notice
-from k8slab.operations.what_if.checks.verdict import IN_ANSWER
+from k8slab.operations.what_if.checks.verdict import is_in_answer
 from k8slab.simulation.adoption.cluster_autoscaler import has_cluster_autoscaler
 from k8slab.units import counted, joined
 
@@ -17,47 +18,23 @@ NO_AUTOSCALER: Final = Notice(
     "node-autoscaler", "The dump has no NodePool or cluster-autoscaler that can be simulated, so no autoscaler acts."
 )
 NO_VALIDATION: Final = Notice("no-validation", "The API server's validation did not run; --server-dry-run includes it.")
-_CODES: Final = (
-    NO_VALIDATION.code,
-    NO_BUDGETS.code,
-    ONE_ORDER.code,
-    "accepted",
-    "accepts-nothing",
-    "insights-archive",
-    "newer-kubernetes",
-    "assumed-node",
-    "resized-replacement",
-    "security-context",
-    "node-autoscaler",
-    "outage-by-chance",
-    "pod-autoscaler",
-    "server-deferred",
-    "stale-dump",
-)
-# The routine notices that the answer repeats after its findings.
-_NOTES: Final = ("unchanged-object", "server-validated")
-# The notices that only say what was done with input that is fully understood. Any other could change a verdict.
-_ROUTINE: Final = IN_ANSWER | {
-    "autoscaled", "autoscaler-group", "cron-job", "drifted-node", "finished", "helm-hook", "inactive", "kueue-other",
-    "node-age", "other-file", "resized", "static-node", "unused-kind", "vertical-autoscaler",
-}  # fmt: skip
 _NODE_POOL_LABEL: Final = "karpenter.sh/nodepool"
 _MAX_NAMED: Final = 3
 
 
 def among(notices: Iterable[Notice]) -> list[Notice]:
     """Return the notices that are caveats."""
-    return [notice for notice in notices if notice.code in _CODES]
+    return [notice for notice in notices if effect_of(notice.code) in (Effect.CAVEAT, Effect.INCOMPLETE_DUMP)]
 
 
 def notes(notices: Iterable[Notice]) -> list[str]:
     """Return the messages that say what was done with the applied objects."""
-    return [notice.message for notice in notices if notice.code in _NOTES]
+    return [notice.message for notice in notices if effect_of(notice.code) is Effect.NOTE]
 
 
 def is_routine(notice: Notice) -> bool:
     """Return whether a notice cannot change a verdict."""
-    return notice.code in _ROUTINE
+    return effect_of(notice.code) is Effect.ROUTINE or is_in_answer(notice)
 
 
 def node_autoscaler(dump: Dump) -> list[Notice]:

@@ -514,7 +514,7 @@ class Evaluation:
 
     def _is_news(self, notice: Notice) -> bool:
         """Return whether a notice about the changed objects says more than the answer and the first notices."""
-        return notice.code not in verdict.IN_ANSWER and notice not in self._baseline.adoption.cluster.notices
+        return not verdict.is_in_answer(notice) and notice not in self._baseline.adoption.cluster.notices
 
     def _notices(self, about_pods: Report, *, lacks_room: bool) -> tuple[Notice, ...]:
         """Return the notices about the objects, followed by the caveats of this answer."""

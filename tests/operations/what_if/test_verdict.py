@@ -7,7 +7,6 @@ import copy
 import pytest
 
 import k8slab
-from k8slab.datasets.kubernetes import report
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.kinds.custom import WORKLOAD_KINDS
 from k8slab.datasets.kubernetes.kinds.field_table import SCHEMAS, Use
@@ -44,7 +43,6 @@ def unevaluated(applied, dump=DUMP):
 
 
 def test_notice_counts_against_the_answer_unless_it_is_listed():
-    assert report._MESSAGES.keys() >= verdict.EVALUATED
     assert verdict.unevaluated([Notice("added-later", "")])
 
 
