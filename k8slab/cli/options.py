@@ -51,14 +51,14 @@ def policy_option(detail: str = "") -> Any:
     return typer.Option("--policy", "-p", metavar="NAME", autocompletion=complete_policy, help=text.strip())
 
 
-def seed_option(text: str) -> Any:
+def seed_option(text: str, *, panel: str | None = None) -> Any:
     """Return the option --seed, which is also the first of --seeds."""
-    return typer.Option("--seed", metavar="N", min=0, help=text)
+    return typer.Option("--seed", metavar="N", min=0, help=text, rich_help_panel=panel)
 
 
-def seeds_option(text: str = "Number of seeds, starting at --seed.", *aliases: str) -> Any:
+def seeds_option(text: str = "Number of seeds, starting at --seed.", *aliases: str, panel: str | None = None) -> Any:
     """Return the option --seeds."""
-    return typer.Option("--seeds", "-s", *aliases, metavar="N", min=1, help=text)
+    return typer.Option("--seeds", "-s", *aliases, metavar="N", min=1, help=text, rich_help_panel=panel)
 
 
 def seed_range(first: int, seeds: int, workers: int | None) -> range:

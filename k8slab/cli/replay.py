@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
-from rich.console import Console
 
-from k8slab.cli.console import plain, print_json, print_message, print_table, report_spinner, show_answer
+from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.loading import importing
 from k8slab.cli.options import (
     ExploreOption,
@@ -25,11 +26,10 @@ from k8slab.cli.options import (
 from k8slab.cli.remedies import (
     MaxRunsOption,
     RemediesOption,
-    print_remedies,
-    remedies_document,
     remedy_files,
     write_remedies,
 )
+from k8slab.cli.replay_output import explain_jobs, print_replay_answer, print_replay_json, print_replay_tables
 from k8slab.cli.results import (
     REPLAY_FILES,
     REPORT,
@@ -45,14 +45,14 @@ from k8slab.cli.usage_option import UsageOption, read_usage_option
 from k8slab.errors import InputError, Interrupted
 
 if TYPE_CHECKING:
+    from k8slab.application.jobs.progress import Checkpoints
+    from k8slab.application.jobs.queue_policy import QueuePolicy
     from k8slab.datasets import Trace
+    from k8slab.files.output import OutputFolder
     from k8slab.simulation.kueue.settings import Kueue
 
-_INTERVAL_METRICS: Final = ("jct_mean", "wait_mean", "wait_p50")
-_SHOWN_METRICS: Final = (
-    "jobs_completed", "jobs_unfinished", "wait_mean", "wait_p95", "jct_mean", "jct_p95", "bounded_slowdown_mean",
-    "makespan",
-)  # fmt: skip
+_NODES_PANEL: Final = "Nodes"
+_RUNS_PANEL: Final = "Runs and intervals"
 _KUEUE_PANEL: Final = "Kueue"
 _PROGRESS_PANEL: Final = "Progress of jobs"
 _TRACE_PANEL: Final = "Reading the trace"
@@ -69,12 +69,19 @@ def replay_command(
         typer.Option(
             "--cluster",
             metavar="FILE",
+            rich_help_panel=_NODES_PANEL,
             help="The nodes: a table or the output of kubectl get nodes. Default: one pool of processors and GPUs.",
         ),
     ] = None,
     gpus: Annotated[
         int | None,
-        typer.Option("--gpus", metavar="N", min=1, help="The GPUs of the pool. Default: those of the largest job."),
+        typer.Option(
+            "--gpus",
+            metavar="N",
+            rich_help_panel=_NODES_PANEL,
+            min=1,
+            help="The GPUs of the pool. Default: those of the largest job.",
+        ),
     ] = None,
     processors: Annotated[
         int | None,
@@ -82,6 +89,7 @@ def replay_command(
             "--processors",
             "--cpus",
             metavar="N",
+            rich_help_panel=_NODES_PANEL,
             min=1,
             help="The processors of the pool. Default: as the trace states, else no limit with --gpus, else those of "
             "the largest job.",
@@ -101,32 +109,53 @@ def replay_command(
     policy: PolicyOption = "kube-default",
     out: OutFolder = Path("replay"),
     load_factor: Annotated[
-        float, typer.Option("--load-factor", metavar="X", help="Divide the submit times by X; 2 doubles the load.")
+        float,
+        typer.Option(
+            "--load-factor",
+            metavar="X",
+            rich_help_panel=_RUNS_PANEL,
+            help="Divide the submit times by X; 2 doubles the load.",
+        ),
     ] = 1.0,
     warmup: Annotated[
-        str, typer.Option("--warmup", metavar="TIME", help="Leave earlier submissions out of the metrics, such as 1d.")
+        str,
+        typer.Option(
+            "--warmup",
+            metavar="TIME",
+            rich_help_panel=_RUNS_PANEL,
+            help="Leave earlier submissions out of the metrics, such as 1d.",
+        ),
     ] = "0",
     until: Annotated[
-        str, typer.Option("--until", metavar="TIME", help="Stop at this simulated time, such as 30d.")
+        str,
+        typer.Option(
+            "--until", metavar="TIME", rich_help_panel=_RUNS_PANEL, help="Stop at this simulated time, such as 30d."
+        ),
     ] = "completion",
     weight: Annotated[
         list[str] | None,
         typer.Option("--weight", metavar="TENANT=X", help="A tenant's weight under drf, by default 1. Repeatable."),
     ] = None,
-    seed: Annotated[int, seed_option("Seed of random ties and the example.")] = 0,
-    seeds: Annotated[int, seeds_option()] = 1,
+    seed: Annotated[int, seed_option("Seed of random ties and the example.", panel=_RUNS_PANEL)] = 0,
+    seeds: Annotated[int, seeds_option(panel=_RUNS_PANEL)] = 1,
     resample: Annotated[
         int | None,
         typer.Option(
             "--resample",
             metavar="N",
+            rich_help_panel=_RUNS_PANEL,
             min=2,
             help="Run each queue on N samples of the trace, such as 20, to get confidence intervals from one trace.",
         ),
     ] = None,
     block: Annotated[
         str | None,
-        typer.Option("--block", metavar="TIME", help="The length of the blocks that --resample draws. Default: 1d."),
+        typer.Option(
+            "--block",
+            metavar="TIME",
+            rich_help_panel=_RUNS_PANEL,
+            help="The length of the blocks that --resample draws. Default: 1d.",
+        ),
     ] = None,
     workers: WorkersOption = None,
     as_json: JsonOption = False,
@@ -136,7 +165,7 @@ def replay_command(
             "--kueue",
             metavar="FILE",
             rich_help_panel=_KUEUE_PANEL,
-            help="Admit jobs by the quotas in these Kueue manifests: a file, a folder or a snapshot. Repeat it to "
+            help="Admit jobs by the quotas in these Kueue manifests: a file, a folder or a dump. Repeat it to "
             "compare configurations. Without --cluster, only quota limits.",
         ),
     ] = None,
@@ -264,7 +293,7 @@ def replay_command(
             "--cores-per-pod",
             metavar="N",
             min=1,
-            rich_help_panel=_TRACE_PANEL,
+            rich_help_panel=_NODES_PANEL,
             help="The pod size of SWF and Batsim jobs on --cluster. Default: a typical node's free cores, up to 16.",
         ),
     ] = None,
@@ -314,43 +343,32 @@ def replay_command(
       0   success, even if some jobs could not start
       2   an error, or Ctrl-C; the finished queues and tested remedies are saved
     """
+    if suite is not None:
+        return _replay_suite(context, queue or [], workers)
     with importing():
-        from k8slab.analysis.jobs.report import metric_table
-        from k8slab.analysis.jobs.sample_tables import narrow_table
-        from k8slab.analysis.jobs.shown_waits import with_total_wait
-        from k8slab.analysis.kueue.reporter import KUEUE_FRAMES, queue_tables
-        from k8slab.application.jobs.progress import Checkpoints
-        from k8slab.application.jobs.queue_policy import load_queue
+        from k8slab.analysis.kueue.reporter import KUEUE_FRAMES
         from k8slab.datasets.inputs import read_cluster
-        from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
+        from k8slab.experiments.jobs.replay import replay
         from k8slab.policies.python_file import load_policy
         from k8slab.simulation.jobs.speed_file import load_speed
 
-    if suite is not None:
-        named = {text: load_queue(text) for text in queue or ()}
-        run = partial(replay, queues=list(named.values()) or DEFAULT_QUEUES, workers=workers)
-        return suite_command(context, ["queue"], {item.name: text for text, item in named.items()}, run)
     refuse_suite_options(metric, better)
     if resample and seeds > 1:
         raise InputError("each sample of --resample has its own seed; leave out --seeds")
     optional_files = remedy_files(remedies, max_runs)
     chosen = seed_range(seed, resample or seeds, workers)
     placer = load_policy(policy)
-    queues = list(dict.fromkeys(map(load_queue, queue or (() if kueue else DEFAULT_QUEUES))))
-    configurations = _read_kueue(kueue or [], _pairs(local_queue, "--local-queue"), eviction_delay, fair_sharing)
-    if not kueue and (local_queue or eviction_delay or fair_sharing is not None):
-        raise InputError("--local-queue, --eviction-delay and --fair-sharing require --kueue FILE")
+    queues = _read_queues(queue, has_kueue=bool(kueue))
+    configurations = _read_kueue(kueue, local_queue, eviction_delay, fair_sharing)
     weights = {tenant: _weight(text) for tenant, text in _pairs(weight, "--weight").items()}
-    times = [None if text is None else parse_time(text) for text in (checkpoint_interval, restart_cost)]
-    checkpoints = None if times == [None, None] else Checkpoints(times[0], times[1] or 0)
+    checkpoints = _read_checkpoints(checkpoint_interval, restart_cost)
     speeds = [load_speed(text) for text in speed or ()]
-    columns, units = _pairs(column, "--column"), _pairs(unit, "--unit")
     jobs = _read_trace(
         trace,
         seed,
         format=trace_format,
-        columns=columns,
-        units=units,
+        columns=_pairs(column, "--column"),
+        units=_pairs(unit, "--unit"),
         drop_negative_times=drop_negative_times,
         repair_dependencies=repair_dependencies,
     )
@@ -359,7 +377,7 @@ def replay_command(
     kueue_files = [f"{name}.csv" for name in KUEUE_FRAMES] if kueue else []
     optional_files += explorer_files(explore)
     with result_folder(out, [*REPLAY_FILES, *kueue_files, *optional_files]) as output:
-        try:
+        with _finished_queues_saved(output, out):
             comparison = replay(
                 jobs.cleaned() if clean else jobs,
                 nodes,
@@ -378,15 +396,9 @@ def replay_command(
                 tenant_weights=weights,
                 seeds=chosen,
                 resample=resample is not None,
-                block=None if block is None else parse_time(block),
+                block=_optional_time(block),
                 workers=workers,
             )
-        except Interrupted as error:
-            if error.partial is not None:
-                error.partial.write_tables(output)
-                output.commit()
-                print_message(f"the tables of the finished queues are saved in {out}")
-            raise
         files = comparison.write_tables(output)
         with saved_on_interrupt(output, "the tables", [*optional_files, *report_files(no_report)]):
             tested = write_remedies(comparison, output, files, max_runs, workers) if remedies else None
@@ -395,49 +407,73 @@ def replay_command(
                     files["report"] = output.write_text(REPORT, comparison.report(tested))
                 if explore:
                     files["explorer"] = write_explorer(output, comparison.explore())
-    by_queue = comparison.kueue_frames.get("kueue_queues")
-    explanations = [
-        f"{name}: {run.explain_job(job, parse_time(at) if at else None)}"
-        for job, _, at in (text.partition("@") for text in explain or ())
-        for name, run in comparison.runs.items()
-        if run.simulation.kueue is not None or not kueue
-    ]
+    explanations = explain_jobs(comparison, explain or [], only_kueue=bool(kueue))
     if as_json:
-        tables = {"summary": comparison.summary, "differences": comparison.differences()}
-        if resample:
-            tables["ranking"] = comparison.ranking()
-        of_kueue = {} if by_queue is None else {"kueue_queues": by_queue, "explanations": explanations}
-        explained = {"explanations": explanations} if explanations else {}
-        print_json(
-            answer=comparison.answer(), **tables, **(of_kueue | explained), **remedies_document(tested), files=files
-        )
+        print_replay_json(comparison, explanations, tested, files, is_resampled=bool(resample))
     else:
-        Console().print(plain(f"{jobs.card.credit}\n"))
-        used = [name for name in comparison.main_metrics if name.endswith("_utilization")]
-        has_preemptions = any(comparison.frame["job_preemptions"])
-        stops = ["job_preemptions", "overhead_mean"] if has_preemptions else []
-        shown = with_total_wait(_SHOWN_METRICS, comparison.frame)
-        print_table(metric_table(comparison, [*shown, *stops, "deadline_misses", *used, "jain_slowdown"]))
-        if by_queue is not None:
-            for table in filter(len, queue_tables(by_queue)):
-                print()
-                print_table(table, text_columns=2)
-        if resample:
-            print()
-            print_table(narrow_table(comparison, with_total_wait(_INTERVAL_METRICS, comparison.frame)))
-            legend = "95 % confidence intervals are in parentheses, and † marks unreliable ones."
-            Console().print(plain(f"{legend} The report has paired differences."))
-        for text in explanations:
-            Console().print(plain(f"\n{text}"))
-        print_remedies(tested)
-        show_answer(comparison.answer(), files.get("report"), files.get("explorer"))
+        print_replay_tables(comparison, jobs.card.credit, is_resampled=bool(resample))
+        print_replay_answer(comparison, explanations, tested, files)
 
 
-def _read_kueue(paths: list[Path], queues: dict[str, str], delay: str | None, fair: bool | None) -> list[Kueue]:
+def _replay_suite(context: typer.Context, texts: list[str], workers: int | None) -> None:
+    with importing():
+        from k8slab.application.jobs.queue_policy import load_queue
+        from k8slab.experiments.jobs.replay import DEFAULT_QUEUES, replay
+
+    queue_of_text = {text: load_queue(text) for text in texts}
+    run = partial(replay, queues=list(queue_of_text.values()) or DEFAULT_QUEUES, workers=workers)
+    suite_command(context, ["queue"], {queue.name: text for text, queue in queue_of_text.items()}, run)
+
+
+def _read_queues(texts: list[str] | None, *, has_kueue: bool) -> list[QueuePolicy]:
+    """Return the distinct queues. Kueue configurations take the place of the default queues."""
+    from k8slab.application.jobs.queue_policy import load_queue
+    from k8slab.experiments.jobs.replay import DEFAULT_QUEUES
+
+    defaults = () if has_kueue else DEFAULT_QUEUES
+    return list(dict.fromkeys(load_queue(text) for text in texts or defaults))
+
+
+def _read_checkpoints(interval: str | None, restart_cost: str | None) -> Checkpoints | None:
+    from k8slab.application.jobs.progress import Checkpoints
+
+    interval_time = _optional_time(interval)
+    restart_time = _optional_time(restart_cost)
+    if interval_time is None and restart_time is None:
+        return None
+    return Checkpoints(interval_time, restart_time or 0)
+
+
+def _optional_time(text: str | None) -> str | float | None:
+    return None if text is None else parse_time(text)
+
+
+@contextmanager
+def _finished_queues_saved(output: OutputFolder, out: Path) -> Iterator[None]:
+    """On Ctrl-C, publish the tables of the queues that have finished."""
+    try:
+        yield
+    except Interrupted as error:
+        if error.partial is not None:
+            error.partial.write_tables(output)
+            output.commit()
+            print_message(f"the tables of the finished queues are saved in {out}")
+        raise
+
+
+def _read_kueue(
+    paths: list[Path] | None, local_queues: list[str] | None, delay: str | None, fair_sharing: bool | None
+) -> list[Kueue]:
     from k8slab.simulation.kueue.settings import Kueue
 
+    queue_of_tenant = _pairs(local_queues, "--local-queue")
     delay_time = parse_time(delay or "0") or 0
-    return [Kueue(path, eviction_delay=delay_time, fair_sharing=fair, local_queues=queues) for path in paths]
+    if not paths and (local_queues or delay or fair_sharing is not None):
+        raise InputError("--local-queue, --eviction-delay and --fair-sharing require --kueue FILE")
+    return [
+        Kueue(path, eviction_delay=delay_time, fair_sharing=fair_sharing, local_queues=queue_of_tenant)
+        for path in paths or ()
+    ]
 
 
 def _read_trace(path: Path | None, seed: int, **options: Any) -> Trace:

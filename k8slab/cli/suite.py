@@ -27,14 +27,22 @@ _HELP: Final = (
     "sets the default number of seeds."
 )
 
-SuiteOption = Annotated[str | None, typer.Option("--suite", metavar="NAME", help=_HELP)]
+_PANEL: Final = "Suites"
+SuiteOption = Annotated[str | None, typer.Option("--suite", metavar="NAME", help=_HELP, rich_help_panel=_PANEL)]
 MetricOption = Annotated[
     str | None,
-    typer.Option("--metric", metavar="NAME", help="With --suite, rank by this column of runs.csv."),
+    typer.Option(
+        "--metric", metavar="NAME", help="With --suite, rank by this column of runs.csv.", rich_help_panel=_PANEL
+    ),
 ]
 BetterOption = Annotated[
     str | None,
-    typer.Option("--better", metavar="higher|lower", help="The direction of --metric. Default: its usual one."),
+    typer.Option(
+        "--better",
+        metavar="higher|lower",
+        help="The direction of --metric. Default: its usual one.",
+        rich_help_panel=_PANEL,
+    ),
 ]
 
 

@@ -110,27 +110,18 @@ class _Expansion:
 
     def _plan(self, controller: ApiObject, pods: list[ApiObject]) -> _ControllerPlan | None:
         if reason := inactive_reason(controller, pods):
-            if reason == SUSPENDED and controller.previous is not None:
-                self._delete(pods, [pod for pod in pods if not is_finished(pod)], "scaled-down", controller)
-            is_simulated = self._simulated and reason == REPLICA_FAILURE and has_limits(self._dump, controller)
-            # An object with nothing but a selector serves the default topology spread constraints.
-            if controller.spec.content.keys() != {"selector"} and not is_simulated:
-                self._report.add("inactive", f"{controller.title} ({reason})")
+            self._handle_inactive(controller, pods, reason)
             return None
         template = templates.template_pod(controller)
         applied = is_applied(controller, pods)
-        kept = [pod for pod in pods if pod not in self._index.ended]
         if controller.kind == "DaemonSet":
-            replicas = len(templates.daemon_nodes(template, self._nodes))
             kept = [pod for pod in pods if not is_finished(pod)]  # A replacement waits until the old pod is gone.
-        elif controller.kind == "Job":
-            # A live Job with fewer pods than its parallelism is in backoff.
-            replicas = len(kept) if pods and not applied else desired_job_pods(controller, pods)
         else:
-            autoscaler = self._autoscalers.get((controller.kind, controller.namespace, controller.name))
-            replicas = desired_replicas(controller, autoscaler, self._report)
-            if kept and controller.spec.get("replicas") is None:
-                replicas = max(replicas, len(kept))
+            kept = [pod for pod in pods if pod not in self._index.ended]
+        if controller.kind == "Job" and pods and not applied:
+            replicas = len(kept)  # A live Job with fewer pods than its parallelism is in backoff.
+        else:
+            replicas = self._desired_pods(controller, template, pods, len(kept))
         if not applied:
             self._report_other_template(controller, template, kept)
         elif not self._simulated:
@@ -141,6 +132,26 @@ class _Expansion:
             reason = "no matching node in the input" if controller.kind == "DaemonSet" else "0 replicas"
             self._report.add("inactive", f"{controller.title} ({reason})")
         return _ControllerPlan(controller, template, kept, replicas)
+
+    def _handle_inactive(self, controller: ApiObject, pods: list[ApiObject], reason: str) -> None:
+        """Report a controller that creates no pods, and delete its pods if a manifest suspends it."""
+        if reason == SUSPENDED and controller.previous is not None:
+            self._delete(pods, [pod for pod in pods if not is_finished(pod)], "scaled-down", controller)
+        is_simulated = self._simulated and reason == REPLICA_FAILURE and has_limits(self._dump, controller)
+        # An object with nothing but a selector serves the default topology spread constraints.
+        if controller.spec.content.keys() != {"selector"} and not is_simulated:
+            self._report.add("inactive", f"{controller.title} ({reason})")
+
+    def _desired_pods(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject], running: int) -> int:
+        if controller.kind == "DaemonSet":
+            return len(templates.daemon_nodes(template, self._nodes))
+        if controller.kind == "Job":
+            return desired_job_pods(controller, pods)
+        autoscaler = self._autoscalers.get((controller.kind, controller.namespace, controller.name))
+        replicas = desired_replicas(controller, autoscaler, self._report)
+        if controller.spec.get("replicas") is None:
+            return max(replicas, running)  # An object without the field does not scale its pods down.
+        return replicas
 
     def _report_other_template(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> None:
         with_its_pods = any(pod.file_start == controller.file_start for pod in pods)

@@ -73,27 +73,23 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
         return header.separator == "," and bool(resource_named_by(heading) or Stamp.parse(heading))
 
     rows = read_rows(text, name, header, is_numeric, strip=not saved)
-    frame, typed = rows.frame, rows.frame.index
+    frame = rows.frame
+    typed = frame.index  # The rows that a person may have typed, and which may be comments or totals.
     if saved:
-        added = frame[headings.index(layout.saved_columns[0])].isna()
-        typed = frame.index[added]
-        if added.any():
-            frame = frame.copy()
-            strip_cells(frame, added)
-            frame = frame.dropna(how="all")
+        frame, typed = _strip_added_rows(frame, headings.index(layout.saved_columns[0]))
     text_rows = find_text_rows(frame, headings, typed)
-    if any(text_rows.values()):
-        frame = frame.drop(index=[line for lines in text_rows.values() for line, _ in lines])
-    extra, frame = frame, frame.iloc[:, : len(headings)].copy(deep=False)
+    if text_lines := [line for lines in text_rows.values() for line, _ in lines]:
+        frame = frame.drop(index=text_lines)
+    with_extra_cells = frame
+    frame = frame.iloc[:, : len(headings)].copy(deep=False)
     if "'" in text and (stamps or not saved):  # files saved without a stamp predate escaping
         headings = [unescape_cell(heading) for heading in headings]
-        for at in frame.select_dtypes(exclude=["number", "bool"]):
-            frame[at] = frame[at].map(unescape_cell)
+        _unescape_cells(frame)
 
     table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator)
     table.notices += usage
     if table.headings:  # otherwise the missing header is the cause to report
-        check_extra_cells(extra, name, header)
+        check_extra_cells(with_extra_cells, name, header)
     for at, stamp in stamps.items():
         table.stamp = stamp
         if len(stamps) == 1:  # a concatenation of saved tables has several
@@ -104,9 +100,29 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     last_heading = max((at for at, heading in enumerate(headings) if heading and at not in stamps), default=0)
     _check_short_rows(table, header, rows.widths[rows.widths <= last_heading])
     if _EMPTY_LABEL in text:
-        for column in filter(_holds_labels, table.headings):
-            table.frame[column] = table.frame[column].replace(_EMPTY_LABEL, "")
+        _restore_empty_labels(table)
     return table
+
+
+def _strip_added_rows(frame: pd.DataFrame, saved_column: int) -> tuple[pd.DataFrame, pd.Index]:
+    """Strip the cells of the rows that a user has added to a saved file. Also return the lines of these rows."""
+    is_added = frame[saved_column].isna()  # Every saved row has a value in this column.
+    lines = frame.index[is_added]
+    if is_added.any():
+        frame = frame.copy()
+        strip_cells(frame, is_added)
+        frame = frame.dropna(how="all")
+    return frame, lines
+
+
+def _unescape_cells(frame: pd.DataFrame) -> None:
+    for column in frame.select_dtypes(exclude=["number", "bool"]):
+        frame[column] = frame[column].map(unescape_cell)
+
+
+def _restore_empty_labels(table: Table) -> None:
+    for column in filter(_holds_labels, table.headings):
+        table.frame[column] = table.frame[column].replace(_EMPTY_LABEL, "")
 
 
 def save_table(frame: pd.DataFrame, path: str | PathLike[str], what: str) -> None:

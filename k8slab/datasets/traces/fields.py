@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Final
@@ -172,35 +172,46 @@ class Fields:
         self, table: TraceTable, format: TraceFormat, columns: Mapping[str, str], units: Mapping[str, str]
     ) -> None:
         known = [*FIELDS, *(f"{resource}_per_pod" for resource in RESOURCES)]
-        for name in columns.keys() - set(known):
-            raise UnknownName("trace field", name, known)
+        if unknown := [name for name in columns if name not in known]:
+            raise UnknownName("trace field", unknown[0], known)
         self.table = table
         given = {name.removesuffix("_per_pod"): heading for name, heading in columns.items()}
-        self.mapped = {name: heading for name, heading in given.items() if heading}
-        unmapped = given.keys() - self.mapped.keys()
-        for heading in self.mapped.values():
-            table.cells(heading)
-        if "pods" in self.mapped and (match_heading(self.mapped["pods"]) or ("",))[0] == "nodes":
-            self.mapped.setdefault("nodes", self.mapped.pop("pods"))
+        self.mapped = _mapped_headings(table, given)
+        switched_off = [name for name, heading in given.items() if not heading]
+        # The user's mapping takes precedence over a value that the format computes.
         derived = format.derive(table) if format.derive else {}
-        self.derived = {name: values for name, values in derived.items() if name not in {*self.mapped, *unmapped}}
-        stated = {name: table.find(*options.split("|")) if options else "" for name, options in format.columns.items()}
-        stated = {name: heading for name, heading in stated.items() if heading or not format.columns[name]}
-        stated |= dict.fromkeys([*self.derived, *unmapped], "") | self.mapped
-        headings = (_usual_headings(table, stated) if format.usual_headings else {}) | stated
-        self.headings = {name: heading for name, heading in headings.items() if heading}
+        self.derived = {name: values for name, values in derived.items() if name not in {*self.mapped, *switched_off}}
+        self.headings = self._find_headings(format, without_column=[*self.derived, *switched_off])
         if "processors" in self and any(name in self for name in (CPU, GPU, "pods")):
             # The job's shape is given, so it cannot be split by processors.
             self.headings.setdefault(CPU, self.headings.pop("processors"))
         words = {resource: squash(self.headings.get(resource, "")) for resource in RESOURCES}
         self.per_pod = {name for name in words if f"{name}_per_pod" in columns or re.search(_PER_POD, words[name])}
         self.totals = {name for name in words if "total" in words[name]} - self.per_pod
-        self.units = {name: _heading_unit(name, heading) for name, heading in self.headings.items()}
-        self.units |= {name: unit for name, unit in format.units.items() if name not in given}
-        for name, unit in units.items():
+        self.units = self._find_units(format, units, remapped=given.keys())
+
+    def _find_headings(self, format: TraceFormat, without_column: Sequence[str]) -> dict[str, str]:
+        """Return the heading of each field: the user's, else the format's, else a usual heading."""
+        stated = {}  # "" stands for no column, and keeps a usual heading from being used.
+        for name, options in format.columns.items():
+            if not options:
+                stated[name] = ""
+            elif heading := self.table.find(*options.split("|")):
+                stated[name] = heading
+        stated |= dict.fromkeys(without_column, "") | self.mapped
+        usual = _usual_headings(self.table, stated) if format.usual_headings else {}
+        return {name: heading for name, heading in (usual | stated).items() if heading}
+
+    def _find_units(self, format: TraceFormat, given: Mapping[str, str], remapped: Collection[str]) -> dict[str, str]:
+        """Return the unit of each field: the user's, else the format's, else the unit in the heading."""
+        units = {name: _heading_unit(name, heading) for name, heading in self.headings.items()}
+        # The format's unit describes the format's column, and not one that the user has chosen.
+        units |= {name: unit for name, unit in format.units.items() if name not in remapped}
+        for name, unit in given.items():
             if name not in _UNITS or name not in self.headings:
                 raise UnknownName("field with a unit", name, _UNITS.keys() & self.headings.keys())
-            self.units[name] = _check_unit(name, unit)
+            units[name] = _check_unit(name, unit)
+        return units
 
     def __contains__(self, name: str) -> bool:
         return name in self.headings or name in self.derived
@@ -239,6 +250,18 @@ class Fields:
         cells.reject(values < 0, "0 or more", values)
         cells.reject(values > 2**63 / scale, "less; check its unit", values)
         return np.where(self.table.rows.kept, values, 0) * scale
+
+
+def _mapped_headings(table: TraceTable, given: Mapping[str, str]) -> dict[str, str]:
+    """Return the headings that the user has mapped to fields."""
+    mapped = {name: heading for name, heading in given.items() if heading}
+    for heading in mapped.values():
+        table.cells(heading)  # Raises if the table lacks the column.
+    match = match_heading(mapped["pods"]) if "pods" in mapped else None
+    if match is not None and match[0] == "nodes":
+        # A column such as "num_nodes" counts nodes, so the requests beside it are totals.
+        mapped.setdefault("nodes", mapped.pop("pods"))
+    return mapped
 
 
 def _check_unit(name: str, unit: str) -> str:

@@ -196,39 +196,83 @@ def _duration_includes_wait(fields: Fields) -> bool:
 
 def _read_requests(fields: Fields, format: TraceFormat, has_totals: bool) -> dict[str, Any]:
     """Return the size and the requests of the jobs. With `has_totals`, a job is one pod until it is split."""
-    rows = fields.table.rows
-    sizes = ("processors", "pods", "nodes") if "nodes" not in fields.mapped else ("processors", "nodes")
-    size = next((name for name in sizes if name in fields and (has_totals or name != "nodes")), "")
-    count = fields.whole_numbers(size, minimum=0) if size else np.ones(len(rows))
-    if size == "nodes":
-        count = np.fmax(count, 1)
-    rows.drop(~(count > 0), f"without {size}")
-    amounts = {resource: fields.quantities(resource) for resource in RESOURCES if resource in fields}
-    if MEMORY in fields.headings and not fields.units[MEMORY]:
-        remedy = "a unit, in the cell or the heading, with --unit memory=GiB, or units={'memory': 'GiB'} in Python"
-        memory = amounts[MEMORY]
-        fields.cells(MEMORY).reject((memory > 0) & (memory < _MIN_PLAUSIBLE_BYTES), remedy, memory)
+    size = _size_field(fields, has_totals)
+    count = _read_count(fields, size)
+    amounts = _read_amounts(fields)
     requests: dict[str, Any] = {"pods": count}
     if has_totals:
-        requests = {"pods": np.ones(len(rows)), **({"nodes": count} if size else {})}
-        for resource in amounts.keys() & (fields.per_pod if size == "nodes" else amounts.keys() - fields.totals):
-            amounts[resource] = amounts[resource] * count
-        unsure = [name for name in amounts if name in fields.headings and name not in fields.per_pod | fields.totals]
-        if size == "nodes" and unsure and not format.citation:
-            remedy = f"If one is per node, say so, as in --column {unsure[0]}_per_pod={fields.headings[unsure[0]]}"
-            shown = joined(fields.headings[name] for name in unsure)
-            rows.note(count > 1, f"read {shown} as totals over the nodes of {{}}. {remedy}", "assumed-totals")
-    if size == "processors" and MEMORY in amounts:
-        amounts[MEMORY] = amounts[MEMORY] / np.fmax(count, 1)
-    elif size != "processors":
-        cores = amounts.get(CPU, np.full(len(rows), np.nan))
-        if CPU not in amounts and np.any(amounts.get(GPU, 0) > 0):
-            rows.imputed[:] = True  # a pool of GPUs ignores these cores, so `split_jobs` reports them
-        else:
-            rows.impute(np.isnan(cores), "assumed 1 core per pod for {} without a CPU request")
-        amounts[CPU] = np.nan_to_num(cores, nan=1)
+        requests["pods"] = np.ones(len(count))
+        if size:
+            requests["nodes"] = count
+        amounts = _as_totals(fields, amounts, size, count)
+        if size == "nodes" and not format.citation:  # A published format documents what its columns mean.
+            _note_assumed_totals(fields, count)
+    if size != "processors":
+        amounts[CPU] = _cores_with_default(fields, amounts)
+    elif MEMORY in amounts:
+        amounts[MEMORY] = amounts[MEMORY] / np.fmax(count, 1)  # Each processor counts as one pod.
     for resource, values in amounts.items():
         # Round up, but ignore floating-point error.
         exact = values.round(3) if resource == MEMORY else (np.nan_to_num(values) * 1000).round(6)
         requests[_REQUESTS[resource]] = np.ceil(exact)
     return requests
+
+
+def _size_field(fields: Fields, has_totals: bool) -> str:
+    """Return the field that counts the parts of a job, or "" if each job is one pod."""
+    if "processors" in fields:
+        return "processors"
+    if "pods" in fields and "nodes" not in fields.mapped:
+        return "pods"
+    if "nodes" in fields and has_totals:
+        return "nodes"
+    return ""
+
+
+def _read_count(fields: Fields, size: str) -> Numbers:
+    """Return the size of each job, and drop the jobs without processors or pods."""
+    rows = fields.table.rows
+    count = fields.whole_numbers(size, minimum=0) if size else np.ones(len(rows))
+    if size == "nodes":
+        count = np.fmax(count, 1)
+    rows.drop(np.isnan(count) | (count == 0), f"without {size}")
+    return count
+
+
+def _read_amounts(fields: Fields) -> dict[str, Numbers]:
+    """Return the cores, bytes and GPUs that the table states."""
+    amounts = {resource: fields.quantities(resource) for resource in RESOURCES if resource in fields}
+    if MEMORY in fields.headings and not fields.units[MEMORY]:
+        remedy = "a unit, in the cell or the heading, with --unit memory=GiB, or units={'memory': 'GiB'} in Python"
+        memory = amounts[MEMORY]
+        fields.cells(MEMORY).reject((memory > 0) & (memory < _MIN_PLAUSIBLE_BYTES), remedy, memory)
+    return amounts
+
+
+def _as_totals(fields: Fields, amounts: Mapping[str, Numbers], size: str, count: Numbers) -> dict[str, Numbers]:
+    totals = {}
+    for resource, values in amounts.items():
+        # With a node count, an amount is a total unless it is marked per pod. With a pod count, it is the reverse.
+        is_per_pod = resource in fields.per_pod if size == "nodes" else resource not in fields.totals
+        totals[resource] = values * count if is_per_pod else values
+    return totals
+
+
+def _note_assumed_totals(fields: Fields, nodes: Numbers) -> None:
+    """Report the columns whose headings do not say whether they are per node or for the whole job."""
+    unsure = [name for name in RESOURCES if name in fields.headings and name not in fields.per_pod | fields.totals]
+    if unsure:
+        remedy = f"If one is per node, say so, as in --column {unsure[0]}_per_pod={fields.headings[unsure[0]]}"
+        shown = joined(fields.headings[name] for name in unsure)
+        fields.table.rows.note(nodes > 1, f"read {shown} as totals over the nodes of {{}}. {remedy}", "assumed-totals")
+
+
+def _cores_with_default(fields: Fields, amounts: Mapping[str, Numbers]) -> Numbers:
+    """Return the CPU requests, with 1 core for each job that states none."""
+    rows = fields.table.rows
+    cores = amounts.get(CPU, np.full(len(rows), np.nan))
+    if CPU not in amounts and np.any(amounts.get(GPU, 0) > 0):
+        rows.imputed[:] = True  # A pool of GPUs ignores these cores, so `split_jobs` reports them.
+    else:
+        rows.impute(np.isnan(cores), "assumed 1 core per pod for {} without a CPU request")
+    return np.nan_to_num(cores, nan=1)

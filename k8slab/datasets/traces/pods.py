@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
@@ -140,16 +140,67 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
 
 def pool_jobs(trace: Trace, processors: int | None, gpus: int | None) -> tuple[Cluster, Workload]:
     """Return a single node and one pod per job. See `Trace.pool`."""
-    jobs, file = trace.jobs, trace.card.file
+    jobs = trace.jobs
+    cpu, gpu = _job_totals(trace)
+    size = _pool_size(trace, cpu, gpu, processors=processors, gpus=gpus)
+    notices = [Notice("assumed-pool", message) for message in size.messages]
+    emit_warnings(notices)
+    if size.processors is None:
+        cpu = np.zeros_like(cpu)  # Without a number of processors, CPU limits nothing.
+    names = Names([f"job-{identifier}" for identifier in jobs["job"].tolist()])
+    rows = np.arange(len(jobs))
+    pods = _pods_of(jobs, trace.card, rows, names, [cpu, np.zeros_like(cpu), gpu], GPU)
+    workload = _with_other_columns(pods, jobs, rows)
+
+    capacity = [(size.processors or 0) * 1000, _POOL_MEMORY_BYTES, limits.PODS.maximum]
+    described = []
+    if size.processors:
+        described.append(counted(size.processors, "processor"))
+    if size.gpus:
+        capacity.append(size.gpus * 1000)
+        described.append(counted(size.gpus, "GPU"))
+    source = f"{POOL_SOURCE} {joined(described or ['unlimited size'])}"
+    pool = Cluster.of(["pool"], np.array(capacity)[:, None], workload.schema, source=source, notices=notices)
+    if size.assumed:
+        change = f"assumed {size.assumed}, the size of the largest job, because the trace states no size"
+        pool = replace(pool, changes=(change,))
+    return pool, workload
+
+
+def _job_totals(trace: Trace) -> tuple[Ints, Ints]:
+    """Return the milli-CPU and the milli-GPU that all pods of each job request together."""
+    file = trace.card.file
     groups, job = pod_groups(trace)
     # `Series.astype(np.float64)` ignores all UserWarnings for a moment, or for good if two threads overlap in it.
     pods = groups["pods"].to_numpy(np.float64)
-    if {"min_pods", "max_pods"} & set(jobs.columns) and (pods > 1).any():
+    if {"min_pods", "max_pods"} & set(trace.jobs.columns) and (pods > 1).any():
         raise InputError(f"{file}: on a pool each job is one pod. Use min_gpus and max_gpus, or pass a cluster.")
-    cpu, gpu = (np.bincount(job, pods * groups[name], len(jobs)) for name in ("cpu_milli", "gpu_milli"))
-    if max(cpu.max(), gpu.max()) >= 2**53:
+    cpu = np.bincount(job, pods * groups["cpu_milli"], len(trace.jobs))
+    gpu = np.bincount(job, pods * groups["gpu_milli"], len(trace.jobs))
+    if max(cpu.max(), gpu.max()) >= 2**53:  # The sums are float64, which is exact up to here.
         raise InputError(f"{file}: a job requests more than 2^53 milli-CPU or milli-GPU. Check the units.")
-    cpu, gpu, messages, assumed = cpu.astype(np.int64), gpu.astype(np.int64), [], {}
+    return cpu.astype(np.int64), gpu.astype(np.int64)
+
+
+class _PoolSize(NamedTuple):
+    """The size of a pool.
+
+    processors, gpus : the capacity, or None if the resource limits nothing
+    assumed          : the part of the capacity that was taken from the largest job, in words, or ""
+    messages         : what the user must know about the size
+    """
+
+    processors: int | None
+    gpus: int | None
+    assumed: str
+    messages: list[str]
+
+
+def _pool_size(trace: Trace, cpu: Ints, gpu: Ints, *, processors: int | None, gpus: int | None) -> _PoolSize:
+    """Drop a given size that no job requests, and take a missing size from the largest job."""
+    file = trace.card.file
+    messages = []
+    assumed = {}
     if gpu.any() and not trace.states_cpu and processors is not None:
         processors = None
         messages.append(f"{file} states no CPU requests, so the number of processors limits nothing")
@@ -162,28 +213,17 @@ def pool_jobs(trace: Trace, processors: int | None, gpus: int | None) -> tuple[C
     if gpus is None and gpu.any():
         gpus = -(-int(gpu.max()) // 1000)
         assumed["gpus"] = counted(gpus, "GPU")
+    in_words = ""
     if assumed:
-        cause = f"{file} states no machine size, so the pool fits the largest job: {joined(assumed.values())}"
+        in_words = joined(assumed.values())
+        cause = f"{file} states no machine size, so the pool fits the largest job: {in_words}"
         options = joined(f"--{name} N" for name in assumed)
         messages.append(f"{cause}. Set the size with {options}, or {joined(assumed)} in Python or in a suite file.")
     if processors is None and gpus is None:
         messages.append(
             f"{file} states no requests, so no job waits. With processors (--processors N), each job takes one."
         )
-    notices = [Notice("assumed-pool", message) for message in messages]
-    emit_warnings(notices)
-    names = Names([f"job-{identifier}" for identifier in jobs["job"].tolist()])
-    requests = [cpu * (processors is not None), np.zeros_like(cpu), gpu]
-    rows = np.arange(len(jobs))
-    workload = _with_other_columns(_pods_of(jobs, trace.card, rows, names, requests, GPU), jobs, rows)
-    capacity = [(processors or 0) * 1000, _POOL_MEMORY_BYTES, limits.PODS.maximum, *([gpus * 1000] if gpus else [])]
-    sizes = [counted(size, unit) for size, unit in ((processors, "processor"), (gpus, "GPU")) if size]
-    source = f"{POOL_SOURCE} {joined(sizes or ['unlimited size'])}"
-    pool = Cluster.of(["pool"], np.array(capacity)[:, None], workload.schema, source=source, notices=notices)
-    if assumed:
-        change = f"assumed {joined(assumed.values())}, the size of the largest job, because the trace states no size"
-        pool = replace(pool, changes=(change,))
-    return pool, workload
+    return _PoolSize(processors, gpus, in_words, messages)
 
 
 def pod_groups(trace: Trace) -> tuple[pd.DataFrame, Ints]:

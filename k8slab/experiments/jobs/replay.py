@@ -9,42 +9,34 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, overload
 
-import numpy as np
-
 from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
 from k8slab.datasets import Cluster, Trace, Workload, example_trace, load_trace
-from k8slab.datasets.traces.card import RESHAPED
 from k8slab.domain.api_parsing import expect_list
-from k8slab.domain.notices import Notice, collected_warnings, emit_warnings, warn_of_input
-from k8slab.domain.resources import CPU, ResourceSchema
-from k8slab.errors import InputError, Interrupted
-from k8slab.experiments.execution.copies import copy_for_run
-from k8slab.experiments.execution.executor import check_workers, execute_all
-from k8slab.experiments.jobs import samples
+from k8slab.domain.notices import warn_of_input
+from k8slab.errors import InputError
+from k8slab.experiments.execution.executor import check_workers
 
 # The pickles of earlier releases name QueueComparison and Repeat in this module.
-from k8slab.experiments.jobs.comparison import QueueComparison, Repeat, replay_metrics
-from k8slab.experiments.jobs.doubts import OwnRun
-from k8slab.experiments.jobs.drift import load_drifts
-from k8slab.experiments.jobs.samples import Resampling, backlog_notices, blocks_of, sample_seeds, sample_speeds
+from k8slab.experiments.jobs.comparison import QueueComparison
+from k8slab.experiments.jobs.comparison import Repeat as Repeat
+from k8slab.experiments.jobs.queue_runner import InputsOf, QueueRunner
+from k8slab.experiments.jobs.replay_inputs import nodes_and_pods
+from k8slab.experiments.jobs.samples import blocks_of, sample_seeds
 from k8slab.experiments.kueue import replay_inputs as kueue_inputs
 from k8slab.experiments.kueue.replay_inputs import KueueLike
-from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.experiments.seeds import seed_list, with_seeds_of_suite
-from k8slab.simulation.workloads.recorded_usage import RecordedUsage
 from k8slab.units import duration_ns
 
 if TYPE_CHECKING:
     from k8slab.datasets.suites.catalog import SuiteLike
-    from k8slab.experiments.runtime.run import Run
+    from k8slab.datasets.suites.suite import Suite
     from k8slab.experiments.suites.result import SuiteComparison
+    from k8slab.simulation.kueue.settings import Kueue
     from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
 Jobs = Trace | Workload | str | PathLike[str]
 
 DEFAULT_QUEUES: Final = ("fcfs", "easy")
-_MAX_CORES_PER_POD: Final = 16
-_MAX_ADDED_NODES: Final = 512  # per node group, for sizing pods
 
 
 @overload
@@ -146,120 +138,117 @@ def replay(
     True
     """
     if suite is not None:
-        return _replay_suite(dict(locals()))
+        from k8slab.experiments.suites.runs import checked_suite
+
+        set_by_suite = {
+            "trace": trace,
+            "cluster": cluster,
+            "kueue": kueue,
+            "warmup": warmup,
+            "until": until,
+            "cores_per_pod": cores_per_pod,
+            "processors": processors,
+            "gpus": gpus,
+            "resample": resample,
+            "block": block,
+            **settings,
+        }
+        loaded = checked_suite(suite, replay, set_by_suite, metric=metric, better=better)
+        return _replay_suite(loaded, queues, seeds, workers=workers, progress=progress)
     if metric is not None or better is not None:
         raise InputError("metric and better rank the policies of a suite. Without suite, the result has every metric")
     trace, cluster = _trace_and_cluster(trace, cluster)
     check_workers(workers)
     duration_ns(warmup, "warmup")
     if "queue" in settings:  # `Simulation` accepts it, but each run replaces it.
-        if queues is DEFAULT_QUEUES:
-            queues = settings.pop("queue")
-        else:
-            warn_of_input("replay ignores queue=, because queues= is given too.")
-    settings["autoscalers"] = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
-    groups = [group for autoscaler in settings["autoscalers"] for group in getattr(autoscaler, "groups", ())]
-    if isinstance(usage := settings.get("usage"), str) and usage == "trace" and isinstance(trace, str | PathLike):
-        settings["usage"] = Path(trace)
-    source = example_trace() if trace is None else trace
-    source = source if isinstance(source, Trace | Workload) else load_trace(source)
+        queues = _queues_or_queue(queues, settings["queue"])
+    settings = _run_settings(settings, trace)
+    source = _read_jobs(trace)
     blocks = blocks_of(source, resample, block)
     configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
-    listed = [] if configurations and queues is DEFAULT_QUEUES else _listed(queues)
-    policies = _named_queues(listed, [item.name for item in configurations])
-    kueue_of = {policy.name: item for policy, item in zip(policies[len(listed) :], configurations, strict=True)}
+    policies, kueue_of = _queues_with_kueue(queues, configurations)
+
+    inputs_of: InputsOf
     if configurations and cluster is None and cores_per_pod is None:
         inputs_of = partial(kueue_inputs.quota_pool, variants=configurations, processors=processors, gpus=gpus)
         settings.setdefault("gpu_model", "pooled")
     else:
-        sizes: dict[str, Any] = {"cores_per_pod": cores_per_pod, "processors": processors, "gpus": gpus}
-        inputs_of = partial(_inputs, cluster=cluster, groups=groups, **sizes)
-    nodes, workload = inputs_of(source)
-    base = Simulation(nodes, workload, **settings)
-    if isinstance(source, Trace) and not duration_ns(warmup):
-        warmup = source.warmup_s / base.load_factor
-    runs: dict[str, Run] = {}
-    chosen = seed_list(sample_seeds(resample, seeds), base.seed)
-    resampling = None
-    block_s = 0.0 if blocks is None else blocks.length_s / base.load_factor
-    drifts = blocks is not None and load_drifts(blocks)
-    if blocks is not None:
-        if isinstance(base.usage, RecordedUsage):
-            raise InputError("resample renames and moves the jobs, so it cannot be combined with recorded usage")
-        resampling = Resampling(workload.content_hash(), blocks.block_ns, blocks.count, tuple(blocks.notices()))
-        emit_warnings(resampling.notices)
-        if settings.get("speed") is not None:
-            settings["speed"] = sample_speeds(settings["speed"])
-    if "seed" in settings and chosen[0] != base.seed:
-        raise InputError(f"seed={base.seed}, but seeds starts with {chosen[0]}; give only one of them")
-
-    def simulate(policy: QueuePolicy, seed: int, show: bool = False, *, sampled: bool = True) -> Run:
-        with collected_warnings():  # issued below, once for all runs
-            sample = base
-            if blocks is not None and sampled:
-                # A sample runs on the pool of the whole trace, even if it lacks the largest job.
-                sample = Simulation(nodes, inputs_of(blocks.sample(seed))[1], **settings)
-            simulation = sample.replaced(queue=policy, seed=seed, kueue=kueue_of.get(policy.name))
-            return copy_for_run(simulation).run(until, progress=show)
-
-    def repeat(task: tuple[QueuePolicy, int]) -> Repeat:
-        policy, seed = task
-        run = simulate(policy, seed)
-        return Repeat(policy.name, seed, replay_metrics(run, warmup), run.end_notices)
-
-    def run_trace(policy: QueuePolicy) -> OwnRun:
-        run = simulate(policy, chosen[0], sampled=False)
-        metrics = replay_metrics(run, warmup)
-        return samples.own_run(metrics, run.frames.jobs, duration_ns(warmup), block_s, drifts=drifts)
-
-    for policy in policies:
-        try:
-            runs[policy.name] = simulate(policy, chosen[0], progress)
-        except Interrupted as error:
-            finished = QueueComparison(runs, warmup, resampling=resampling) if runs else None
-            raise Interrupted(f"{error}, in the run of queue {policy.name}", partial=finished) from None
-    tasks = [(policy, seed) for seed in chosen[1:] for policy in policies]
-    try:
-        repeats = execute_all(repeat, tasks, list, "replaying more seeds", workers=workers, progress=progress)
-    except Interrupted as error:
-        finished = QueueComparison(runs, warmup, error.partial, resampling)
-        raise Interrupted(f"{error} of further seeds", partial=finished) from None
-    ends = [*(run.end_notices for run in runs.values()), *(item.notices for item in repeats)]
-    emit_warnings(dict.fromkeys(notice for notices in ends for notice in notices))
-    if resampling is None:
-        return QueueComparison(runs, warmup, repeats)
-    try:
-        own = execute_all(run_trace, policies, list, "replaying the trace itself", workers=workers, progress=progress)
-    except Interrupted as error:
-        finished = QueueComparison(runs, warmup, repeats, resampling)
-        raise Interrupted(f"{error} of the trace itself", partial=finished) from None
-    result = QueueComparison(runs, warmup, repeats, resampling._replace(own=dict(zip(runs, own, strict=True))))
-    notices = backlog_notices(result.frame, block_s)
-    if caution := result.caution():
-        notices = (Notice(samples.UNRELIABLE_INTERVAL, caution), *notices)
-    emit_warnings(notices)
-    result.notices += notices
-    return result
+        inputs_of = partial(
+            nodes_and_pods,
+            cluster=cluster,
+            cores_per_pod=cores_per_pod,
+            processors=processors,
+            gpus=gpus,
+            groups=_node_groups(settings["autoscalers"]),
+        )
+    runs = QueueRunner(source, inputs_of, settings, blocks=blocks, kueue_of=kueue_of, warmup=warmup, until=until)
+    return runs.compare(policies, sample_seeds(resample, seeds), workers=workers, progress=progress)
 
 
-def _replay_suite(arguments: Mapping[str, Any]) -> SuiteComparison:
-    """Run `replay` with these arguments on each input of their suite."""
+def _replay_suite(
+    suite: Suite,
+    queues: QueueLike | Sequence[QueueLike],
+    seeds: Iterable[int] | int | None,
+    *,
+    workers: int | None,
+    progress: bool,
+) -> SuiteComparison:
+    """Run `replay` on each input of a suite."""
     from k8slab.experiments.suites.queues import SUITE_QUEUES, QueueRuns, contestant
-    from k8slab.experiments.suites.runs import checked_suite, run_suite
+    from k8slab.experiments.suites.runs import run_suite
 
-    suite = checked_suite(arguments["suite"], replay, arguments, ("suite", "queues", "seeds", "workers", "progress"))
-    has_default_queues = arguments["queues"] is DEFAULT_QUEUES
-    queues = _named_queues(SUITE_QUEUES if has_default_queues else _listed(arguments["queues"]), [])
+    has_default_queues = queues is DEFAULT_QUEUES
+    policies = _named_queues(SUITE_QUEUES if has_default_queues else _listed(queues), [])
     return run_suite(
         suite,
-        list(map(contestant, queues)),
-        QueueRuns(suite, queues, replay),
-        seed_list(suite.seeds if arguments["seeds"] is None else arguments["seeds"]),
-        subject=None if has_default_queues else queues[0].name,
-        baseline=queues[0].name,
-        workers=arguments["workers"],
-        progress=arguments["progress"],
+        list(map(contestant, policies)),
+        QueueRuns(suite, policies, replay),
+        seed_list(suite.seeds if seeds is None else seeds),
+        subject=None if has_default_queues else policies[0].name,
+        baseline=policies[0].name,
+        workers=workers,
+        progress=progress,
     )
+
+
+def _queues_or_queue(queues: QueueLike | Sequence[QueueLike], queue: QueueLike) -> QueueLike | Sequence[QueueLike]:
+    """Return the queues of a call that has the argument `queue` of `Simulation`."""
+    if queues is DEFAULT_QUEUES:
+        return queue
+    warn_of_input("replay ignores queue=, because queues= is given too.")
+    return queues
+
+
+def _run_settings(given: Mapping[str, Any], trace: Jobs | None) -> dict[str, Any]:
+    """Return the arguments of `Simulation` that all runs share."""
+    settings = {name: value for name, value in given.items() if name != "queue"}
+    settings["autoscalers"] = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
+    usage = settings.get("usage")
+    if isinstance(usage, str) and usage == "trace" and isinstance(trace, str | PathLike):
+        settings["usage"] = Path(trace)
+    return settings
+
+
+def _read_jobs(trace: Jobs | None) -> Trace | Workload:
+    if trace is None:
+        return example_trace()
+    if isinstance(trace, Trace | Workload):
+        return trace
+    return load_trace(trace)
+
+
+def _node_groups(autoscalers: Iterable[object]) -> list[NodeGroup]:
+    return [group for autoscaler in autoscalers for group in getattr(autoscaler, "groups", ())]
+
+
+def _queues_with_kueue(
+    queues: QueueLike | Sequence[QueueLike], configurations: Sequence[Kueue]
+) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
+    """Return all queues to compare, and the Kueue configuration of each queue that has one, by the queue's name."""
+    listed = [] if configurations and queues is DEFAULT_QUEUES else _listed(queues)
+    policies = _named_queues(listed, [item.name for item in configurations])
+    with_kueue = policies[len(listed) :]
+    return policies, {policy.name: item for policy, item in zip(with_kueue, configurations, strict=True)}
 
 
 def _listed(queues: QueueLike | Sequence[QueueLike]) -> Sequence[QueueLike]:
@@ -297,47 +286,3 @@ def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> li
         policy if names.index(policy.name) == at else replace(policy, name=f"{policy.name} #{at + 1}")
         for at, policy in enumerate(policies)
     ]
-
-
-def _inputs(
-    trace: Trace | Workload,
-    cluster: Cluster | None,
-    cores_per_pod: int | None,
-    processors: int | None,
-    gpus: int | None,
-    groups: Sequence[NodeGroup],
-) -> tuple[Cluster, Workload]:
-    if cluster is not None and (processors, gpus) != (None, None):
-        raise InputError("the numbers of processors and GPUs are the size of a pool. Pass either them or a cluster")
-    if cores_per_pod is not None and (cluster is None or isinstance(trace, Workload) or not trace.counts_processors):
-        raise InputError("the cores per pod apply only to a trace that counts processors, such as SWF, on a cluster")
-    if isinstance(trace, Workload):
-        if cluster is None:
-            raise InputError("a Workload needs a cluster. Only a Trace can run on a pool of processors")
-        return cluster, trace
-    if cluster is None:
-        return trace.pool(processors, gpus)
-    nodes = _at_full_size(cluster, groups) if groups and not trace.counts_processors else cluster
-    if cores_per_pod is None:
-        cores_per_pod = _common_cores(_at_full_size(cluster, groups) if groups and not len(cluster) else cluster)
-    pods = trace.workload(nodes, cores_per_pod=cores_per_pod)
-    emit_warnings(notice for notice in pods.notices if notice.code == RESHAPED)
-    return cluster, pods
-
-
-def _at_full_size(cluster: Cluster, groups: Sequence[NodeGroup]) -> Cluster:
-    """Return the free capacity of the nodes, and the nodes that autoscalers can add. Pods are sized for both."""
-    schema = ResourceSchema.of([*cluster.schema.names, *(name for g in groups for name in g.instance_type.resources)])
-    present = cluster.with_schema(schema)
-    free = np.maximum(present.allocatable - present.requested(), 0)[:, present.states == 0]
-    added = [min(group.max_size - group.first_size, _MAX_ADDED_NODES) for group in groups]
-    sizes = np.hstack([free, np.stack([g.instance_type.vector(schema) for g in groups], axis=1).repeat(added, axis=1)])
-    return Cluster.of([f"node-{at}" for at in range(sizes.shape[1])], sizes, schema)
-
-
-def _common_cores(cluster: Cluster) -> int:
-    """Return the most common number of free cores, among the nodes that their pods do not fill."""
-    total, used = (amounts[cluster.schema.index(CPU)] for amounts in (cluster.allocatable, cluster.requested()))
-    free = (total - used) // 1000
-    cores, nodes = np.unique(free[(free > 0) | (used == 0)], return_counts=True)
-    return int(np.clip(cores[nodes.argmax()], 1, _MAX_CORES_PER_POD)) if len(cores) else _MAX_CORES_PER_POD

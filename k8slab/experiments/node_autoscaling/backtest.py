@@ -141,10 +141,8 @@ def backtest(
     nodes run on all new nodes. Other DaemonSet pods and static pods are omitted.
     """
     simulation = run.simulation if isinstance(run, Run) else run
-    if until is None and not isinstance(run, Run):
-        raise InputError("a backtest of a Simulation needs a duration; pass until, such as until='7d'")
-    span = run.until_ns / SECOND_NS if until is None and isinstance(run, Run) else until
-    until_ns, slo_ns = duration_ns(span or 0, "until", least_ns=1), duration_ns(slo, "slo")
+    until_ns = _duration_ns(run, until)
+    slo_ns = duration_ns(slo, "slo")
     variants = _named_variants(autoscalers)
     chosen = seed_list(seeds)
     scalers = {name: _merged_autoscalers(simulation, variant) for name, variant in variants.items()}
@@ -167,24 +165,40 @@ def backtest(
         return _outcome(name, run, slo_ns, is_fixed=is_fixed)
 
     def collect(runs: list[_Outcome]) -> Backtest:
-        notices = list(dict.fromkeys(notice for run in runs for notice in run.notices))
-        of_reporters = {
-            "custom_units": {name: unit for run in runs for name, unit in run.custom_units.items()},
-            "assumptions": list(dict.fromkeys(sentence for run in runs for sentence in run.assumptions)),
-        }
-        cautions = list(dict.fromkeys(caution for run in runs for caution in run.cautions))
-        of_first_seed = {run.row["autoscaler"]: run.input_sentences for run in runs[: len(variants)]}
-        recorded = {"input_sentences": merged_sentences(of_first_seed, "Under"), "cautions": cautions}
-        if relocated:
-            start = "These variants start on the initial nodes of their groups, not on the run's cluster"
-            notices.append(f"{start}: {', '.join(relocated)}.")
-            cautions.insert(0, notices[-1])
         result = Backtest.of([run.row for run in runs], tuple(variants), slo_ns, until_ns)
-        used = {key: value for key, value in of_reporters.items() if value}
-        return replace(result, setup={**described, "notices": notices, **used, **recorded})
+        return replace(result, setup=described | _remarks(runs, len(variants), relocated))
 
     label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen), 'seed')}"
     return execute_all(run_task, tasks, collect, label, workers=workers, progress=progress, client=client)
+
+
+def _duration_ns(run: Run | Simulation, until: Duration | None) -> int:
+    """Return the duration of each run of a backtest."""
+    if until is None:
+        if not isinstance(run, Run):
+            raise InputError("a backtest of a Simulation needs a duration; pass until, such as until='7d'")
+        until = run.until_ns / SECOND_NS
+    return duration_ns(until or 0, "until", least_ns=1)
+
+
+def _remarks(runs: Sequence[_Outcome], variant_count: int, relocated: Sequence[str]) -> dict[str, Any]:
+    """Return what the runs add to `Backtest.setup`, without repetitions: notices, units, assumptions and cautions."""
+    notices = list(dict.fromkeys(notice for run in runs for notice in run.notices))
+    cautions = list(dict.fromkeys(caution for run in runs for caution in run.cautions))
+    if relocated:
+        start = "These variants start on the initial nodes of their groups, not on the run's cluster"
+        notice = f"{start}: {', '.join(relocated)}."
+        notices.append(notice)
+        cautions.insert(0, notice)
+    remarks: dict[str, Any] = {"notices": notices}
+    if custom_units := {name: unit for run in runs for name, unit in run.custom_units.items()}:
+        remarks["custom_units"] = custom_units
+    if assumptions := list(dict.fromkeys(sentence for run in runs for sentence in run.assumptions)):
+        remarks["assumptions"] = assumptions
+    of_first_seed = {run.row["autoscaler"]: run.input_sentences for run in runs[:variant_count]}
+    remarks["input_sentences"] = merged_sentences(of_first_seed, "Under")
+    remarks["cautions"] = cautions
+    return remarks
 
 
 @dataclass(frozen=True, eq=False)

@@ -143,20 +143,7 @@ def build_scenario(
     # A path in the scenario is relative to the scenario; an override is relative to the working directory.
     bases = {key: reader.folder if overrides.get(key) is None else Path() for key in ("policy", "queue")}
     chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), bases["policy"])
-    if isinstance(settings.get("queue"), str):
-        settings["queue"] = reader.checked("queue", load_queue, settings["queue"], bases["queue"])
-    if isinstance(settings.get("speed"), str):
-        settings["speed"] = reader.checked("speed", load_speed, settings["speed"], reader.folder)
-    if "checkpoints" in settings:
-        settings["checkpoints"] = reader.build(Checkpoints, settings["checkpoints"], "[checkpoints]")
-    if isinstance(settings.get("kueue"), str | dict):
-        settings["kueue"] = reader.kueue(settings["kueue"])
-    if isinstance(settings.get("spot_prices"), str | dict):
-        settings["spot_prices"] = reader.spot_prices(settings["spot_prices"])
-    if "usage" in table and overrides.get("usage") is None:
-        settings["usage"] = read_usage(reader, settings["usage"])
-    if "loads" in settings:
-        settings["loads"] = reader.loads(settings["loads"])
+    _load_settings(reader, settings, queue_folder=bases["queue"], reads_usage=overrides.get("usage") is None)
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
     adoption = reader.adoption(settings)
     if adoption is None:
@@ -196,6 +183,24 @@ def build_scenario(
     # Some errors, such as an autoscaler with an unknown deployment, appear only at startup. Add the file name to them.
     reader.checked("", simulation.check)
     return Scenario(simulation, until, source)
+
+
+def _load_settings(reader: _Reader, settings: dict[str, Any], *, queue_folder: Path, reads_usage: bool) -> None:
+    """Replace the names, paths and tables among the settings by the objects that `Simulation` takes."""
+    if isinstance(settings.get("queue"), str):
+        settings["queue"] = reader.checked("queue", load_queue, settings["queue"], queue_folder)
+    if isinstance(settings.get("speed"), str):
+        settings["speed"] = reader.checked("speed", load_speed, settings["speed"], reader.folder)
+    if "checkpoints" in settings:
+        settings["checkpoints"] = reader.build(Checkpoints, settings["checkpoints"], "[checkpoints]")
+    if isinstance(settings.get("kueue"), str | dict):
+        settings["kueue"] = reader.kueue(settings["kueue"])
+    if isinstance(settings.get("spot_prices"), str | dict):
+        settings["spot_prices"] = reader.spot_prices(settings["spot_prices"])
+    if "usage" in settings and reads_usage:
+        settings["usage"] = read_usage(reader, settings["usage"])
+    if "loads" in settings:
+        settings["loads"] = reader.loads(settings["loads"])
 
 
 def _continue_dump(adoption: Adoption, cluster: Cluster, parts: list[Any], **settings: Any) -> Simulation:

@@ -51,9 +51,6 @@ Policies = Iterable[PolicyLike] | PolicyLike
 
 _BASELINE: Final = "kube-default"
 _DEFAULT_SEEDS: Final = range(10)
-_SUITE_ARGUMENTS: Final = (
-    "suite", "policies", "seeds", "progress", "baseline", "workers", "metrics", "on_run", "client",
-)  # fmt: skip
 
 
 @overload
@@ -153,10 +150,18 @@ def compare(  # type: ignore[misc]
     [['first-fit', 0, 200], ['first-fit', 1, 200], ['best-fit', 0, 200], ['best-fit', 1, 200]]
     """
     if suite is not None:
-        arguments = dict(locals())
         from k8slab.experiments.suites.runs import checked_suite
 
-        loaded = checked_suite(suite, compare, arguments, _SUITE_ARGUMENTS)
+        set_by_suite = {
+            "cluster": cluster,
+            "workload": workload,
+            "order": order,
+            "daemons_first": daemons_first,
+            "node_order": node_order,
+            "gpu_model": gpu_model,
+            "departures": departures,
+        }
+        loaded = checked_suite(suite, compare, set_by_suite, metric=metric, better=better)
         chosen_seeds = seed_list(loaded.seeds if seeds is _DEFAULT_SEEDS else seeds)
         options: dict[str, Any] = {"workers": workers, "progress": progress, "client": client, "on_run": on_run}
         return _compare_on_suite(loaded, policies, chosen_seeds, baseline, dict(metrics or {}), **options)

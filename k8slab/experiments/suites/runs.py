@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
@@ -69,17 +69,20 @@ class Runs(NamedTuple):
 
 
 def checked_suite(
-    requested: SuiteLike, function: Callable[..., Any], arguments: Mapping[str, Any], allowed: Collection[str]
+    requested: SuiteLike,
+    function: Callable[..., Any],
+    set_by_suite: Mapping[str, Any],
+    *,
+    metric: str | None,
+    better: str | None,
 ) -> Suite:
-    """Load the suite for a call of `compare` or `replay`. Only the `allowed` arguments may differ from the default."""
-    given = []
-    allowed = (*allowed, "metric", "better")
-    for name, parameter in inspect.signature(function).parameters.items():
-        value = arguments[name]
-        if parameter.kind is parameter.VAR_KEYWORD:
-            given += value
-        elif name not in allowed and (type(value) is not type(parameter.default) or value != parameter.default):
-            given.append(name)
+    """Load the suite for a call of `compare` or `replay`. The arguments in `set_by_suite` must have their defaults."""
+    parameters = inspect.signature(function).parameters
+    given = [
+        name
+        for name, value in set_by_suite.items()
+        if name not in parameters or not _is_default(value, parameters[name].default)
+    ]
     if given:
         raise InputError(
             f"a suite sets its own inputs and settings, so it cannot be combined with {joined(given)}. "
@@ -88,10 +91,14 @@ def checked_suite(
     suite = load_suite(requested)
     if suite.command != function.__name__:
         raise InputError(f"the suite {suite.name} has {_FUNCTIONS[suite.command]}; run it with {suite.command}")
-    metric, better = arguments["metric"], arguments["better"]
     if metric is None and better is None:
         return suite
     return suite.with_metric(suite.metric if metric is None else metric, better)
+
+
+def _is_default(value: object, default: object) -> bool:
+    # Compare the types first, because == on an array or a frame does not return a bool.
+    return type(value) is type(default) and value == default
 
 
 def run_suite(

@@ -27,6 +27,7 @@ _UNSIMULATED_SETTINGS: Final = (
     "featureGates",
 )
 _SIMULATED_WORKLOAD_FIELDS: Final = ("active", "priority")
+_QUEUE_KINDS: Final = ("ClusterQueue", "LocalQueue")
 _NOT_CONTENT: Final = ("metadata", "status")
 
 
@@ -68,33 +69,44 @@ def report_unsimulated(change: Applied, before: Dump, dump: Dump) -> None:
 def _unsimulated_effects(change: Applied, before: Dump) -> Iterator[str]:
     new, old = change
     if new.kind == "Configuration":
-        for key in _UNSIMULATED_SETTINGS:
-            if new.root.get(key) != (old.root.get(key) if old else None):
-                yield f"changes {key}"
+        yield from _changed_settings(new, old)
     elif old is None:
         is_default_queue = new.kind == "LocalQueue" and new.name == DEFAULT_QUEUE
         if is_default_queue and any(pod.namespace == new.namespace for pod in before.of("Pod")):
             yield "the replacements of the pods in its namespace will need quota"
-    elif new.kind == "Workload":
+    else:
+        yield from _changed_immutable_fields(new, old)
+        yield from _unsimulated_updates(new, old, before)
+
+
+def _changed_settings(new: ApiObject, old: ApiObject | None) -> Iterator[str]:
+    for key in _UNSIMULATED_SETTINGS:
+        if new.root.get(key) != (old.root.get(key) if old else None):
+            yield f"changes {key}"
+
+
+def _changed_immutable_fields(new: ApiObject, old: ApiObject) -> Iterator[str]:
+    if new.kind == "Topology" and new.spec.get("levels") != old.spec.get("levels"):
+        yield "levels is immutable"
+    if new.kind == "ResourceFlavor" and old.spec.get("topologyName"):
+        for key in ("topologyName", "nodeLabels", "tolerations"):
+            if new.spec.get(key) != old.spec.get(key):
+                yield f"{key} is immutable in a flavor with a topology"
+    if new.kind in _QUEUE_KINDS and new.spec.get("clusterQueue") != old.spec.get("clusterQueue"):
+        yield "clusterQueue is immutable"
+
+
+def _unsimulated_updates(new: ApiObject, old: ApiObject, before: Dump) -> Iterator[str]:
+    if new.kind == "Workload":
         for key in {**old.spec.content, **new.spec.content}:
             if key not in _SIMULATED_WORKLOAD_FIELDS and new.spec.get(key) != old.spec.get(key):
                 yield f"changes {key}"
-    elif new.kind == "Topology":
-        if new.spec.get("levels") != old.spec.get("levels"):
-            yield "levels is immutable"
-    elif new.kind == "ResourceFlavor":
-        for key in ("topologyName", "nodeLabels", "tolerations"):
-            if old.spec.get("topologyName") and new.spec.get(key) != old.spec.get(key):
-                yield f"{key} is immutable in a flavor with a topology"
     elif new.kind == "WorkloadPriorityClass":
         has_workloads = any(_priority_class(obj) == new.name for obj in before.kueue_objects("Workload"))
         if has_workloads and new.root.get("value") != old.root.get("value"):
             yield "changes the priority of existing Workloads"
-    elif new.kind in ("ClusterQueue", "LocalQueue"):
-        if new.spec.get("clusterQueue") != old.spec.get("clusterQueue"):
-            yield "clusterQueue is immutable"
-        if old.has_uid and stop_policy(old) and not new.spec.get("stopPolicy"):
-            yield "omits stopPolicy, which kubectl apply keeps if it was set by hand; set it to None"
+    elif new.kind in _QUEUE_KINDS and old.has_uid and stop_policy(old) and not new.spec.get("stopPolicy"):
+        yield "omits stopPolicy, which kubectl apply keeps if it was set by hand; set it to None"
 
 
 def why_evicted(workload: ApiObject, changes: list[Applied]) -> str:

@@ -306,6 +306,12 @@ class _PodMarker:
         """Return the pods with the WORKLOAD, REVISION and NOT_READY labels, and with limits in their specs."""
         by_name = {pod.full_name: pod for pod in self._pods}
         pods = [by_name[name] for name in columns.names]
+        labels = {**columns.labels, **self._labels(pods)}
+        marked = replace(columns, labels=labels, specs=Codes.of(self._specs_with_limits(columns, pods)))
+        return marked if self.now_ns is None else with_ages(marked, pods, self.now_ns)
+
+    def _labels(self, pods: list[ApiObject]) -> dict[str, Codes[str]]:
+        """Return the label columns in which at least one of the pods has a value."""
         added = {
             WORKLOAD: Codes.of(self.workload_of.get(pod.full_name) for pod in pods),
             REVISION: Codes.of(self._revision_of.get(pod.full_name) or None for pod in pods),
@@ -315,7 +321,10 @@ class _PodMarker:
         delays = [self.delays.get(pod.full_name, {}) for pod in pods]
         for key in sorted({key for own in delays for key in own}):
             added[key] = Codes.of(own.get(key) for own in delays)
-        labels = {**columns.labels, **{key: column for key, column in added.items() if column.values}}
+        return {key: column for key, column in added.items() if column.values}
+
+    def _specs_with_limits(self, columns: Pods, pods: list[ApiObject]) -> list[PodSpec | None]:
+        """Return the specs, with all limits where a quota counts them, and with the enforced limits of bare pods."""
         specs = [columns.specs[row] for row in range(len(pods))]
         # By the code of a spec and the limits, so that the pods of a controller still share their spec.
         with_limits: dict[tuple[int, Limits], PodSpec] = {}
@@ -328,8 +337,7 @@ class _PodMarker:
             elif pod.full_name not in self.workload_of and (capped := capped_resources(pod)):
                 limits = tuple((name, limit) for name, limit in limits_of(pod) if name in capped)
                 specs[row] = replace(specs[row] or PLAIN, limits=limits)
-        marked = replace(columns, labels=labels, specs=Codes.of(specs))
-        return marked if self.now_ns is None else with_ages(marked, pods, self.now_ns)
+        return specs
 
 
 def _may_own(controller: ApiObject, pod: ApiObject) -> bool:

@@ -157,21 +157,17 @@ class _Converter:
         """Build a workload from all its pods in the input, and those that the expansion has created for it."""
         unfinished = [pod for pod in owned if not is_finished(pod)]
         old, current = self._finder.find(controller, unfinished)
-        strategy, is_rollout = read_strategy(controller), bool(old) and controller.kind in ROLLING_KINDS
+        strategy = read_strategy(controller)
+        is_rollout = bool(old) and controller.kind in ROLLING_KINDS
         is_draft = is_rollout and strategy.paused and not current.pods and current.replica_set is None
         if is_draft:
             current.name = str(len(old) + 1)  # See `rollouts.is_draft`.
-        model = current if current.pods or not old else max(old, key=lambda item: (bool(item.pods), item.created_at))
+        model = current  # The revision whose pods show what admission adds.
+        if old and not current.pods:
+            model = max(old, key=lambda item: (bool(item.pods), item.created_at))
         pod = self._next_pod(controller, current, model, created, is_rollout)
         fields = {**self._pod_fields(pod), "strategy": strategy}
-        if assigned := controller.spec.items(ASSIGNED_NODES):
-            common = dict(fields["constraints"].node_selector)
-            selectors = (common | (item.pairs("nodeSelector") or {}) for item in assigned)
-            fields["node_selectors"] = tuple(tuple(sorted(selector.items())) for selector in selectors)
-        if self._is_refused(controller):
-            fields["rejection"] = fields["rejection"] or REPLICA_FAILURE
-        if controller.kind not in ("StatefulSet", "DaemonSet") and len(unfinished) > 1:
-            fields["by_age"] = tuple(pod.full_name for pod in youngest_first(unfinished, self._now_ns))
+        self._add_controller_fields(fields, controller, unfinished)
         part = self._part(name, controller, owned, fields)
         adopted = AdoptedWorkload(controller, part, unfinished, {}, injected=pod.injected, resized=pod.resized)
         if not unfinished and (first := self._without_pods(name, controller)) is not None:
@@ -184,6 +180,19 @@ class _Converter:
         part = replace(part, revision=current.name, earlier=earlier, rollout=rollout)
         revisions = {pod.full_name: item.name for item in (*old, current) for pod in item.pods}
         return adopted._replace(part=part, revisions=revisions)
+
+    def _add_controller_fields(
+        self, fields: dict[str, Any], controller: ApiObject, unfinished: list[ApiObject]
+    ) -> None:
+        """Add the nodes assigned to the replicas, a rejection by admission, and the order for scaling down."""
+        if assigned := controller.spec.items(ASSIGNED_NODES):
+            common = dict(fields["constraints"].node_selector)
+            selectors = (common | (item.pairs("nodeSelector") or {}) for item in assigned)
+            fields["node_selectors"] = tuple(tuple(sorted(selector.items())) for selector in selectors)
+        if self._is_refused(controller):
+            fields["rejection"] = fields["rejection"] or REPLICA_FAILURE
+        if controller.kind not in ("StatefulSet", "DaemonSet") and len(unfinished) > 1:
+            fields["by_age"] = tuple(pod.full_name for pod in youngest_first(unfinished, self._now_ns))
 
     def _pod_fields(self, next_one: NextPod) -> dict[str, Any]:
         """Return the fields of a workload that describe its next pod."""

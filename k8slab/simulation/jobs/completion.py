@@ -124,16 +124,10 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
     """Yield the times to which the caller must advance the world. The result is that of `run_to_completion`."""
     parts = world.workload_parts
     has_jobs = any(isinstance(part, Job) for part in parts)
-    # If only the pods of traces cause events, nothing can make room once none of them runs.
-    is_self_contained = world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare)
-    timeout_ns = 0 if is_self_contained else STALL_TIMEOUT_NS
     rows = _finite_trace_pods(world)
     check = _RestartCheck(world)
+    stall = _Stall(world)
     target_ns = max(last_arrival_ns(parts), world.clock.now(), 1)
-    stalled_ns = 0
-    idle_since_ns: int | None = None  # since when no pod runs and no further capacity is expected
-    deferral: Deferral | None = None
-    unfinished = 0
     steps = 0
     while True:
         yield min(target_ns, world.until_ns)
@@ -145,9 +139,7 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
         rows = np.concatenate([active, _held(world, rows)])
         next_ns = None
         if has_jobs:
-            owned = np.flatnonzero(world.state.pod_owner >= 0)
-            owned = owned[world.kubelets.lifetime(owned) < LATEST_NS]
-            active = np.concatenate([active, _unfinished(world, owned)])
+            active = np.concatenate([active, _unfinished(world, _finite_job_pods(world))])
             next_ns = world.workloads.next_ns(now_ns)
         if not len(active) and next_ns is None:
             return True
@@ -156,31 +148,73 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
         target_ns = max(_latest_end_ns(world, active), next_ns or 0)
         if now_ns >= world.until_ns:
             return target_ns <= now_ns
-        if target_ns > now_ns or (world.parts.kueue is not None and _expects_room(world)):
-            idle_since_ns = None
-        elif idle_since_ns is None:
-            idle_since_ns = now_ns
-        if target_ns > now_ns or len(active) != unfinished:
-            deferral = None
-        unfinished = len(active)
         if target_ns > now_ns:
-            stalled_ns = 0
-        elif stalled_ns >= max(timeout_ns, _planned_timeout_ns(world)) and not _expects_room(world):
-            deferral = deferral or Deferral(world)
-            if (retry_ns := deferral.next_ns()) is not None:
-                target_ns = retry_ns
-                continue
-            kueue = world.parts.kueue
-            if kueue is None or idle_since_ns is None or not kueue.may_admit_untried(idle_since_ns, now_ns):
-                return True
-            target_ns = kueue.pods_ready_ns or now_ns
-            stalled_ns = 0
-        else:
-            step_ns = max(_POLL_NS, stalled_ns // 10)
-            if world.parts.progress is not None:
-                step_ns = min(step_ns, world.calendar.next_ns() - now_ns)
-            target_ns = now_ns + step_ns
-            stalled_ns += step_ns
+            stall.end(len(active))
+            continue
+        # Pods wait, but no pod runs and no controller has work planned.
+        retry_ns = stall.next_ns(len(active))
+        if retry_ns is None:
+            return True
+        target_ns = retry_ns
+
+
+def _finite_job_pods(world: World) -> Ints:
+    owned = np.flatnonzero(world.state.pod_owner >= 0)
+    return owned[world.kubelets.lifetime(owned) < LATEST_NS]
+
+
+class _Stall:
+    """Decides how long a run goes on while pods wait and nothing runs."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        # If only the pods of traces cause events, nothing can make room once none of them runs.
+        is_self_contained = world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare)
+        self._timeout_ns = 0 if is_self_contained else STALL_TIMEOUT_NS
+        self._stalled_ns = 0
+        self._idle_since_ns: int | None = None  # since when no pod runs and no further capacity is expected
+        self._deferral: Deferral | None = None
+        self._unfinished = 0
+
+    def end(self, unfinished: int) -> None:
+        """Record that the run makes progress."""
+        self._stalled_ns = 0
+        self._idle_since_ns = None
+        self._deferral = None
+        self._unfinished = unfinished
+
+    def next_ns(self, unfinished: int) -> int | None:
+        """Return the time at which to look at the waiting pods again, or None if they can never start."""
+        world = self._world
+        now_ns = world.clock.now()
+        if world.parts.kueue is not None and _expects_room(world):
+            self._idle_since_ns = None
+        elif self._idle_since_ns is None:
+            self._idle_since_ns = now_ns
+        if unfinished != self._unfinished:
+            self._deferral = None
+        self._unfinished = unfinished
+        if self._stalled_ns < max(self._timeout_ns, _planned_timeout_ns(world)) or _expects_room(world):
+            return self._next_poll_ns(now_ns)
+        return self._last_chance_ns(now_ns)
+
+    def _next_poll_ns(self, now_ns: int) -> int:
+        step_ns = max(_POLL_NS, self._stalled_ns // 10)  # The steps grow, so that a long stall needs few of them.
+        if self._world.parts.progress is not None:
+            step_ns = min(step_ns, self._world.calendar.next_ns() - now_ns)
+        self._stalled_ns += step_ns
+        return now_ns + step_ns
+
+    def _last_chance_ns(self, now_ns: int) -> int | None:
+        """After the timeout, return when a queue that defers jobs, or Kueue, may still start one."""
+        self._deferral = self._deferral or Deferral(self._world)
+        if (retry_ns := self._deferral.next_ns()) is not None:
+            return retry_ns
+        kueue = self._world.parts.kueue
+        if kueue is None or self._idle_since_ns is None or not kueue.may_admit_untried(self._idle_since_ns, now_ns):
+            return None
+        self._stalled_ns = 0
+        return kueue.pods_ready_ns or now_ns
 
 
 def _expects_room(world: World) -> bool:

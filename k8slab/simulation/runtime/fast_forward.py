@@ -97,6 +97,10 @@ class FastForwardPlacerPort(Protocol):
         """Acknowledge that all simulated events have been replayed into the state."""
 
 
+def _due_times(controllers: Collection[LookaheadController], now_ns: int) -> list[int | None]:
+    return [controller.next_ns(now_ns) for controller in controllers]
+
+
 class FastForwarder:
     """Fast-forwards the arrival, kubelet, workload and scheduling controllers. Implements `FastForwardPort`."""
 
@@ -166,41 +170,56 @@ class FastForwarder:
         self._excludes_devices = self._has_devices and (self._cloud is not None or scans is not None)
         if not self._is_idle(now_ns) or (self._scheduler.waiting and not allow_pending):
             return False
-        starts_ns = self._workloads.next_ns(now_ns)
-        before_ns = before_ns if starts_ns is None else min(before_ns, starts_ns)
-        joining, before_ns = ([], before_ns) if self._cloud is None else self._cloud.upcoming_joins(before_ns, may_join)
+        # Each source of events can shorten the interval.
+        if (starts_ns := self._workloads.next_ns(now_ns)) is not None:
+            before_ns = min(before_ns, starts_ns)
+        joining: Sequence[JoiningNode] = []
+        if self._cloud is not None:
+            joining, before_ns = self._cloud.upcoming_joins(before_ns, may_join)
         at, rows, before_ns = self._next_arrivals(before_ns)
-        due = [item.next_ns(now_ns) for item in lookahead]
+        due = _due_times(lookahead, now_ns)
         for item in lookahead:
             before_ns = item.look_ahead(now_ns, before_ns)
         jobs = None if scans is not None or self._kubelets.watched else self._successors
         ends, before_ns = self._take_completions(before_ns, watched_nodes, jobs)
+
+        # Leave out the arrivals and joins that no longer fall into the interval.
         if len(at) and at.item(-1) >= before_ns:
             at, rows = self._arrivals.ahead(before_ns)
-        stop_ns, version = before_ns, self._state.version
         joining = [item for item in joining if item.at_ns < before_ns]
-        may_scale_up = scans is not None and scans.period_ns > 0 and self._scheduler.waiting
-        if len(rows) or len(ends.row) or joining or may_scale_up:
+        stop_ns = before_ns
+        version = self._state.version
+        if len(rows) or len(ends.row) or joining or self._may_scale_up(scans):
             scheduler = self._scheduler
-            prepared, successors = (jobs and jobs.prepare(rows, scheduler.waiting_rows, ends.row)) or _NO_JOBS
-            pods = self._pod_columns(rows, allow_pending, prepared, successors)
+            prepared, successors = self._prepare_jobs(jobs, rows, ends.row)
             interval = FastForwardInput(
-                before_ns,
-                at,
-                pods,
-                ends,
-                np.arange(len(rows), len(rows) + scheduler.waiting),
-                scheduler.sequence,
-                scheduler.retry_rules(self._blocked_nodes(watched_nodes)),
-                self._join_columns(joining),
-                scans or NO_SCANS,
-                successors,
+                before_ns=before_ns,
+                at_ns=at,
+                pods=self._pod_columns(rows, allow_pending, prepared, successors),
+                completions=ends,
+                queue=np.arange(len(rows), len(rows) + scheduler.waiting),
+                sequence=scheduler.sequence,
+                rules=scheduler.retry_rules(self._blocked_nodes(watched_nodes)),
+                joins=self._join_columns(joining),
+                scans=scans or NO_SCANS,
+                successors=successors,
             )
             stop_ns = self._simulate(interval, [item.template for item in joining], prepared)
         for item in lookahead:
             item.roll_back(stop_ns)
         # There is no progress if the first time step must run individually.
-        return self._state.version != version or due != [item.next_ns(now_ns) for item in lookahead]
+        return self._state.version != version or due != _due_times(lookahead, now_ns)
+
+    def _may_scale_up(self, scans: ScanSchedule | None) -> bool:
+        return scans is not None and scans.period_ns > 0 and bool(self._scheduler.waiting)
+
+    def _prepare_jobs(
+        self, jobs: JobSuccessors | None, arriving: Ints, ending: Ints
+    ) -> tuple[PreparedPods, Successors]:
+        """Return the pods that Jobs may create during the interval, and which pod each of them follows."""
+        if jobs is None:
+            return _NO_JOBS
+        return jobs.prepare(arriving, self._scheduler.waiting_rows, ending) or _NO_JOBS
 
     def _is_idle(self, now_ns: int) -> bool:
         """Return whether the covered controllers have no work due now and their future work is predictable."""

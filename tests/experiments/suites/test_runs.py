@@ -1,6 +1,7 @@
 """`compare`, `replay`, `rerun`, `load` and the command line on suites."""
 
 import inspect
+import inspect
 import json
 import shlex
 from dataclasses import replace
@@ -373,3 +374,17 @@ def test_too_many_runs_are_refused_before_any_input_is_drawn(monkeypatch):
     message = "25 inputs, 100 policies and 4,001 seeds: 10,002,500 runs exceed the limit of 10,000,000"
     with pytest.raises(InputError, match=message):
         k8slab.compare(suite="gpu:tune", policies=policies, seeds=4001)
+
+
+@pytest.mark.parametrize(
+    ("function", "allowed"),
+    [
+        (k8slab.compare, {"policies", "baseline", "metrics", "on_run", "client"}),
+        (k8slab.replay, {"queues"}),
+    ],
+)
+def test_suite_refuses_every_argument_that_it_would_ignore(function, allowed):
+    shared = {"suite", "seeds", "workers", "progress", "metric", "better"}
+    for name in inspect.signature(function).parameters.keys() - shared - allowed:
+        with pytest.raises(k8slab.errors.InputError, match=f"combined with {name}"):
+            function(suite="gpu", **{name: object()})

@@ -1,0 +1,153 @@
+"""Make the runs of a replay: each queue with each seed, on the trace or on samples of it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from k8slab.application.jobs.queue_policy import QueuePolicy
+from k8slab.datasets import Cluster, Trace, Workload
+from k8slab.domain.notices import Notice, collected_warnings, emit_warnings
+from k8slab.errors import InputError, Interrupted
+from k8slab.experiments.execution.copies import copy_for_run
+from k8slab.experiments.execution.executor import execute_all
+from k8slab.experiments.jobs import samples
+from k8slab.experiments.jobs.comparison import QueueComparison, Repeat, replay_metrics
+from k8slab.experiments.jobs.doubts import OwnRun
+from k8slab.experiments.jobs.drift import load_drifts
+from k8slab.experiments.jobs.samples import Resampling, backlog_notices, sample_speeds
+from k8slab.experiments.runtime.simulation import Simulation
+from k8slab.experiments.seeds import seed_list
+from k8slab.simulation.workloads.recorded_usage import RecordedUsage
+from k8slab.units import duration_ns
+
+if TYPE_CHECKING:
+    from k8slab.datasets.traces.resampling import Blocks
+    from k8slab.experiments.runtime.run import Run
+    from k8slab.simulation.kueue.settings import Kueue
+
+InputsOf = Callable[[Trace | Workload], tuple[Cluster, Workload]]
+
+
+class QueueRunner:
+    """Simulates one trace under any queue and seed. Workers receive a copy, so it holds no finished runs.
+
+    inputs_of : returns the nodes and pods of the trace, or of a sample
+    settings  : the arguments of `Simulation` that all runs share
+    blocks    : the blocks from which each seed draws a sample, or None to run the trace itself
+    kueue_of  : the Kueue configuration of each queue that has one, by the queue's name
+    """
+
+    def __init__(
+        self,
+        source: Trace | Workload,
+        inputs_of: InputsOf,
+        settings: Mapping[str, Any],
+        *,
+        blocks: Blocks | None,
+        kueue_of: Mapping[str, Kueue],
+        warmup: str | float,
+        until: str | float | None,
+    ) -> None:
+        self._inputs_of = inputs_of
+        self._settings = dict(settings)
+        self._blocks = blocks
+        self._kueue_of = kueue_of
+        self._until = until
+        self._nodes, workload = inputs_of(source)
+        self._base = Simulation(self._nodes, workload, **settings)
+        self._warmup = warmup
+        if isinstance(source, Trace) and not duration_ns(warmup):
+            self._warmup = source.warmup_s / self._base.load_factor  # A window of a trace has its own warm-up.
+        self._resampling: Resampling | None = None
+        self._block_s = 0.0
+        self._load_drifts = False
+        if blocks is not None:
+            self._prepare_samples(blocks, workload)
+
+    def _prepare_samples(self, blocks: Blocks, workload: Workload) -> None:
+        if isinstance(self._base.usage, RecordedUsage):
+            raise InputError("resample renames and moves the jobs, so it cannot be combined with recorded usage")
+        self._block_s = blocks.length_s / self._base.load_factor
+        self._load_drifts = load_drifts(blocks)
+        self._resampling = Resampling(workload.content_hash(), blocks.block_ns, blocks.count, tuple(blocks.notices()))
+        emit_warnings(self._resampling.notices)
+        if self._settings.get("speed") is not None:
+            self._settings["speed"] = sample_speeds(self._settings["speed"])
+
+    def compare(
+        self, queues: Sequence[QueuePolicy], seeds: Iterable[int] | int, *, workers: int | None, progress: bool
+    ) -> QueueComparison:
+        """Run every queue with every seed. The comparison keeps the whole runs only of the first seed."""
+        first_seed, *further_seeds = seed_list(seeds, self._base.seed)
+        if "seed" in self._settings and first_seed != self._base.seed:
+            raise InputError(f"seed={self._base.seed}, but seeds starts with {first_seed}; give only one of them")
+        runs = self._first_runs(queues, first_seed, progress)
+
+        tasks = [(queue, seed) for seed in further_seeds for queue in queues]
+        try:
+            repeats = execute_all(self._repeat, tasks, list, "replaying more seeds", workers=workers, progress=progress)
+        except Interrupted as error:
+            finished = QueueComparison(runs, self._warmup, error.partial, self._resampling)
+            raise Interrupted(f"{error} of further seeds", partial=finished) from None
+        _warn_once(runs.values(), repeats)
+        if self._resampling is None:
+            return QueueComparison(runs, self._warmup, repeats)
+
+        # The intervals from the samples are judged against a run of each queue on the trace itself.
+        run_trace = partial(self._run_trace, seed=first_seed)
+        try:
+            own = execute_all(run_trace, queues, list, "replaying the trace itself", workers=workers, progress=progress)
+        except Interrupted as error:
+            finished = QueueComparison(runs, self._warmup, repeats, self._resampling)
+            raise Interrupted(f"{error} of the trace itself", partial=finished) from None
+        resampling = self._resampling._replace(own=dict(zip(runs, own, strict=True)))
+        result = QueueComparison(runs, self._warmup, repeats, resampling)
+        self._add_interval_notices(result)
+        return result
+
+    def _first_runs(self, queues: Sequence[QueuePolicy], seed: int, progress: bool) -> dict[str, Run]:
+        runs: dict[str, Run] = {}
+        for queue in queues:
+            try:
+                runs[queue.name] = self._simulate(queue, seed, progress=progress)
+            except Interrupted as error:
+                finished = QueueComparison(runs, self._warmup, resampling=self._resampling) if runs else None
+                raise Interrupted(f"{error}, in the run of queue {queue.name}", partial=finished) from None
+        return runs
+
+    def _repeat(self, task: tuple[QueuePolicy, int]) -> Repeat:
+        queue, seed = task
+        run = self._simulate(queue, seed)
+        return Repeat(queue.name, seed, replay_metrics(run, self._warmup), run.end_notices)
+
+    def _run_trace(self, queue: QueuePolicy, seed: int) -> OwnRun:
+        run = self._simulate(queue, seed, sampled=False)
+        metrics = replay_metrics(run, self._warmup)
+        warmup_ns = duration_ns(self._warmup)
+        return samples.own_run(metrics, run.frames.jobs, warmup_ns, self._block_s, drifts=self._load_drifts)
+
+    def _simulate(self, queue: QueuePolicy, seed: int, *, progress: bool = False, sampled: bool = True) -> Run:
+        with collected_warnings():  # `_warn_once` issues them for all runs together.
+            simulation = self._base
+            if self._blocks is not None and sampled:
+                # A sample runs on the pool of the whole trace, even if it lacks the largest job.
+                _, pods = self._inputs_of(self._blocks.sample(seed))
+                simulation = Simulation(self._nodes, pods, **self._settings)
+            simulation = simulation.replaced(queue=queue, seed=seed, kueue=self._kueue_of.get(queue.name))
+            return copy_for_run(simulation).run(self._until, progress=progress)
+
+    def _add_interval_notices(self, result: QueueComparison) -> None:
+        notices = backlog_notices(result.frame, self._block_s)
+        if caution := result.caution():
+            notices = (Notice(samples.UNRELIABLE_INTERVAL, caution), *notices)
+        emit_warnings(notices)
+        result.notices += notices
+
+
+def _warn_once(runs: Iterable[Run], repeats: Iterable[Repeat]) -> None:
+    """Issue each notice about the end of a run once, however many runs have it."""
+    notices = [notice for run in runs for notice in run.end_notices]
+    notices += [notice for repeat in repeats for notice in repeat.notices]
+    emit_warnings(dict.fromkeys(notices))
