@@ -1,7 +1,6 @@
 """`compare`, `replay`, `rerun`, `load` and the command line on suites."""
 
 import inspect
-import inspect
 import json
 import shlex
 from dataclasses import replace
