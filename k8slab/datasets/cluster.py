@@ -327,6 +327,16 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         ------
         InputError
             If a cell is unreadable or ambiguous, or a saved cluster is incomplete.
+
+        Notes
+        -----
+        These rules apply to all tables. A standard heading takes precedence over other spellings. In optional amounts,
+        "-", "n/a" and "none" count as empty. A row with too few cells gives a warning, and a row with too many cells is
+        an error. A quoted cell that spans lines which each look like a row is an error too, because a stray quotation
+        mark would hide those rows.
+
+        In a workbook, a cell that is merged over several rows applies to each of them, and a formula without a stored
+        result is an error. Save .xls and .ods files as .xlsx or CSV.
         """
         if is_topology(path):
             hosts, notices = read_topology(path)

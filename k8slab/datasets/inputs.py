@@ -86,6 +86,22 @@ def read_inputs(
         For each kind of input that is skipped or not modeled. The `notices` attributes of the
         results hold the same messages.
 
+    Notes
+    -----
+    A missing namespace means "default". A manifest is applied over the live object of the same name, and in other cases
+    the later definition wins. Nodes, namespaces, volumes and claims keep the fields that a manifest omits. A controller
+    in the same file as its pods is taken as part of a dump, and removes none of them. A changed template replaces the
+    pods, subject to ``paused``, ``OnDelete`` and ``partition``. If a manifest omits ``replicas`` and the last applied
+    manifest set it, the count becomes 1.
+
+    In new pods, a missing request equals the limit, and each quantity is rounded up to a thousandth. With
+    ``hostNetwork``, each container port becomes a host port. ``matchLabelKeys`` and ``mismatchLabelKeys`` are merged into the label selector, and ``generateName``
+    gets a reproducible suffix. A pod that violates its LimitRange is skipped.
+
+    JSON of 8 MiB or more is parsed object by object, which saves memory. Objects without a
+    ``kind``, as in older support bundles, take it from the name of their file or folder. The output of ``kubectl top pods``
+    is read as requests, with a warning.
+
     Examples
     --------
     >>> template = {"spec": {"containers": [{"resources": {"requests": {"cpu": "500m"}}}]}}

@@ -107,6 +107,19 @@ class RedisConsensus:
     StoreError
         `StoreUnavailable` if the server cannot be reached, and `AccessDenied` if it rejects the password or is
         read-only. The methods raise these too.
+
+    Notes
+    -----
+    Only orchestrators that have a `consensus` are fenced. Other orchestrators, and the storage's repositories, can
+    always write. A call of the leader that overlaps such a write raises `VersionConflict` and has no effect. Terms keep
+    rising even if Redis loses data, because the database has the highest term.
+
+    A restart of Redis loses nothing with
+    ``appendfsync always``. `min_replicas` uses ``WAIT``, which does not wait for a disk. Without `sentinels`, the URL
+    must follow the primary after a failover.
+
+    On SQLite, a leader that is paused during its commit holds the file's lock and delays the takeover, so use
+    PostgreSQL.
     """
 
     def __init__(

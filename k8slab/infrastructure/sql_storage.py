@@ -47,6 +47,27 @@ class SqlStorage:
         means that it cannot be reached, and `AccessDenied` that it rejects the password or is read-only. Any later
         call can raise these too.
 
+    Notes
+    -----
+    Besides the cluster, the database keeps the revisions and rollouts of Deployments, the history of autoscalers,
+    drains in progress, the settings, backoffs and eviction deadlines of `heal_as_kubernetes`, and the last 1,000
+    healing events and rows of each controller table. Metric reports and failure reports belong to one process, so each
+    node gets a full heartbeat timeout after a restart. So does the log of `append_log_entry`, unless the orchestrator
+    has a `store` or a `consensus`. A `VirtualClock` must resume where it stopped.
+
+    Every orchestrator on the database runs the controllers, unless it has a `consensus` or ``background=False``.
+
+    After Ctrl-C, a call is committed whole or not at all. If later calls raise `StateConflict`, create the orchestrator
+    again. While a process is paused in a transaction, other writers wait. PostgreSQL discards a transaction after six
+    times `timeout_s` without a request, which also limits the duration of a step. SQLite waits until the process
+    continues or exits.
+
+    The table ``k8slab_objects`` has one row for each object, with a JSON ``body`` that is NULL after a deletion. You
+    may query the table, but write to it only through k8slab. Keep a SQLite file on a local disk.
+
+    PgBouncer works in transaction mode. Behind a pooler, k8slab prepares no statements and sets its timeouts for each
+    transaction, so other clients of the pool are not affected. Errors name the server, but never its password.
+
     Examples
     --------
     >>> import tempfile

@@ -707,6 +707,11 @@ class Policy:
             If `path` does not support this policy, or the seed is invalid.
         PluginError
             If a user plugin fails or returns invalid values.
+
+        Notes
+        -----
+        Only the policy's own filters apply. To check GPU models and devices, add
+        ``GpuModelFit()`` and ``GpuDeviceFit()`` from `k8slab.policies.plugins` with `with_filter`.
         """
         assert nodes.schema == pods.schema, f"nodes have resources {nodes.schema.names}, pods {pods.schema.names}"
         from k8slab.policies.engine.dispatch import place

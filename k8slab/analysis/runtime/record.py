@@ -335,6 +335,14 @@ class RunRecord(TextFromAnswer):
         A row has the `workload`, the `cause`, the times `start_s`, `detected_s`, `evicted_s`, `rescheduled_s` and
         `recovered_s`, the time to recover `recovery_s`, `min_ready` and `lost_replica_s`. The time of a step that did
         not happen is NaN. Failures that overlap share a row. docs/reference/recoveries.md has the definitions.
+
+        Notes
+        -----
+        A replica is lost until its pod or the pod's replacement serves, and a pod that is still starting can be lost
+        too. Jobs, DaemonSets and pods without a workload have no rows.
+
+        For late heartbeats, `start_s` is the detection. For a spot interruption, it is the warning if the node is
+        drained, and otherwise the termination.
         """
         from k8slab.analysis.runtime.recovery_frames import recoveries_of
 
@@ -458,6 +466,11 @@ class RunRecord(TextFromAnswer):
         ------
         InputError
             If `step` is not a positive duration, or gives too many rows.
+
+        Notes
+        -----
+        A node's rows start when it joins, so they omit its boot time; ``frames.node_intervals`` has that time. Usage
+        that belongs to no pod is not included.
         """
         from k8slab.analysis.runtime.run_frames import node_usage_frame
 

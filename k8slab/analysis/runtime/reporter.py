@@ -65,6 +65,19 @@ class Reporter:
     consist of lowercase letters, digits and underscores. If a later release adds a frame or metric of the same name,
     the reporter keeps the name, and the built-in result is "k8slab.NAME".
 
+    Notes
+    -----
+    Each run starts from a fresh copy of the reporter, and the manifest lists its public attributes. A saved run holds
+    the frames, the metrics and the rendered sections, so `k8slab.load` does not need the class. An exception, an
+    invalid result or a name of another reporter raises `PluginError`, and the built-in frames stay available.
+
+    The units "s", "percent" and "count" are formatted as a duration, a percentage and an integer. Any other unit
+    follows the number. In a replay, a reporter's metrics include the warm-up.
+
+    A member named `notices`, `assumptions` or `check_inputs` is a hook only if it is a method. It is always a hook if
+    its parameter has the documented name, or the beginning of that name. Otherwise it is not a hook if the class itself
+    calls it, if it cannot take one argument, or if it is ``check_inputs(run)``. The last two cases give a warning.
+
     Examples
     --------
     >>> import k8slab

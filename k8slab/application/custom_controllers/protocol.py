@@ -43,6 +43,23 @@ class Controller(Protocol):
         The custom metrics of a simulation, as functions of the time in nanoseconds. An orchestrator serves reported
         metrics instead.
 
+    Notes
+    -----
+    Within a time step, controllers run in order of name, after failure detection and before pods are created and
+    scheduled. A controller also receives the events that its own actions cause. As in Kubernetes, two autoscalers on
+    one workload overwrite each other's decisions.
+
+    A simulation fast-forwards between calls, unless a controller watches "pod_created", "pod_scheduled" or
+    "pod_finished". The view's `pods` and `nodes` build one object per result, so on large clusters use `workload` or a
+    filter.
+
+    A run has one set of node groups. Next to a `ClusterAutoscaler`, a controller uses that autoscaler's groups. Next to
+    `Karpenter`, a controller can remove nodes but cannot add them.
+
+    In an orchestrator, the events of a failed call are lost. Unread events are not replicated, so a new leader calls a
+    watching controller once without events. A `health` source other than `ReportedHealth` must supply the heartbeats of
+    added nodes, which are named GROUP-0, GROUP-1 and so on.
+
     Examples
     --------
     >>> import k8slab

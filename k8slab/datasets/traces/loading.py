@@ -117,6 +117,26 @@ def load_trace(
     InputWarning
         For dropped rows, imputed values and unused columns.
 
+    Notes
+    -----
+    Further rules apply to single formats:
+
+    - "swf": a row of headings, and fields after the 18th, are skipped with a warning. In such a log, memory is ignored
+      if its median exceeds 256 GiB per processor.
+    - "sacct": totals come from AllocTRES, or else from NCPUS, NNodes, ReqTRES or ReqMem, where M and G are binary.
+      Output with ``--noheader`` is read only if it has the fields that Open XDMoD prescribes.
+    - "slurm-db": totals come from tres_alloc, or else from cpus_req, nodes_alloc and mem_req. Each site assigns its own
+      TRES numbers, so check the GPUs if there is a warning.
+    - "batsim": nb_res is the machine size.
+    - "evalys": each requested resource is a processor, requested_time is the estimate, and rejected jobs are dropped.
+    - "wfformat": versions 1.0 to 1.5 are read. A task's measured memory is its request.
+    - "pollux", "tiresias", "chronus", "helios" and "acme": the GPUs are a job's total. The deadline of a Chronus job is
+      the first value of expect_time_list, unless the job is best effort.
+    - "philly", "alibaba-pai", "alibaba-2018" and "wta": jobs or tasks without a known run time are dropped, but the
+      Running tasks of "alibaba-pai" never end.
+    - "alibaba-dlrm", "huawei" and "google-2011": a job that outlasts the trace never ends. "google-2011" drops the
+      tasks that are not scheduled within the file.
+
     Examples
     --------
     >>> import io

@@ -72,6 +72,11 @@ class Packing(TextFromAnswer):
         """The lower bounds by method: volume, incompatible, matching and, if those leave a gap, lp.
 
         They are computed on first use, outside the time limit of the search.
+
+        Notes
+        -----
+        The bound lp is skipped beyond 600 distinct sizes. Its effort is limited, so it can be weak for large instances
+        or small items.
         """
         if not len(self.sizes):
             return {"volume": 0}

@@ -133,6 +133,35 @@ class JobQueueEnv(SimulatedEnvironment):
     ----------
     cluster, workload, queue, slots, until
         The inputs.
+
+    Notes
+    -----
+    Let s(x, h) be
+    ``x / (abs(x) + h)``, and let a share be a fraction of the cluster's allocatable amount. The nine columns of the observation ``jobs``
+    are:
+
+    - 1 if the slot has a job
+    - s(wait, 1 h)
+    - s(runtime estimate minus saved work, 1 h)
+    - the CPU, memory and GPU shares of the job's requests
+    - s(pods, 8)
+    - the weighted dominant share of the job's tenant
+    - s(priority, 1000), which may be negative
+
+    ``free`` has the free shares now, and by the estimates of the running jobs in 1, 5 and 15 minutes and 1, 4 and 24 hours. ``waiting`` is s(waiting jobs, slots). The info has ``waited_s``, ``time_s`` and the number of ``waiting``
+    jobs.
+
+    If the baseline starts a job beyond the slots, that job takes the last slot. If an inter-pod filter rejects the
+    chosen job, the agent is asked again with that job masked. A preemptive queue also starts jobs in place of others,
+    without asking the agent. A queue with `allocate` cannot be the baseline. The baseline "kubernetes" starts jobs by
+    priority and submit time, so without gangs it can differ from a simulation, and the environment warns.
+
+    A job that no action can start has no wait. If that is known only at the end, the last step refunds the job's wait.
+    A job that could start but still waits counts until the end. A duration in `until` truncates the episode, and so
+    does the time limit of a run with faults or autoscalers.
+
+    An episode is a simulation in a thread, which ends with the episode or on `reset` or `close`. A copy or pickle of
+    the environment has no episode, and needs a reset.
     """
 
     def __init__(

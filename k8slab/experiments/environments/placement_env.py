@@ -63,6 +63,14 @@ class PlacementEnv(Environment):
         The inputs.
     resources : tuple of str
         The resources along the first axis of the observations.
+
+    Notes
+    -----
+    The idle GPUs of a node are divided by the most GPUs of any node. After the last pod, the request is zero and the
+    mask is all ones. The info has the workload row of the ``pod``, and its ``node`` or -1. Without preemption, the
+    return is the percentage of the dominant resource that the episode allocated.
+
+    A copy of the environment continues its episode independently.
     """
 
     def __init__(

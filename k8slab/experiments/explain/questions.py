@@ -70,6 +70,16 @@ class RunExplanations:
         InputError
             If the time is outside the run or before the pod's arrival, or the run was loaded from a folder.
 
+        Notes
+        -----
+        The scores of a binding are computed again, and are shown only if they lead to the same node. They are not
+        available if the policy samples nodes, or if a queue restricted the nodes and the policy would prefer another
+        node. With `at`, the cause of a wait is exact. Without it, the text says if the causes are estimated.
+
+        The answer about a node comes from
+        ``frames.node_scaling``, ``frames.healing``, ``frames.disruptions`` and the latest decision of its autoscaler. The replicas of a workload come from the latest row of ``frames.scaling`` before `at`,
+        or else from the row that set the most replicas.
+
         Examples
         --------
         >>> import k8slab
@@ -108,6 +118,21 @@ class RunExplanations:
         ------
         InputError
             If an argument is invalid. A loaded run has only the result for the default arguments.
+
+        Notes
+        -----
+        The waits of jobs add up to `total_wait_s` in
+        ``frames.jobs``, without rejected jobs. The waits of pods add up to `pending_s` in ``frames.pods``. For an estimate, the total wait is cut into `samples` equal parts, and one seeded random moment of each part is checked. `margin_percent`
+        is the half-width of a 95 % interval. The total is always exact.
+
+        Capacity that had been usable earlier would have run several short pods in turn. If pods have waited for the
+        same nodes for three hours without a break, a pod of one hour therefore counts as a third of its request in the
+        backlog.
+
+        "overtaken" counts as "full" for all but the oldest pod, because another order would only move the wait to other
+        pods. "preemption" and "reservation" come before the causes of a node autoscaler, and "nodes unavailable" comes
+        before "scale-up limit". While Karpenter avoids its only options after a spot interruption, the cause is "nodes
+        unavailable".
         """
         from k8slab.analysis.explain.waits import causes_frame
         from k8slab.analysis.prose_table import ProseTable
@@ -161,6 +186,11 @@ class RunExplanations:
         ------
         InputError
             If the time is outside the run, or the run was loaded from a folder.
+
+        Notes
+        -----
+        The cluster has the volumes and resource claims of the run's start. A warning says so if the run had bound pods
+        with claims.
         """
         from k8slab.experiments.explain.clusters import cluster_at
 

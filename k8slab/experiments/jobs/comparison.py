@@ -205,6 +205,18 @@ class QueueComparison(TrialResult):
         -------
         dict of str to Doubt
             The main reason for each such queue. It is empty if `own_summary` is None.
+
+        Notes
+        -----
+        The rules examine each queue's run on the trace itself. "disagreement" applies to all metrics, and the other
+        reasons apply to waits, JCT, bounded slowdown and finish-time fairness. "heavy-tail", "few-backlogs" and
+        "long-backlogs" apply to means and p95, "saturation" to medians, and "drift" and "dominant-jobs" to all three.
+
+        The reasons about backlogs and long jobs apply only if a job waited, and to JCT only if waiting is at least 5 %
+        of it. The five longest jobs must also have 1.5 times the share that they would have among exponential run
+        times.
+
+        A flag describes the trace, and cannot tell whether one interval holds the true value.
         """
         rows = self.trials.intervals(metric)[["mean", "low", "high"]].to_numpy()
         intervals = {queue: statistics.Interval(*row) for queue, row in zip(self.runs, rows, strict=True)}
@@ -273,6 +285,11 @@ class QueueComparison(TrialResult):
             If the replay has no samples.
         UnknownName
             If the baseline or the metric is unknown.
+
+        Notes
+        -----
+        Each pair of queues is judged alone, and only for the load of the trace. If two queues differ in JCT by exactly
+        their difference in wait, the wait decides the order.
         """
         return ranking(self, baseline, metric)
 

@@ -287,6 +287,22 @@ class Run(RunRecord, RunExplanations):
         Interrupted
             After Ctrl-C. Its `partial` attribute holds the remedies that were tested.
 
+        Notes
+        -----
+        Causes come in the order of their shares, and each further remedy of a cause counts half as much as the previous
+        remedy. The first round takes at most two thirds of `max_runs`. A stronger form is tested if a remedy removed
+        less than 80 % of its cause's share. If a remedy may be chance, the next remedy is repeated in its place, up to
+        four in all.
+
+        Limits, quotas and node sizes grow by a factor of 2, 4 or 16. A later scale-down is a `consolidate_after` of
+        15m, 1h or 4h, or an `unneeded_time` of 1h and then no scale-down. Spare nodes run from the start, and number
+        0.5, 1 or 1.5 times the run's peak. A constraint is removed from the workloads of the waiting pods, or from all
+        pods if a waiting pod has no workload.
+
+        The total wait is that of `wait_causes`, so it includes any warm-up and excludes the pods that a ResourceQuota
+        rejects. A pod or job that never starts counts until the end of the original run, even if the changed run ends
+        earlier.
+
         Examples
         --------
         >>> import k8slab

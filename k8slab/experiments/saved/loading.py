@@ -69,6 +69,19 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
     InputError
         If the folder holds no result, is damaged, or has a newer format.
 
+    Notes
+    -----
+    Equal results give identical files, so durations are not saved, and `seconds` is NaN after loading. Loaded results
+    have these limits:
+
+    - A `Run` has no simulation, so `counterfactual`, `remedies`, `backtest`, `job_metrics`, `healing_events`, `at` and
+      most of `explain` are not available. Its report omits the differences from ``--against``, which are in
+      differences.csv.
+    - A `Counterfactual` has the metrics, `pods` and `first_difference`, but not the runs `base` and `other`.
+    - Each run of a `QueueComparison` has only ``frames.jobs``, ``frames.pod_intervals`` and the causes of waits.
+    - `SavedTables` has the tables in `frames`, the manifest and any report. Without result.json there are no checksums,
+      so edited cells are read as they are.
+
     Examples
     --------
     >>> import tempfile, k8slab

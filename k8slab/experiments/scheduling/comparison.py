@@ -85,6 +85,14 @@ class Comparison(TrialResult):
     current : mapping of str to float, optional
         The metrics of the current placement, if the workload consists of the running pods of a dump.
 
+    Notes
+    -----
+    If the input has DaemonSet pods, static pods or a current placement, `frame` has two more columns. `workload_nodes`
+    counts the nodes with any other pod, and replaces `nodes_used` in the ranking. `idle_node_capacity_percent` is the
+    share of capacity on the remaining nodes.
+
+    Statistics are rounded to six decimals.
+
     Examples
     --------
     >>> import k8slab

@@ -71,6 +71,18 @@ class SuiteComparison(TrialResult):
     seeds : list of int
         The seeds. After an interruption, those that all inputs finished.
 
+    Notes
+    -----
+    The text gives the geometric mean ratio if the metric's average on one input is over twice the average on another
+    input. The result warns if the policy with the best interquartile mean does not have the best ratio, or is behind
+    another policy on most inputs.
+
+    The text says that the leader starves jobs if it doubles another policy's longest wait, including suspensions, on
+    average or on a quarter of the inputs with waits. The second case must be more frequent than its reverse.
+
+    The interval of the interquartile mean uses expanded percentiles. In 400 trials on ten synthetic inputs, it covered
+    the true value in 96 to 99 % of the trials.
+
     Examples
     --------
     >>> import k8slab

@@ -63,6 +63,15 @@ class KubernetesApi:
     InputError
         If the extra `kubernetes` is not installed, the kubeconfig is invalid or turns TLS verification off, or its
         credential plugin fails.
+
+    Notes
+    -----
+    As with kubectl, a credential plugin runs in the current folder, writes its prompts to stderr, and gets stdin as its
+    ``interactiveMode`` says. The plugin does not run if the user also has a token, a password or a client certificate.
+    It runs again when its credentials expire or are rejected.
+
+    The proxy is the cluster's
+    ``proxy-url`` (HTTP, HTTPS or SOCKS5), or else ``HTTPS_PROXY``, which does not apply to loopback or to the hosts in ``NO_PROXY``.
     """
 
     atomic = False

@@ -76,6 +76,10 @@ class SqliteLogStore:
         If the file is in use or damaged.
     OutputError
         If the file cannot be written.
+
+    Notes
+    -----
+    A file of an earlier format is upgraded, so upgrade all members together. A member whose disk fails stops.
     """
 
     round_trip = staticmethod(codec.round_trip)

@@ -43,6 +43,15 @@ class ZmqNetwork:
     InputError
         If an address is invalid or used twice, or if the secret is too short or is missing.
 
+    Notes
+    -----
+    Entries and snapshots may hold built-in values, NumPy arrays and k8slab's own classes. Any other value, such as a
+    custom failure detector, raises `InputError` before it is logged. A member logs a warning after 5 s without a peer.
+
+    Entries that threads pass to `append_log_entry` during one round of replication share the next round and its disk
+    flush. Calls that change the cluster commit one at a time, because each call decides on the state that the previous
+    call left.
+
     Examples
     --------
     >>> ZmqNetwork({"a": 7001, "b": 7002, "c": 7003})

@@ -81,6 +81,14 @@ class Descheduler:
         If a value is invalid. The message names the parameter and the value.
     UnknownName
         If a strategy is not supported.
+
+    Notes
+    -----
+    A `policy` with which the descheduler would exit is an error, such as one with an unknown field in
+    ``args``. Other unknown fields, and a second entry for a plugin, are ignored with a warning, because the descheduler ignores them too. A pod on a node counts as Running. A terminating pod with the ``evict``
+    annotation can be chosen again, which uses up the eviction limits.
+
+    `by_usage` reads the current usage, without the smoothing of the real descheduler.
     """
 
     strategies: Sequence[str] = ("LowNodeUtilization",)

@@ -277,6 +277,12 @@ class ListedFailures(Fault):
     enabled : bool, default True
         If False, the fault is omitted without changing the draws of other faults.
 
+    Notes
+    -----
+    A partition cannot be combined with checkpoints, speeds, elastic jobs or a preemptive queue, and the pods of a
+    partitioned node report no metrics. The containers of a node that was down restart when it returns. A node that is
+    not ready still stops its evicted pods.
+
     Examples
     --------
     >>> ListedFailures(events=[{"at": "1h", "duration": "10m", "node": "node-3"}]).kind

@@ -57,6 +57,23 @@ class Kueue:
     -----
     InputWarning
         For each of the `notices`.
+
+    Notes
+    -----
+    If a namespace has several LocalQueues, its tenant's jobs enter the one named "default". CPU and memory need no
+    quota if the trace does not state them. A trace's GPUs count as ``nvidia.com/gpu``, or as another vendor's GPU
+    resource in the quotas, rounded up for each pod.
+
+    A job is ready once it has started, and as long as none of its pods is failing or on an unreachable node. Of
+    ``waitForPodsReady``, the fields ``timeout``, ``recoveryTimeout`` and ``requeuingStrategy`` apply, without Kueue's
+    jitter of 0.01 %.
+
+    A job that fits its quota but no node would be evicted and admitted forever. A run to completion therefore ends when
+    no job runs and every remaining job that fits its quota has been admitted since. If a job never gets its turn, the
+    run ends after ten times the sum of the timeout and the longest backoff.
+
+    The cost of a run grows with the number of distinct job sizes that wait, and with the searches for victims. A run is
+    several times slower if a flavor has a topology, or with checkpoints, speeds, dependencies or container faults.
     """
 
     def __init__(

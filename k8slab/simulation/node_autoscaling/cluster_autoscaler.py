@@ -184,6 +184,19 @@ class ClusterAutoscaler:
     ``cluster-autoscaler.kubernetes.io/scale-down-disabled=true``, or if it runs a pod with
     ``cluster-autoscaler.kubernetes.io/safe-to-evict`` set to ``false`` or ``on-completion``, or with
     ``k8slab.io/local-storage=true``.
+
+    Groups are similar if their memory capacity differs by at most 1.5 %, their allocatable and free resources differ by
+    at most 5 %, and their other capacities and labels are equal. As upstream, the template of an empty group has the
+    deprecated ``beta.kubernetes.io`` labels. If the nodes of a dump lack these labels, an empty group is not similar to
+    a group with nodes.
+
+    A new node has the current requests of its DaemonSets. The expanders choose an option before it is cut to
+    `cores_total` and `memory_total`. Scale-down tries empty nodes first, and then the nodes that were already unneeded.
+
+    An autoscaler from a dump starts its timers and backoffs anew, and requests booting nodes again. The limits of its
+    groups are widened to their present sizes. New nodes get the labels and lasting taints that the group's nodes share,
+    and static pods reduce their allocatable resources. The age of a pod counts from its creation. If the image tag is
+    before 1.33, the default expander is "random", and kube-system pods block their node at any age.
     """
 
     groups: Sequence[NodeGroup | Mapping[str, Any]] = field(kw_only=False)
@@ -293,6 +306,11 @@ class ClusterAutoscaler:
         -----
         InputWarning
             If a flag can affect decisions but is not modeled. `Run.notices` repeats the message.
+
+        Notes
+        -----
+        With
+        ``--cloud-provider``, balancing ignores that provider's labels for pools and zones, and the label ``node-group``. Without that flag, pass ``--balancing-ignore-label=node-group``. The "grpc" expander gives a warning, and so does a ``--nodes`` that differs from `groups`.
 
         Examples
         --------

@@ -68,6 +68,14 @@ class RecordedLoad(metaclass=SuggestsConstructors):
     InputError
         If the series has no valid sample, a negative value, or two values for one time.
 
+    Notes
+    -----
+    A counter is converted to its rate per second, with a warning. A series is a counter if it is a stored metric that
+    ends in ``_total``, or a column that ends in ``_seconds_total``. `by_workload` refuses counters.
+
+    A warning is also given if the name of the series suggests memory or percentages, if another series keeps rising
+    beyond 1,000 cores, or if the run outlasts the samples.
+
     Examples
     --------
     >>> import pandas as pd
