@@ -95,12 +95,13 @@ def read_inputs(
     manifest set it, the count becomes 1.
 
     In new pods, a missing request equals the limit, and each quantity is rounded up to a thousandth. With
-    ``hostNetwork``, each container port becomes a host port. ``matchLabelKeys`` and ``mismatchLabelKeys`` are merged into the label selector, and ``generateName``
-    gets a reproducible suffix. A pod that violates its LimitRange is skipped.
+    ``hostNetwork``, each container port becomes a host port. ``matchLabelKeys`` and ``mismatchLabelKeys`` are merged
+    into the label selector, and ``generateName`` gets a reproducible suffix. A pod that violates its LimitRange is
+    skipped.
 
-    JSON of 8 MiB or more is parsed object by object, which saves memory. Objects without a
-    ``kind``, as in older support bundles, take it from the name of their file or folder. The output of ``kubectl top pods``
-    is read as requests, with a warning.
+    JSON of 8 MiB or more is parsed object by object, which saves memory. Objects without a ``kind``, as in older
+    support bundles, take it from the name of their file or folder. The output of ``kubectl top pods`` is read as
+    requests, with a warning.
 
     Examples
     --------

@@ -114,9 +114,8 @@ class RedisConsensus:
     always write. A call of the leader that overlaps such a write raises `VersionConflict` and has no effect. Terms keep
     rising even if Redis loses data, because the database has the highest term.
 
-    A restart of Redis loses nothing with
-    ``appendfsync always``. `min_replicas` uses ``WAIT``, which does not wait for a disk. Without `sentinels`, the URL
-    must follow the primary after a failover.
+    A restart of Redis loses nothing with ``appendfsync always``. `min_replicas` uses ``WAIT``, which does not wait for
+    a disk. Without `sentinels`, the URL must follow the primary after a failover.
 
     On SQLite, a leader that is paused during its commit holds the file's lock and delays the takeover, so use
     PostgreSQL.

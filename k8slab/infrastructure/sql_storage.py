@@ -51,9 +51,9 @@ class SqlStorage:
     -----
     Besides the cluster, the database keeps the revisions and rollouts of Deployments, the history of autoscalers,
     drains in progress, the settings, backoffs and eviction deadlines of `heal_as_kubernetes`, and the last 1,000
-    healing events and rows of each controller table. Metric reports and failure reports belong to one process, so each
-    node gets a full heartbeat timeout after a restart. So does the log of `append_log_entry`, unless the orchestrator
-    has a `store` or a `consensus`. A `VirtualClock` must resume where it stopped.
+    healing events and rows of each controller table. Metric reports and failure reports are not stored, so each node
+    gets a full heartbeat timeout after a restart. The log of `append_log_entry` is not stored either, unless the
+    orchestrator has a `store` or a `consensus`. A `VirtualClock` must resume where it stopped.
 
     Every orchestrator on the database runs the controllers, unless it has a `consensus` or ``background=False``.
 

@@ -710,8 +710,8 @@ class Policy:
 
         Notes
         -----
-        Only the policy's own filters apply. To check GPU models and devices, add
-        ``GpuModelFit()`` and ``GpuDeviceFit()`` from `k8slab.policies.plugins` with `with_filter`.
+        Only the policy's own filters apply. To check GPU models and devices, add ``GpuModelFit()`` and
+        ``GpuDeviceFit()`` from `k8slab.policies.plugins` with `with_filter`.
         """
         assert nodes.schema == pods.schema, f"nodes have resources {nodes.schema.names}, pods {pods.schema.names}"
         from k8slab.policies.engine.dispatch import place

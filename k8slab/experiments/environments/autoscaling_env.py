@@ -168,9 +168,9 @@ class AutoscalingEnv(SimulatedEnvironment):
 
     Notes
     -----
-    The info has
-    ``time_s``, ``replicas``, ``ready``, ``demand_milli`` and ``unserved_milli``. If no pod has a usage sample, the observation keeps the previous usage. The last step repeats the previous observation, and is shorter or takes no time. An HPA gets ``sync_offset=0``,
-    so that it syncs when the agent acts.
+    The info has ``time_s``, ``replicas``, ``ready``, ``demand_milli`` and ``unserved_milli``. If no pod has a usage
+    sample, the observation keeps the previous usage. The last step repeats the previous observation, and is shorter or
+    takes no time. An HPA gets ``sync_offset=0``, so that it syncs when the agent acts.
 
     An episode is a simulation in a thread, which ends with the episode or on `reset` or `close`. A copy or pickle of
     the environment has no episode, and needs a reset.

@@ -136,9 +136,8 @@ class JobQueueEnv(SimulatedEnvironment):
 
     Notes
     -----
-    Let s(x, h) be
-    ``x / (abs(x) + h)``, and let a share be a fraction of the cluster's allocatable amount. The nine columns of the observation ``jobs``
-    are:
+    Let s(x, h) be ``x / (abs(x) + h)``, and let a share be a fraction of the cluster's allocatable amount. The nine
+    columns of the observation ``jobs`` are:
 
     - 1 if the slot has a job
     - s(wait, 1 h)
@@ -148,7 +147,8 @@ class JobQueueEnv(SimulatedEnvironment):
     - the weighted dominant share of the job's tenant
     - s(priority, 1000), which may be negative
 
-    ``free`` has the free shares now, and by the estimates of the running jobs in 1, 5 and 15 minutes and 1, 4 and 24 hours. ``waiting`` is s(waiting jobs, slots). The info has ``waited_s``, ``time_s`` and the number of ``waiting``
+    ``free`` has the free shares now, and by the estimates of the running jobs in 1, 5 and 15 minutes and 1, 4 and 24
+    hours. ``waiting`` is s(waiting jobs, slots). The info has ``waited_s``, ``time_s`` and the number of ``waiting``
     jobs.
 
     If the baseline starts a job beyond the slots, that job takes the last slot. If an inter-pod filter rejects the

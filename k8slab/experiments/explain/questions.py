@@ -76,9 +76,9 @@ class RunExplanations:
         available if the policy samples nodes, or if a queue restricted the nodes and the policy would prefer another
         node. With `at`, the cause of a wait is exact. Without it, the text says if the causes are estimated.
 
-        The answer about a node comes from
-        ``frames.node_scaling``, ``frames.healing``, ``frames.disruptions`` and the latest decision of its autoscaler. The replicas of a workload come from the latest row of ``frames.scaling`` before `at`,
-        or else from the row that set the most replicas.
+        The answer about a node comes from ``frames.node_scaling``, ``frames.healing``, ``frames.disruptions`` and the
+        latest decision of its autoscaler. The replicas of a workload come from the latest row of ``frames.scaling``
+        before `at`, or else from the row that set the most replicas.
 
         Examples
         --------
@@ -121,9 +121,10 @@ class RunExplanations:
 
         Notes
         -----
-        The waits of jobs add up to `total_wait_s` in
-        ``frames.jobs``, without rejected jobs. The waits of pods add up to `pending_s` in ``frames.pods``. For an estimate, the total wait is cut into `samples` equal parts, and one seeded random moment of each part is checked. `margin_percent`
-        is the half-width of a 95 % interval. The total is always exact.
+        The waits of jobs add up to `total_wait_s` in ``frames.jobs``, without rejected jobs. The waits of pods add up
+        to `pending_s` in ``frames.pods``. For an estimate, the total wait is cut into `samples` equal parts, and one
+        seeded random moment of each part is checked. `margin_percent` is the half-width of a 95 % interval. The total
+        is always exact.
 
         Capacity that had been usable earlier would have run several short pods in turn. If pods have waited for the
         same nodes for three hours without a break, a pod of one hour therefore counts as a third of its request in the

@@ -32,6 +32,7 @@ _OUTLIER_SHARE: Final = 0.4
 _DOMINANT_SHARE: Final = 1 / 8
 _LARGEST_BACKLOGS: Final = 3
 _LARGEST_BACKLOGS_SHARE: Final = 3 / 4
+# A limit that flags only 30 % of the traces at a load of 0.9 raises the missed intervals at 0.95 from 1 % to 12 %.
 _LONG_BACKLOG_SHARE: Final = 1 / 3
 # If waiting is a smaller part of the mean completion time, the doubts about waits do not extend to completion times.
 _LEAST_WAIT_SHARE: Final = 0.05

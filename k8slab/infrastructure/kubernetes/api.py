@@ -70,8 +70,8 @@ class KubernetesApi:
     ``interactiveMode`` says. The plugin does not run if the user also has a token, a password or a client certificate.
     It runs again when its credentials expire or are rejected.
 
-    The proxy is the cluster's
-    ``proxy-url`` (HTTP, HTTPS or SOCKS5), or else ``HTTPS_PROXY``, which does not apply to loopback or to the hosts in ``NO_PROXY``.
+    The proxy is the cluster's ``proxy-url`` (HTTP, HTTPS or SOCKS5), or else ``HTTPS_PROXY``, which does not apply to
+    loopback or to the hosts in ``NO_PROXY``.
     """
 
     atomic = False

@@ -93,9 +93,9 @@ class PrometheusExporter(_Endpoint):
 
     Notes
     -----
-    No label names a pod, node or Deployment, so the number of series is fixed. The label
-    ``amount`` is "allocatable" or "requested", and ``position`` is "last", "committed" or "applied". ``k8slab_storage_up`` is 0 while pods and nodes cannot be read. The ``process_*``
-    metrics need Linux.
+    No label names a pod, node or Deployment, so the number of series is fixed. The label ``amount`` is "allocatable" or
+    "requested", and ``position`` is "last", "committed" or "applied". ``k8slab_storage_up`` is 0 while pods and nodes
+    cannot be read. The ``process_*`` metrics need Linux.
 
     Every Raft member counts the scaling, healing and preemption events that it applies, also when it replays its log
     after a restart. Read these counters from the leader instead of summing them.

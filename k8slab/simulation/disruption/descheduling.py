@@ -84,9 +84,10 @@ class Descheduler:
 
     Notes
     -----
-    A `policy` with which the descheduler would exit is an error, such as one with an unknown field in
-    ``args``. Other unknown fields, and a second entry for a plugin, are ignored with a warning, because the descheduler ignores them too. A pod on a node counts as Running. A terminating pod with the ``evict``
-    annotation can be chosen again, which uses up the eviction limits.
+    A `policy` with which the descheduler would exit is an error, such as one with an unknown field in ``args``. Other
+    unknown fields, and a second entry for a plugin, are ignored with a warning, because the descheduler ignores them
+    too. A pod on a node counts as Running. A terminating pod with the ``evict`` annotation can be chosen again, which
+    uses up the eviction limits.
 
     `by_usage` reads the current usage, without the smoothing of the real descheduler.
     """

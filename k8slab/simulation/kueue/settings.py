@@ -31,7 +31,7 @@ class Kueue:
     ----------
     source : path, open file, parsed objects, or a list of these
         ResourceFlavor, Topology, Cohort, ClusterQueue, LocalQueue and WorkloadPriorityClass manifests, and optionally
-        Kueue's Configuration. A snapshot also works.
+        Kueue's Configuration. A dump also works.
     eviction_delay : str or float, default 0
         How long a preempted job keeps its quota and its nodes, as a duration or in seconds.
     fair_sharing : bool, optional
@@ -50,7 +50,7 @@ class Kueue:
     Raises
     ------
     InputError
-        If an object is invalid, or a manifest refers to a missing object. The message names the object. In a snapshot,
+        If an object is invalid, or a manifest refers to a missing object. The message names the object. In a dump,
         such a reference only makes its queue inactive.
 
     Warns

@@ -309,8 +309,9 @@ class ClusterAutoscaler:
 
         Notes
         -----
-        With
-        ``--cloud-provider``, balancing ignores that provider's labels for pools and zones, and the label ``node-group``. Without that flag, pass ``--balancing-ignore-label=node-group``. The "grpc" expander gives a warning, and so does a ``--nodes`` that differs from `groups`.
+        With ``--cloud-provider``, balancing ignores that provider's labels for pools and zones, and the label
+        ``node-group``. Without that flag, pass ``--balancing-ignore-label=node-group``. The "grpc" expander gives a
+        warning, and so does a ``--nodes`` that differs from `groups`.
 
         Examples
         --------
