@@ -76,18 +76,6 @@ def pack(
     InputWarning
         For each kind of pod constraint that the workload has, because none is considered.
 
-    Notes
-    -----
-    The heuristics use exact integers. Only "dot" and "l2-gap" rank in floating point, if the capacities have no common
-    multiple below about 10**9. The time of these two grows with the number of items times the number of distinct sizes.
-    If that product exceeds 10**8, the search starts from the four first-fit heuristics only. One "ffd-l2" run always
-    finishes, whatever the time limit.
-
-    The search empties the least-filled bin into a pool, and then exchanges one pool item at a time for up to two packed
-    items. It prefers exchanges that lower the pool's weight, raises the weight of items that stay in the pool, and
-    keeps a newly packed item in its bin for a few iterations. It stops at a lower bound, or at the first of its two
-    limits.
-
     Examples
     --------
     >>> sizes = [[4, 1], [4, 1], [6, 5], [6, 5]]

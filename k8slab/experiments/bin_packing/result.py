@@ -49,6 +49,13 @@ class Packing(TextFromAnswer):
         The names of the items, if they are pods.
     notices : tuple of Notice, default ()
         The pod constraints that were not considered.
+
+    Notes
+    -----
+    The heuristics use exact integers. Only "dot" and "l2-gap" rank in floating point, if the capacities have no common
+    multiple below about 10**9. The time of these two grows with the number of items times the number of distinct sizes.
+    If that product exceeds 10**8, the search starts from the four first-fit heuristics only. One "ffd-l2" run always
+    finishes, whatever the time limit.
     """
 
     sizes: Ints

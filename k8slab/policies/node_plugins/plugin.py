@@ -325,15 +325,6 @@ def node_score(
     InputError
         If `weight` is invalid.
 
-    Notes
-    -----
-    A pod that starts at the current instant counts in the usage with its request. Reading `node.gpu_free` adds the
-    filter `GpuDeviceFit`, even under ``gpu_model="pooled"``. A custom plugin is compiled once per process.
-
-    With few distinct pods, only the node that changed is scored again. Otherwise a compiled loop scores all nodes for
-    each pod. Node sampling, several profiles and array plugins run from Python. All these paths make the same
-    decisions.
-
     Examples
     --------
     >>> @node_score
