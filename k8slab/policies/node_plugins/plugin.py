@@ -376,6 +376,11 @@ def node_filter(
     PluginError
         If the function does not take a node and a pod, or a parameter or a declared input is invalid.
 
+    Notes
+    -----
+    A filter may accept a node later for any reason. A simulation therefore retries pending pods after every binding,
+    and does not fast-forward while pods are pending.
+
     Examples
     --------
     >>> @node_filter
