@@ -118,6 +118,14 @@ class Descheduler:
             if name not in STRATEGIES:
                 raise UnknownName("strategy", name, STRATEGIES, f"In {self}.")
         duration_ns(self.period, f"{self}: period", least_ns=1)
+        self._check_thresholds()
+        for key in ("number_of_nodes", "max_per_node", "max_per_namespace", "max_total"):
+            value = getattr(self, key)
+            unlimited = value is None and key != "number_of_nodes"
+            if not unlimited:
+                check_integer(value, f"{self}: {key}", 0)
+
+    def _check_thresholds(self) -> None:
         if not self.thresholds:
             raise InputError(f"{self}: no thresholds, so every node would be underutilized; expected, e.g., {_LOW}")
         for key in ("thresholds", "targets"):
@@ -134,11 +142,6 @@ class Descheduler:
                 if not self.deviation and value > self.targets[name]:
                     above = f"is above its target {self.targets[name]!r}"
                     raise InputError(f"{self}: threshold of {name}, {value!r}, {above}")
-        for key in ("number_of_nodes", "max_per_node", "max_per_namespace", "max_total"):
-            value = getattr(self, key)
-            unlimited = value is None and key != "number_of_nodes"
-            if not unlimited:
-                check_integer(value, f"{self}: {key}", 0)
 
     def _load_policy(self, source: Any) -> None:
         """Replace the argument by the content of the policy, so that manifests and workers do not depend on a file."""
