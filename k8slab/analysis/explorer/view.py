@@ -51,6 +51,18 @@ class Explorer(SuggestsNames):
         The heading of the page.
     notices : list of str
         What the view leaves out because of its size. The page shows them too.
+
+    Notes
+    -----
+    The view of a large run has these limits:
+
+    - The causes of waits come from the moments that `wait_causes` samples. A wait without a sampled moment is gray.
+    - Only the 20 most active workloads have their replicas shown, starting with the workloads that have an autoscaler.
+    - With over 30,000 bars on screen, or rows thinner than two pixels, the view shows mean requests until you zoom in.
+    - With over 300,000 pod intervals or waits, the view has only mean requests, in up to 500 time bins.
+    - Of more than 20,000 events of one kind, the view has an even sample.
+
+    A run that release 0.3.0 saved has the causes of only its longest waits.
     """
 
     def __init__(self, title: str, timelines: Sequence[Timeline], axis: Axis, window: Window) -> None:

@@ -100,7 +100,7 @@ def load_trace(
         Whether to drop the rows from before the start of the trace, instead of raising an error.
     repair_dependencies : bool, default False
         For a table of jobs, whether to ignore the parents that it lacks and drop the jobs in or after a cycle, instead
-        of raising an error.
+        of raising an error. This is implied for an Alibaba 2018 file that is recognized by a header row.
 
     Returns
     -------

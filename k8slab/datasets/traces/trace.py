@@ -135,6 +135,16 @@ class Trace(SuggestsNames, metaclass=SuggestsConstructors):
         -------
         Workload
             The pods in arrival order, with arrival times, run times and runtime estimates.
+
+        Notes
+        -----
+        Totals are divided by GPUs, or by cores in a job without GPUs, and each pod gets its share of the other
+        resources. If the nodes are too few for the job, its pods are the largest that one node holds. If the trace has
+        a node count, a pod gets at most that fraction of the job, rounded up: 10 GPUs on 3 nodes are pods of 4, 4 and 2
+        GPUs.
+
+        Pods request `nvidia.com/gpu` or `amd.com/gpu` if the nodes offer their GPUs under that name. A pod without a
+        request gets 1 core and 1 GiB per core, or less if the nodes have less per GPU or core.
         """
         cores = check_integer(cores_per_pod, "cores_per_pod", 1)
         default_bytes = memory_bytes(memory_per_core, "memory_per_core")

@@ -76,6 +76,12 @@ def pack(
     InputWarning
         For each kind of pod constraint that the workload has, because none is considered.
 
+    Notes
+    -----
+    Packing does not consider node selectors, affinity, topology spread, taints, host ports, volumes, resource claims,
+    GPU devices and models, DaemonSets, or arrival and end times. The command `k8slab pack` packs the running pods of a
+    dump along with the pending ones.
+
     Examples
     --------
     >>> sizes = [[4, 1], [4, 1], [6, 5], [6, 5]]

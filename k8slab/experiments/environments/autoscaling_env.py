@@ -205,7 +205,11 @@ class AutoscalingEnv(SimulatedEnvironment):
         self.observation_space = unit_box(_FEATURES, low=-1.0)
 
     def baseline_action(self) -> int:
-        """Return the replicas that `autoscaler` asks for. Following it gives the result of `simulation`."""
+        """Return the replicas that `autoscaler` asks for. Following it gives the result of `simulation`.
+
+        The two results differ with a `store`, and if the autoscaler rescales at time 0, as it does when the initial
+        replicas are outside its bounds. A store or such replicas cause a warning.
+        """
         self._check_running()
         if self._is_baseline_inexact:
             cause = "With a store, or with initial replicas outside the autoscaler's bounds"

@@ -134,6 +134,11 @@ class PlacementEnv(Environment):
         Returns
         -------
         Policy
+
+        Notes
+        -----
+        The policy raises `PluginError` if the agent chooses a masked node. On another cluster, the agent observes this
+        environment's resources at this environment's scale.
         """
         return self._episodes.task.agent_policy(agent, name)
 
@@ -149,6 +154,11 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         As for `PlacementEnv`. A custom reward is called once for each copy.
     max_episode_steps : int, optional
         The number of steps after which an episode is truncated, as by Gymnasium's `TimeLimit`.
+
+    Notes
+    -----
+    All observations share one `allocatable` array, which you must not change. ``reset(options={"reset_mask": mask})``
+    resets only some copies.
     """
 
     metadata = {"autoreset_mode": AutoresetMode.NEXT_STEP}  # noqa: RUF012

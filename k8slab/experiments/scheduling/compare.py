@@ -288,6 +288,12 @@ def rerun(
     InputError
         If the manifest is invalid, or an input or policy does not match it. For the manifest of another kind of
         result, the message says how to repeat that.
+
+    Notes
+    -----
+    The manifest of an earlier release runs as it was recorded. Without `daemons_first`, all pods are shuffled. Claims,
+    job columns and SWF jobs without run time are left out, with a warning, if that release did not read them. The
+    "least-stranded" of release 0.2.0 runs as "least-stranded-0.2".
     """
     recorded = manifests.read(manifest)
     if recorded.get("kind") == "suite":

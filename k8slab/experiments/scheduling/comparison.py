@@ -229,6 +229,10 @@ class Comparison(TrialResult):
         DataFrame
             One row per policy, best first, with the columns policy, metric, mean, bound, gap (in the unit of the
             metric) and gap_percent (in percent of the bound).
+
+        Notes
+        -----
+        A node count is bounded for as many pods as were placed by the run that placed the fewest.
         """
         bound, means = self.bound, self.summary(self.headline).set_index("policy")["mean"]
         rows = [
@@ -255,6 +259,11 @@ class Comparison(TrialResult):
         DataFrame
             One row per policy, best first. `sensitive` is True if the metric varies more over the node orders
             than over the seeds.
+
+        Notes
+        -----
+        A node's size is the sum of its shares of the cluster's resources. This is a screening check, and not a
+        significance test. With shuffled nodes, the range over the seeds already includes the effect of random orders.
         """
         cache = vars(self)
         if "_sensitivity" not in cache:

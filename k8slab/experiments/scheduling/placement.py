@@ -159,6 +159,12 @@ class Placement(PlacementOutput):
         ------
         InputError
             If a pod or node is unknown, a node's capacity is exceeded, or a pod violates a hard constraint.
+
+        Notes
+        -----
+        Pod affinity, topology spread and GPU devices depend on the pods that were placed before, so rejected pods are
+        tried again after the others. This search is greedy. If it rejects a feasible answer, list the pods of a mapping
+        or a frame in a feasible order.
         """
         from k8slab.experiments.bin_packing.assignment import feasible_order, read_assignment
 

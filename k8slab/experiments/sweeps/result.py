@@ -165,6 +165,11 @@ class Sweep(TrialResult):
             One row per metric and combination, with the mean difference, its confidence interval, a p-value with
             Holm's correction, a verdict and the number of pairs. If the seed affects neither side, the difference is
             exact, and `low`, `high` and `p_value` are NaN. `k8slab.experiments.statistics` describes the method.
+
+        Notes
+        -----
+        A parameter sets the queue if it is named `queue`, or if its values are queue names or `QueuePolicy` objects.
+        Without such a parameter, one that sets `kueue`, `checkpoints` or `speed` takes its place.
         """
         first = {name: labels[0] for name, labels in self.grid.items()}
         if baseline is None:

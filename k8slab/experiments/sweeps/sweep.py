@@ -90,6 +90,13 @@ def sweep(
     Interrupted
         After Ctrl-C. Its `partial` attribute is the Sweep of the finished runs, or None.
 
+    Notes
+    -----
+    If a worker process dies, its run is repeated alone after the others, and fails if the worker dies again.
+
+    With `out`, each run is appended to runs.jsonl. Outdated runs stay in that file, and count again if you undo the
+    change. A metric with the name of another column gets the suffix `_result`.
+
     Examples
     --------
     >>> import k8slab

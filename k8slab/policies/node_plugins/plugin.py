@@ -325,6 +325,18 @@ def node_score(
     InputError
         If `weight` is invalid.
 
+    Notes
+    -----
+    As pods arrive, `prepare` runs again when the number of pods or of GPU pods has grown by more than a quarter, and
+    when the GPU capacity changes. The pods seen so far include finished ones, but a long-running process forgets
+    deleted pods when it compacts its state.
+
+    A policy can have only one plugin that chooses the GPU. The index has no effect on whole GPUs and MIG slices, and
+    choosing a GPU without enough free capacity is a `PluginError`.
+
+    The function is compiled again if a global variable that it reads changes, or if a parameter gets another number of
+    dimensions.
+
     Examples
     --------
     >>> @node_score
