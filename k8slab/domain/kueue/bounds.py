@@ -1,4 +1,8 @@
-"""Upper bounds on the quota that a search for victims can free. Most searches would fail, and a bound tells at once."""
+"""Upper bounds on the quota that a search for victims can free. Most searches would fail, and a bound tells at once.
+
+Most of a backlog fails again after each release of quota. A bound holds for a queue and a priority until the usage of
+the cohort changes.
+"""
 
 from __future__ import annotations
 
