@@ -37,7 +37,8 @@ def print_summary(result: Comparison, report: Path | None) -> None:
     """Print the ranking, the conclusion, its caveats and the path of the report."""
     from k8slab.analysis.scheduling.comparison_notes import bound_note, gpu_model_note, node_order_note
 
-    console, table = Console(), _ranking(result)
+    console = Console()
+    table = _ranking(result)
     # Rich would otherwise cut names and numbers short in a narrow terminal or a pipe.
     table.width = console.measure(table, options=console.options.update_width(1000)).maximum
     console.print(table, crop=False)
@@ -55,7 +56,8 @@ def _ranking(result: Comparison) -> Table:
     from k8slab.analysis.scheduling.comparison_notes import gap_texts
     from k8slab.analysis.scheduling.metric_text import cell_text, label_of, number, verdict_text
 
-    metric, current = result.headline, result.current
+    metric = result.headline
+    current = result.current
     reference = result.baseline if current is None else result.CURRENT
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for heading in ("policy", f"{label_of(metric)}, CI", "gap", "placed", f"vs {reference}"):

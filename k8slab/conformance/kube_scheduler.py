@@ -1,7 +1,7 @@
 """The "kube-scheduler" suite: scenarios recorded from kube-scheduler, as native Kubernetes objects.
 
 This module contains no scheduling logic. It combines a scenario's objects into one dump, as kubectl would print
-it, and loads that with `Cluster.from_kubernetes` and `Workload.from_kubernetes`. The plugin arguments become a
+them, and loads the dump with `Cluster.from_kubernetes` and `Workload.from_kubernetes`. The plugin arguments become a
 KubeSchedulerConfiguration, whose policy evaluates the pod. The result is converted to the recorded format and
 compared. The compiled placement paths report only a node and victims, which `compiled_choices` checks separately.
 """
@@ -92,7 +92,8 @@ class KubeScheduler:
 
     def run_case(self, case: Case) -> Outcome:
         """Compute a scenario's `expect` and compare."""
-        expected, error = case.given["expect"], ""
+        expected = case.given["expect"]
+        error = ""
         computed: Json = {}
         choices = CompiledChoices()
         try:
@@ -153,7 +154,7 @@ def _dump(scenario: Mapping[str, Any]) -> Json:
     items = []
     for key, kind in _KINDS.items():
         header = {"apiVersion": _GROUPS.get(kind, "v1"), "kind": kind}
-        items += [{**header, **item} for item in (scenario.get(key) or {}).get("items") or []]
+        items += [{**header, **obj} for obj in (scenario.get(key) or {}).get("items") or []]
     return {"apiVersion": "v1", "kind": "List", "items": items}
 
 
@@ -236,7 +237,8 @@ def _scores(evaluation: Evaluation, nodes: NodeColumns) -> Json:
 def _node_scores(evaluation: Evaluation, row: int, active_plugins: list[int]) -> Json:
     plugins = {}
     for index in active_plugins:
-        raw, normalized = evaluation.raw[index, row], evaluation.normalized[index, row]
+        raw = evaluation.raw[index, row]
+        normalized = evaluation.normalized[index, row]
         weighted = evaluation.weights[index] * normalized
         numbers = {"raw": raw, "normalized": normalized, "weighted": weighted}
         plugins[evaluation.scores[index]] = {name: _int_if_integral(number) for name, number in numbers.items()}
@@ -251,7 +253,8 @@ def _int_if_integral(number: Any) -> int | float:
 def _preemption(policy: Policy, snapshot: SchedulingSnapshot, evaluation: Evaluation) -> Json:
     if evaluation.feasible.any():
         return {"ran": False}
-    preemption, names = policy.preempt(snapshot, 0, evaluation), snapshot.nodes.names
+    preemption = policy.preempt(snapshot, 0, evaluation)
+    names = snapshot.nodes.names
     candidates = {
         names[row]: {"victims": [victim.name for victim in candidate.victims], "numPDBViolations": candidate.violations}
         for row, candidate in (preemption.candidates or {}).items()
@@ -282,7 +285,8 @@ def _no_candidate(outcome: NoCandidate) -> Json:
 def _steps(cluster: Cluster, workload: Workload, policy: Policy) -> Json:
     """Schedule the pods in order, binding each to the first of its best nodes by name."""
     schema = cluster.schema.union(workload.schema)
-    state, pods = cluster.new_state(schema), workload.columns(schema)
+    state = cluster.new_state(schema)
+    pods = workload.columns(schema)
     order = _order(state.node_columns())
     steps = []
     for row, name in enumerate(workload.names):
@@ -322,6 +326,7 @@ def _differences(expected: Any, got: Any, path: tuple[str, ...] = ()) -> Iterato
     if path in _NOT_COMPARED:
         return
     if path == ("steps",) and isinstance(expected, list) and isinstance(got, list) and len(expected) == len(got):
+        # Key the steps by their number, so that a difference names its step.
         expected, got = ({str(number): step for number, step in enumerate(steps)} for steps in (expected, got))
     if _is_filter_verdict(path) or not (isinstance(expected, dict) and isinstance(got, dict)):
         if not _same(expected, got):
@@ -352,7 +357,9 @@ def _same(a: Any, b: Any) -> bool:
 
 
 def _difference(path: tuple[str, ...], expected: Any, got: Any) -> Difference:
-    node, where = "", list(path)
+    """Describe the difference at a path. The names of a node and of a plugin move from the path to their own fields."""
+    node = ""
+    where = list(path)
     plugin = {"preemption": "DefaultPreemption", "preEnqueue": "SchedulingGates"}.get(path[0], "")
     if len(path) > 1 and path[0] in ("filter", "scores"):
         node = where.pop(1)
@@ -406,6 +413,7 @@ def _agreement(expected: Mapping[str, Any], got: Mapping[str, Any]) -> tuple[Cou
 
 
 def _at(value: Any, path: Iterable[Any]) -> Any:
+    """Return the value at a path of keys and list indices, or _Missing."""
     for key in path:
         if isinstance(value, list):
             value = value[key] if isinstance(key, int) and key < len(value) else _Missing

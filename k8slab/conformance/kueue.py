@@ -1,4 +1,4 @@
-"""Run recorded Kueue admissions through `Simulation`, on a cluster in which only quota limits."""
+"""Run recorded Kueue admissions through `Simulation`, on a cluster so large that only quotas limit admission."""
 
 from __future__ import annotations
 
@@ -68,7 +68,12 @@ class KueueSuite:
 
 
 class _LogEntry(NamedTuple):
-    """An entry of a log in a form that can be compared. `category` is its reason and its event."""
+    """An entry of a log in a form that can be compared.
+
+    time_s   : the time of the entry
+    category : the reason and the event
+    text     : the entry as JSON, without its time and cycle
+    """
 
     time_s: int
     category: tuple[str, str]
@@ -84,6 +89,7 @@ def simulate(case: Mapping[str, Any]) -> dict[str, Any]:
     """Return the log and the pending workloads of a case."""
     settings = {"apiVersion": "config.kueue.x-k8s.io/v1beta2", "kind": "Configuration"}
     pods = _pods(case["workloads"])
+    # One node that fits all pods at once.
     cluster = Cluster.of(["pool"], np.maximum(pods.requests.sum(axis=0), 1)[:, None], pods.schema)
     with collected_warnings():
         kueue = Kueue([*case["manifests"], {**settings, "fairSharing": case.get("fairSharing")}])

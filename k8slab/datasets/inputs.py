@@ -42,6 +42,7 @@ from k8slab.files.text import STDIN, decode, read_chunks
 from k8slab.units import counted
 
 _TABLE_SUFFIXES: Final = (".csv", ".tsv", ".tab", ".psv", ".parquet", ".pq", ".xlsx", ".xlsm", ".xls", ".ods")
+# Text that starts like JSON, or has a line with the key `kind` or `apiVersion`.
 _MANIFEST_TEXT: Final = re.compile(r"""\A\s*+[{\[]|^[ \t{-]*+["']?(?:kind|apiVersion)["']?:\s""", re.MULTILINE)
 
 
@@ -64,7 +65,7 @@ def read_inputs(
         The nodes, with any other objects. A path names a table, a JSON or YAML file, or a folder
         of JSON and YAML files; "-" is standard input.
     workload : path, open file, parsed objects, or a list of these, optional
-        The pods and controllers to place. By default, those in `cluster`.
+        The pods and controllers to place. By default, the pods and controllers in `cluster`.
     schedulers : collection of str, default ("default-scheduler",)
         Pods with another `schedulerName` are not placed.
 
@@ -73,7 +74,7 @@ def read_inputs(
     cluster : Cluster
         The nodes and the pods that stay on them.
     workload : Workload
-        The pods to place: those of Kubernetes objects, then those of tables.
+        The pods to place. Pods from Kubernetes objects come before pods from tables.
 
     Raises
     ------
@@ -145,15 +146,16 @@ def read_cluster(source: Source) -> Cluster:
 def read_workload(source: Source, schedulers: Collection[str]) -> Workload:
     """Read the pending pods of tables and manifests, without a cluster."""
     sources = list(map(classify, split_sources(source)))
-    manifests = [item for is_table, item in sources if not is_table]
+    manifests = [entry for is_table, entry in sources if not is_table]
     parts = [Workload.from_kubernetes(manifests, scheduler=schedulers)] if manifests else []
-    return join_workloads(parts + [Workload.load(item) for is_table, item in sources if is_table])
+    return join_workloads(parts + [Workload.load(entry) for is_table, entry in sources if is_table])
 
 
 def classify(source: Any) -> tuple[bool, Any]:
     """Return whether an input is a table, and the input to read.
 
-    The file name decides if it can. Otherwise the content does, and a stream is replaced by an unread one.
+    A known file suffix decides. Otherwise the content is examined, which consumes a stream, so an unread copy of the
+    stream is returned.
     """
     is_path = isinstance(source, str | os.PathLike) and str(source) != STDIN
     if is_topology(source):
@@ -164,13 +166,15 @@ def classify(source: Any) -> tuple[bool, Any]:
         return True, source
     if not isinstance(source, str | os.PathLike) and not hasattr(source, "read"):
         return False, source
-    is_file, name = is_path and os.path.isfile(source), name_of(source)
+    is_file = is_path and os.path.isfile(source)
+    name = name_of(source)
     start, chunks = peek(read_chunks(source, "input"), STREAM_BYTES)
     if is_large_json(start) or is_tar(start):
         return False, source if is_file else ChunkStream(chunks, name)
     content = join(chunks)
     if not content.strip():
         raise InputError(f"{name} is empty. Check the command that wrote it.")
+    # A Parquet file starts with PAR1. A spreadsheet is a ZIP archive, which starts with PK.
     is_table = content.startswith((b"PAR1", b"PK\x03\x04")) or not _MANIFEST_TEXT.search(decode(content, name))
     copy = io.BytesIO(content)
     copy.name = name
@@ -211,8 +215,9 @@ class _Inputs:
 
         With `place_again`, movable running pods are the workload if no pod is pending.
         """
-        dump, parts = self.dump, list(self._pod_tables)
-        if not dump.origin:
+        dump = self.dump
+        parts = list(self._pod_tables)
+        if not dump.origin:  # No input has Kubernetes objects.
             return self._nodes, join_workloads(parts) if parts else None
         nodes = self._nodes.with_host_names()
         pods = pipeline.resolve_pods(dump, nodes)
@@ -236,7 +241,7 @@ class _Inputs:
 
     def _workload_has_pods(self) -> bool:
         """Return whether the workload input describes pods at all. If not, it is probably the wrong file."""
-        return any(item.in_workload for kind in ("Pod", *CONTROLLER_KINDS) for item in self.dump.of(kind))
+        return any(obj.in_workload for kind in ("Pod", *CONTROLLER_KINDS) for obj in self.dump.of(kind))
 
     def _running_workload(self, pods: list[ApiObject]) -> Workload:
         source = f"{self.dump.origin}: {counted(len(pods), 'running pod')}, placed again"
@@ -252,23 +257,25 @@ class _Inputs:
         cluster = self._nodes.with_schema(schema)
         changes: dict[str, Any] = {"objects": join_objects(cluster.objects, columns["objects"])}
         for key in ("bound", "nominated"):
-            saved, rows = getattr(cluster, key), getattr(cluster, f"{key}_node")
+            saved = getattr(cluster, key)
+            rows = getattr(cluster, f"{key}_node")
             if saved:
                 kept = np.array([name not in listed for name in saved.names])
-                saved, rows = saved.take(kept), rows[kept]
+                saved = saved.take(kept)
+                rows = rows[kept]
             added = columns[key] and Workload.of(**columns[key]).with_schema(schema)
             changes[key], changes[f"{key}_node"] = join_assigned([(saved, rows), (added, columns[f"{key}_node"])])
-        if len(self.dump.of("Node")) == len(cluster):
+        if len(self.dump.of("Node")) == len(cluster):  # No node comes from a table.
             changes["source"] = columns["source"]
         return replace(cluster, **changes)
 
 
 def _distinct(source: Source) -> dict[object, Source]:
-    """Return the inputs of an argument by identity."""
+    """Return the inputs of an argument without duplicates. The key is the real path of a file, or an object's id."""
     if isinstance(source, list | tuple) and not source:
         return {}
     parts = split_sources(source)
-    return {os.path.realpath(item) if isinstance(item, str | os.PathLike) else id(item): item for item in parts}
+    return {os.path.realpath(part) if isinstance(part, str | os.PathLike) else id(part): part for part in parts}
 
 
 def _report_gpu_names(cluster: Cluster, workload: Workload, report: Report) -> None:

@@ -55,6 +55,7 @@ def join_clusters(parts: Sequence[Cluster]) -> Cluster:
             raise InputError(f"the column array:{name} is missing from some cluster inputs. Give it for all nodes.")
     schema = reduce(ResourceSchema.union, (part.schema for part in parts))
     parts = [part.with_schema(schema).with_host_names() for part in parts]
+    # Each part, with the row that its first node has in the joined cluster.
     starts = list(zip(parts, np.cumsum([0, *map(len, parts[:-1])]), strict=True))
     bound, bound_node = join_assigned((part.bound, part.bound_node + start) for part, start in starts)
     nominated, nominated_node = join_assigned((part.nominated, part.nominated_node + start) for part, start in starts)
@@ -83,17 +84,21 @@ def join_assigned(parts: Iterable[tuple[Workload | None, Ints]]) -> tuple[Worklo
     """Concatenate bound or nominated pods, and their node rows."""
     pods, rows = zip(*parts, strict=True)
     present = [part for part in pods if part]
-    return join_workloads(present) if present else None, np.concatenate(rows)
+    joined = join_workloads(present) if present else None
+    return joined, np.concatenate(rows)
 
 
 def join_objects(first: ApiObjects, second: ApiObjects) -> ApiObjects:
-    """Merge two sets of objects. For equal names, the second wins. The version is the first that is known."""
+    """Merge two sets of objects. For equal names, the object of `second` wins.
+
+    The Kubernetes version comes from `first`, or from `second` if `first` has no version.
+    """
     versioned = first if first.kubernetes_version else second
     return ApiObjects(
         {**first.namespaces, **second.namespaces},
-        tuple({(item.namespace, item.name): item for item in first.services + second.services}.values()),
-        tuple({(item.namespace, item.owner): item for item in first.controllers + second.controllers}.values()),
-        tuple({(item.namespace, item.name): item for item in first.budgets + second.budgets}.values()),
+        tuple({(obj.namespace, obj.name): obj for obj in first.services + second.services}.values()),
+        tuple({(obj.namespace, obj.owner): obj for obj in first.controllers + second.controllers}.values()),
+        tuple({(obj.namespace, obj.name): obj for obj in first.budgets + second.budgets}.values()),
         first.claims.joined(second.claims),
         versioned.kubernetes_version,
         versioned.version_source,

@@ -40,7 +40,13 @@ _REREAD_EVENTS: Final = frozenset(
 
 
 class NodeCounts(NamedTuple):
-    """Counts of live nodes and of unready nodes, in total and by group. Cordoned nodes count as ready."""
+    """Counts of nodes. Cordoned nodes count as ready.
+
+    total            : the number of live nodes
+    unready          : the number of live nodes that are not ready
+    by_group         : the number of live nodes in each node group
+    unready_by_group : the number of unready nodes in each node group
+    """
 
     total: int
     unready: int
@@ -62,7 +68,7 @@ class Reservations(NamedTuple):
 
 
 class PendingPlacement(NamedTuple):
-    """Where a scan expects pending pods to run. They count for the rest of that scan.
+    """Where a scan expects pending pods to run. The pods take up capacity for the rest of the scan.
 
     reserved : the pods on existing nodes
     booting  : the pods on upcoming nodes, whose rows follow the state's last row
@@ -110,6 +116,7 @@ class ClusterSnapshot:
         self._provider = provider
         self._feasibility = feasibility
         self._version = state.version
+        # The live nodes and the unready nodes, by group. The last column counts the nodes without a group.
         self._counts = np.zeros((2, len(provider.groups) + 1), dtype=np.int64)
         self._cached_counts: NodeCounts | None = None
         self._condition: npt.NDArray[np.int8] = np.zeros(0, dtype=np.int8)
@@ -121,12 +128,13 @@ class ClusterSnapshot:
 
     def sync(self) -> Ints | None:
         """Apply new journal events. Return the affected nodes, possibly with duplicates, or None if no event."""
-        state, feasibility = self._state, self._feasibility
+        state = self._state
+        feasibility = self._feasibility
         if self._version == state.version and self._is_initialized:
             return None
         record = state.record(self._version)
         self._version = state.version
-        event_types = set(record.event_type.tobytes())
+        event_types = set(record.event_type.tobytes())  # Each event type is one byte.
         if event_types <= _CONTAINER_EVENTS and self._is_initialized:
             return record.node[:0]
         nodes = record.places(state.pod_node) if _POD_UPDATED in event_types else record.node
@@ -134,7 +142,10 @@ class ClusterSnapshot:
         feasibility.apply_events(record)
         self._grow()
         if not self._is_initialized:
-            self._is_initialized, nodes, event_types = True, np.arange(state.node_count), {_NODE_ADDED}
+            # The first call reads all nodes, as if they had just been added.
+            self._is_initialized = True
+            nodes = np.arange(state.node_count)
+            event_types = {_NODE_ADDED}
         self._pods.apply_events(record, self._free)
         if event_types & _REREAD_EVENTS or self._classifier.has_expendable:
             self._read_nodes(nodes, self._requested(nodes))
@@ -206,8 +217,9 @@ class ClusterSnapshot:
 
     def count_pods_to_evict(self, nodes: Ints) -> Ints:
         """Return each node's number of pods to evict and of terminating pods, int64[2, K]."""
-        counts, kind = np.empty((2, len(nodes)), dtype=np.int64), self._classifier.all_statuses()
-        kernels.cluster_snapshot.count_pods_to_evict(nodes, self._pods.lists, kind, self._state.pod_leaving, counts)
+        counts = np.empty((2, len(nodes)), dtype=np.int64)
+        statuses = self._classifier.all_statuses()
+        kernels.cluster_snapshot.count_pods_to_evict(nodes, self._pods.lists, statuses, self._state.pod_leaving, counts)
         return counts
 
     def list_pods_to_evict(self, nodes: Ints, reserved: Reservations) -> tuple[Ints, Ints, Ints]:
@@ -215,7 +227,8 @@ class ClusterSnapshot:
 
         The shapes are int64[K], int64[n] and int64[K + 1]. Pods with a reservation on a node are included.
         """
-        ordered, offsets = np.empty(len(nodes), dtype=np.int64), np.empty(len(nodes) + 1, dtype=np.int64)
+        ordered = np.empty(len(nodes), dtype=np.int64)
+        offsets = np.empty(len(nodes) + 1, dtype=np.int64)
         rows = kernels.cluster_snapshot.list_pods_to_evict(
             nodes,
             self._pods.lists,
@@ -237,7 +250,8 @@ class ClusterSnapshot:
         upcoming  : int64[K]     group of each upcoming node
         available : int64[G, R]  free capacity of an empty node of each group
         """
-        chosen, on_template = np.empty(len(classes), dtype=np.int64), self._feasibility.on_template
+        chosen = np.empty(len(classes), dtype=np.int64)
+        on_template = self._feasibility.on_template
         kernels.cluster_snapshot.simulate_first_fit(
             classes, self._reserved_classes(reserved), upcoming, on_template, available, self._arrays, chosen
         )
@@ -276,18 +290,25 @@ class ClusterSnapshot:
 
     @cached_property
     def _arrays(self) -> SnapshotArrays:
-        empty, empty_mask = _NO_PODS[0], np.zeros((0, 0), dtype=np.bool_)
+        """The arguments of the kernels. They start empty, and `_grow` replaces them."""
+        empty = _NO_PODS[0]
+        empty_mask = np.zeros((0, 0), dtype=np.bool_)
         return kernels.cluster_snapshot.SnapshotArrays(
             self._free, self._is_open, empty_mask, self._free, empty, empty, self._is_open
         )
 
     def _grow(self) -> None:
         """Resize the arrays for new nodes and pod classes."""
-        nodes, snapshot = self._state.node_count, self._arrays
+        nodes = self._state.node_count
+        snapshot = self._arrays
         if nodes > len(self._is_open):
-            self._free, self._allocatable = with_room(self._free, nodes), with_room(self._allocatable, nodes)
-            self._is_open, self._condition = with_room(self._is_open, nodes), with_room(self._condition, nodes)
-        allowed, request, first = self._feasibility.matrix(), self._feasibility.request, snapshot.first
+            self._free = with_room(self._free, nodes)
+            self._allocatable = with_room(self._allocatable, nodes)
+            self._is_open = with_room(self._is_open, nodes)
+            self._condition = with_room(self._condition, nodes)
+        allowed = self._feasibility.matrix()
+        request = self._feasibility.request
+        first = snapshot.first
         if len(request) > len(first):
             first = np.pad(first, (0, len(request) - len(first)))
         # The feasibility matrix is reallocated whenever classes are added.

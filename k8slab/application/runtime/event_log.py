@@ -42,6 +42,7 @@ class EventLog:
         counts = {len(value) for value in values if type(value) is list}
         assert len(counts) == 1, f"{table}: columns have different lengths: {sorted(counts)}"
         (count,) = counts
+        # A scalar is repeated in each row.
         self._rows[table] += zip(*[value if type(value) is list else [value] * count for value in values], strict=True)
 
     def count(self, table: str) -> int:

@@ -69,7 +69,10 @@ class UnschedulablePods:
         capacity_only: Mask | None = None,
         needs_peers: Mask | None = None,
     ) -> None:
-        self.rows, self.sequence, self.failures, self.since_ns = rows, sequence, failures, since_ns
+        self.rows = rows
+        self.sequence = sequence
+        self.failures = failures
+        self.since_ns = since_ns
         self.capacity_only = np.zeros(len(rows), dtype=np.bool_) if capacity_only is None else capacity_only
         self.needs_peers = np.zeros(len(rows), dtype=np.bool_) if needs_peers is None else needs_peers
 
@@ -78,9 +81,12 @@ class UnschedulablePods:
 
     def keep(self, mask: Mask) -> None:
         """Drop the pods that are not in the mask."""
-        self.rows, self.sequence = self.rows[mask], self.sequence[mask]
-        self.failures, self.since_ns = self.failures[mask], self.since_ns[mask]
-        self.capacity_only, self.needs_peers = self.capacity_only[mask], self.needs_peers[mask]
+        self.rows = self.rows[mask]
+        self.sequence = self.sequence[mask]
+        self.failures = self.failures[mask]
+        self.since_ns = self.since_ns[mask]
+        self.capacity_only = self.capacity_only[mask]
+        self.needs_peers = self.needs_peers[mask]
 
     def add(
         self, rows: Ints, sequence: Ints, failures: Ints, since_ns: int | Ints, capacity_only: Mask, needs_peers: Mask
@@ -99,11 +105,11 @@ class SchedulingController:
     It follows the rules of domain.scheduling.queueing for pods that are limited only by capacity and node state. Pods
     are ordered by priority, then by time in the queue. An unschedulable pod is retried when a pod releases resources,
     when a node is added or changed, or after five minutes. Pods with required pod affinity or hard spread are also
-    retried after any binding, including those of this controller.
+    retried after any binding, including this controller's bindings.
 
-    A pod without inter-pod constraints can fit only on a node that has changed. If none of those has enough free
+    A pod without inter-pod constraints can fit only on a node that has changed. If no changed node has enough free
     capacity, the retry counts as failed without calling the placer. This shortcut does not apply after five minutes, or
-    when a pod with anti-affinity has left, since that can open other nodes too.
+    when a pod with anti-affinity has left, since its departure can open other nodes too.
 
     Parameters
     ----------
@@ -218,8 +224,8 @@ class SchedulingController:
     ) -> None:
         """Adopt the result of a fast-forward interval.
 
-        That is the new queue and sequence number, the number of attempts made, and the times and rows of the pods that
-        failed for the first time.
+        The result consists of the new queue and sequence number, the number of attempts made, and the times and rows of
+        the pods that failed for the first time.
         """
         self._unschedulable = queue
         self._sequence = sequence
@@ -234,7 +240,8 @@ class SchedulingController:
         return self._leftover_ns() if len(self._unschedulable.rows) else None
 
     def run_once(self, now_ns: int) -> None:
-        changes, version = self._state.changes(self._seen_version), self._state.version
+        changes = self._state.changes(self._seen_version)
+        version = self._state.version
         if not len(self._initial_rows) and self._can_ignore(changes, now_ns):
             self._seen_version = version
             return
@@ -274,7 +281,7 @@ class SchedulingController:
         return self._still_pending(np.concatenate(batches) if len(batches) > 1 else batches[0])
 
     def _still_pending(self, rows: Ints) -> Ints:
-        """Return those of these pods that still need a node, without duplicates, in arrival order."""
+        """Return the pods among `rows` that still need a node, without duplicates, in arrival order."""
         if len(rows) == 1:
             return rows.copy() if is_waiting(self._state, rows.item()) else _NO_ROWS
         rows = np.array([*dict.fromkeys(rows.tolist())], dtype=np.int64)
@@ -300,15 +307,18 @@ class SchedulingController:
     def _take_retries(self, changes: Sequence[Change], now_ns: int) -> tuple[UnschedulablePods | None, Mask | None]:
         """Remove the unschedulable pods that an event may help or that timed out.
 
-        Return them, or None if there are none, and which of them may fit, or None if all may.
+        Return the removed pods, or None if there are none, and a mask of the pods that may fit, or None if all may fit.
         """
-        queue, changed = self._unschedulable, self._changed_nodes(changes)
+        queue = self._unschedulable
+        changed = self._changed_nodes(changes)
+        # A nomination to node -1 clears the nomination, which releases the capacity that it reserved.
         released = any(change.event_type == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
         has_timeouts = now_ns >= self._leftover_ns()
         if len(changed) or released:
             self._unschedulable = UnschedulablePods()
         elif has_timeouts or (np.count_nonzero(queue.needs_peers) and _changes_topology(changes)):
-            retry, queue = _timed_out(queue, now_ns) | (_changes_topology(changes) & queue.needs_peers), copy(queue)
+            retry = _timed_out(queue, now_ns) | (_changes_topology(changes) & queue.needs_peers)
+            queue = copy(queue)
             self._unschedulable.keep(~retry)
             queue.keep(retry)
         else:
@@ -316,12 +326,16 @@ class SchedulingController:
         if released or self._anti_affinity_left(changes):
             return queue, None
         may_fit = self._may_fit(queue, changed)
-        return queue, may_fit | _timed_out(queue, now_ns) if has_timeouts else may_fit
+        eligible = (may_fit | _timed_out(queue, now_ns)) if has_timeouts else may_fit
+        return queue, eligible
 
     def _try_with_retries(self, new_rows: Ints, queue: UnschedulablePods, eligible: Mask | None, now_ns: int) -> None:
         """Try pods by the end of their backoff, then by priority, then in queue order with the new pods last."""
-        rows, failures, window = queue.rows, queue.failures, self._backoff_window(queue, now_ns)
+        rows = queue.rows
+        failures = queue.failures
+        window = self._backoff_window(queue, now_ns)
         if len(new_rows):
+            # A new pod has 0 failures, has the window -1 because it is not in backoff, and is always eligible.
             zeros = np.zeros(len(new_rows), dtype=np.int64)
             rows, failures, window = map(np.concatenate, ((rows, new_rows), (failures, zeros), (window, zeros - 1)))
             eligible = None if eligible is None else np.concatenate([eligible, zeros == 0])
@@ -355,9 +369,10 @@ class SchedulingController:
 
     def _may_fit(self, queue: UnschedulablePods, changed: Ints) -> Mask:
         """Return which pods, bool[n], fit on a changed node or depend on more than capacity."""
-        state, fits = self._state, ~queue.capacity_only
+        state = self._state
+        fits = ~queue.capacity_only
         free = np.maximum(state.allocatable.take(changed, axis=1) - state.requested.take(changed, axis=1), 0)
-        request = state.pod_request.take(queue.rows, axis=0).T[:, None]
+        request = state.pod_request.take(queue.rows, axis=0).T[:, None]  # int64[R, 1, n]
         # Work in blocks: a thousand changed nodes times all unschedulable pods would need a large array.
         for first in range(0, len(changed), _NODE_BLOCK):
             enough = np.less_equal(request, free[:, first : first + _NODE_BLOCK, None], order="C")
@@ -365,28 +380,32 @@ class SchedulingController:
         return fits
 
     def _backoff_window(self, queue: UnschedulablePods, now_ns: int) -> Ints:
-        """Return the second, int64[n], in which each pod's backoff ends; -1 if it ended in an earlier one."""
+        """Return the second, int64[n], in which each pod's backoff ends; -1 if it ended before this second."""
         window = (queue.since_ns + self._backoff_ns.take(queue.failures, mode="clip")) // WINDOW_NS
+        # If the backoff is turned off, every pod gets -1.
         window[window < now_ns // WINDOW_NS if self._backoff.max_ns else slice(None)] = -1
         return window
 
     def _leftover_ns(self) -> int:
-        past = self._unschedulable.since_ns.item(0) + MAX_UNSCHEDULABLE_NS
-        return (past // UNSCHEDULABLE_FLUSH_NS + 1) * UNSCHEDULABLE_FLUSH_NS
+        """Return the time of the first periodic flush after the oldest unschedulable pod has timed out."""
+        timeout_ns = self._unschedulable.since_ns.item(0) + MAX_UNSCHEDULABLE_NS
+        return (timeout_ns // UNSCHEDULABLE_FLUSH_NS + 1) * UNSCHEDULABLE_FLUSH_NS
 
     # -- attempts ----------------------------------------------------------------------
 
     def _schedule(self, rows: Ints, failures: Ints, now_ns: int, eligible: Mask | None = None) -> None:
-        """Place pods in order. `eligible`, bool[n], marks those that may fit; by default all."""
+        """Place pods in order. `eligible`, bool[n], marks the pods that may fit; by default all."""
         self._attempts += len(rows)
-        done, batch_size = 0, len(rows)
+        done = 0
+        batch_size = len(rows)
         while done < len(rows):
             part = slice(done, done + batch_size)
             handled = self._schedule_batch(
                 rows[part], failures[part], now_ns, None if eligible is None else eligible[part]
             )
             # Adapt the batch size, so that little work is discarded when preemption keeps cutting batches short.
-            done, batch_size = done + handled, 2 * handled
+            done = done + handled
+            batch_size = 2 * handled
 
     def _schedule_batch(self, rows: Ints, failures: Ints, now_ns: int, eligible: Mask | None) -> int:
         """Place pods until a preemption changes the state, and return the number of pods that were handled."""
@@ -418,6 +437,7 @@ class SchedulingController:
         indices = [] if self.preempt is None else placed.nonzero()[0].tolist()
         if not indices or indices[-1] < len(indices):  # no placed pod follows a failed one
             return [len(rows)]
+        # Entry k + 1 is the number of possible preemptors that failed before the k-th placed pod.
         preemptors = [0, *(self.may_preempt(rows) & ~placed).cumsum()[indices].tolist()]
         return [*(index for k, index in enumerate(indices) if preemptors[k + 1] > preemptors[k]), len(rows)]
 
@@ -426,7 +446,8 @@ class SchedulingController:
         placed = nodes >= 0
         if np.count_nonzero(placed):
             self._bind(rows[placed], nodes[placed])
-            rows, failures = rows[~placed], failures[~placed]
+            rows = rows[~placed]
+            failures = failures[~placed]
         if not len(rows):
             return False
         self._requeue(rows, failures + 1, now_ns)
@@ -448,6 +469,7 @@ class SchedulingController:
         needs_peers = np.full(len(rows), not self._capacity_only)
         if np.count_nonzero(capacity_only) < len(rows):
             specs = self._state.pod_columns(rows[~capacity_only]).specs.compact()
+            # A pod without a spec has the code -1, which selects the final None.
             needs_peers[~capacity_only] |= np.array([_needs_peers(spec) for spec in (*specs.values, None)])[specs.codes]
         self._unschedulable.add(rows, sequence, failures, now_ns, capacity_only & self._capacity_only, needs_peers)
 
@@ -470,13 +492,15 @@ def is_waiting(state: ClusterStatePort, pod: int) -> bool:
 
 
 def _may_end_a_wait(change: Change) -> bool:
-    """Return whether an entry can concern a pod that was waiting for a node, so that it no longer does."""
+    """Return whether a change may mean that an unschedulable pod no longer needs a node."""
     if change.event_type in _RELEASE_EVENTS:
+        # A pod that was waiting has the node -1.
         return -1 in change.node_rows.tolist()
     return change.event_type not in ("POD_ADDED", "NOMINATED")
 
 
 def _timed_out(queue: UnschedulablePods, now_ns: int) -> Mask:
+    """Return which pods, bool[n], had been unschedulable for too long at the latest periodic flush."""
     return np.asarray(now_ns - now_ns % UNSCHEDULABLE_FLUSH_NS - queue.since_ns > MAX_UNSCHEDULABLE_NS)
 
 

@@ -102,7 +102,8 @@ class Preemptor:
         # This check avoids a scan of the bound pods for the pods that have the lowest priority of all.
         has_lower = state.pod_priority[pod_rows] > state.lowest_priority
         pod_rows = pod_rows[has_lower | (state.pod_nominated[pod_rows] >= 0)]
-        # A pod that waits for its victims has nothing to try, unless an earlier one clears its nomination.
+        # A pod that waits for its victims has nothing to try, unless an earlier pod clears its nomination. So only
+        # the waiting pods at the front can be dropped.
         pod_rows = pod_rows[sum(1 for _ in takewhile(self._waits_for_victims, pod_rows.tolist())) :]
         if not len(pod_rows):
             return
@@ -122,14 +123,16 @@ class Preemptor:
             self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
 
     def _preempt_each(self, pod_rows: Ints, chances: Ints | None, now_ns: int) -> None:
-        state, version = self._state, self._state.version
-        classes: list[int] = []
+        state = self._state
+        version = self._state.version  # the version for which `chances` is valid
+        classes: list[int] = []  # the filter class of each pod, computed at the first failed search
         # By filter class, the state version at which a search for a pod without a nomination last failed.
         failed_at: dict[int, int] = {}
         for index, pod in enumerate(pod_rows.tolist()):
             node = state.pod_nominated.item(pod)
             if node < 0 and chances is not None and version != state.version:
-                version, chances = state.version, self._chances(pod_rows)
+                version = state.version
+                chances = self._chances(pod_rows)
             if node < 0 and chances is not None and chances.item(index) != kernels.preemptors.POSSIBLE:
                 continue
             if self._waits_for_victims(pod):
@@ -143,12 +146,13 @@ class Preemptor:
                 failed_at[classes[index]] = state.version
                 if chances is not None:
                     self._failed.add(pod)
-            elif selection is not None:
+            elif selection is not None:  # A nominated pod found no victims, so it loses its nomination.
                 state.nominate(pod, -1)
 
     def _chances(self, pod_rows: Ints) -> Ints | None:
         """Return the result of `kernels.runtime.preemptors`, or None if requests alone cannot rule a pod out."""
-        state, finder = self._state, self._compiled_search.get(self._policy)
+        state = self._state
+        finder = self._compiled_search.get(self._policy)
         if finder is None or not finder.checks_all_requests():
             return None
         chances = np.empty(len(pod_rows), dtype=np.int64)
@@ -180,7 +184,7 @@ class Preemptor:
         """Nominate the selected node for a pod, clear lower-priority nominations to it, and evict the victims."""
         state = self._state
         displaced = lower_priority_nominees(state, selection.node_row, int(state.pod_priority[pod]))
-        if state.pod_nominated[pod] not in (-1, selection.node_row):
+        if state.pod_nominated[pod] not in (-1, selection.node_row):  # The pod is nominated to another node.
             displaced = np.append(displaced, pod)
         if len(displaced):
             state.nominate(displaced, -1)
@@ -199,7 +203,8 @@ class Preemptor:
 
     def adopt(self) -> None:
         """Resume after another preemptor, recovering the victims from nominations and terminating pods."""
-        state, nominees = self._state, self._state.node_columns().nominated
+        state = self._state
+        nominees = self._state.node_columns().nominated
         self._nominations.clear()
         if nominees is not None:
             for pod, node in zip(nominees.pods.rows.tolist(), nominees.node_rows.tolist(), strict=True):
@@ -218,7 +223,7 @@ class Preemptor:
 
     def _filter_classes(self, pod_rows: Ints) -> Codes32:
         """Return class numbers, int32[n], that are equal for pods that no filter can distinguish."""
-        if not self._known_rules:
+        if not self._known_rules:  # An unknown filter might distinguish any two pods.
             return np.arange(len(pod_rows), dtype=np.int32)
         return filter_classes(self._state.pod_columns(pod_rows))
 
@@ -228,7 +233,7 @@ class Preemptor:
         return int(state.pod_priority.min(where=state.pod_node >= 0, initial=np.iinfo(np.int32).max))
 
     def may_ever_help(self, pod_rows: Ints) -> Mask:
-        """Return which pods, bool[n], could preempt another pod, including another one of these.
+        """Return which pods, bool[n], could preempt another pod, including another pod of `pod_rows`.
 
         False remains valid, whichever pods finish, until other pods arrive or a node changes.
         """
@@ -244,11 +249,15 @@ class Preemptor:
         pod ends, and a full search scans the whole cluster. With `emptied`, the node's other pods are assumed to have
         left too.
         """
-        state, columns, possible = self._state, self._state.node_columns(), np.zeros(len(pod_rows), dtype=np.bool_)
-        resources, count = state.requested.shape
+        state = self._state
+        columns = self._state.node_columns()
+        possible = np.zeros(len(pod_rows), dtype=np.bool_)
+        resource_count, node_count = state.requested.shape
+        # No pod is ruled out if the policy may overfill a node, or if a bound pod holds less than it requests.
         if self._policy.may_overfill or any(item.held < 0 for spec in columns.bound_specs for item in spec.adjustments):
             return ~possible
-        bound_rows, pods = np.flatnonzero(state.pod_node >= 0), state.pod_columns(pod_rows)
+        bound_rows = np.flatnonzero(state.pod_node >= 0)
+        pods = state.pod_columns(pod_rows)
         profiles = self._policy.profile_indices(pods)
         class_id, first = number_distinct_rows(
             [pods.priority, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)]
@@ -256,13 +265,15 @@ class Preemptor:
         for number, pod in enumerate(first.tolist()):
             members = np.flatnonzero(class_id == number)
             evictable = bound_rows[state.pod_priority[bound_rows] < pods.priority[pod]]
-            nodes, free = state.pod_node[evictable], state.allocatable
+            nodes = state.pod_node[evictable]
+            free = state.allocatable
             if not emptied:
                 free = free - state.requested
-                for resource in range(resources):
+                for resource in range(resource_count):
                     np.add.at(free[resource], nodes, state.pod_request[evictable, resource])
             request = pods.requests[members][:, :, None]
-            fits = ((request <= free) | (request == 0)).all(axis=1) & (np.bincount(nodes, minlength=count) > 0)
+            # bool[members, N]: the request fits on the node, and the node has a pod to evict.
+            fits = ((request <= free) | (request == 0)).all(axis=1) & (np.bincount(nodes, minlength=node_count) > 0)
             if fits.any():
                 snapshot = SchedulingSnapshot(without_pods(columns), state.pod_columns(pod_rows[[pod]]))
                 possible[members] = (fits & allowed_nodes(self._policy, snapshot, 0)).any(axis=1)
@@ -270,7 +281,8 @@ class Preemptor:
 
     def _waits_for_victims(self, pod: int) -> bool:
         """Return whether a pod's victims are still on its node, whose state and taints are unchanged."""
-        state, nomination = self._state, self._nominations.get(pod)
+        state = self._state
+        nomination = self._nominations.get(pod)
         if nomination is None or (node := state.pod_nominated.item(pod)) < 0:
             return False
         # A removed pod has no node.
@@ -288,14 +300,16 @@ class Preemptor:
         profile = self._policy.for_pod(pod, 0)
         if profile.post_filter is None:
             return None
-        budgets, compiled_search = self._current_budgets(now_ns), self._compiled_search.get(profile)
+        budgets = self._current_budgets(now_ns)
+        compiled_search = self._compiled_search.get(profile)
         if compiled_search is not None:
             if compiled_search.supports(pod):
                 return compiled_search.find(pod, nominated, budgets)
             with compiled_search.filtered(pod) as filtered:
                 if filtered is not None:
                     return compiled_search.find(pod, nominated, budgets, filtered)
-        spec, node = pod.spec(0), self._state.node_name(nominated) if nominated >= 0 else ""
+        spec = pod.spec(0)
+        node = self._state.node_name(nominated) if nominated >= 0 else ""
         if spec.nominated_to != node:
             pod = replace(pod, specs=Codes.of([replace(spec, nominated_to=node)]))
         columns = self._state.node_columns()
@@ -317,7 +331,8 @@ class Preemptor:
         """Return the budgets with their currently allowed disruptions, in the form that policies read."""
         budgets = []
         for number, budget in enumerate(self._budgets.budgets):
-            selector, namespace = budget.selector, budget.namespace
+            selector = budget.selector
+            namespace = budget.namespace
             if budget.workload:
                 selector = (Requirement(WORKLOAD, "In", (budget.workload,)),)
                 namespace = self._namespace_of(budget.workload)

@@ -28,10 +28,14 @@ JOB_BACKOFF_NS: Final = (10 * SECOND_NS, 600 * SECOND_NS)
 class _Progress:
     """The ended pods of a Job.
 
-    streak, failed_ns : the number of failures since the last success, and the time of the latest
-    retries           : per pod row, the earlier failures of its index
-    waiting           : the failures of each index that waits for its next pod
-    failure           : why the Job has failed, or ""
+    succeeded      : the number of succeeded pods
+    failed         : the number of failures that count toward backoffLimit
+    streak         : the number of failures since the last success
+    failed_ns      : the time of the latest failure
+    failed_indexes : the number of indexes that are not retried any more
+    retries        : by pod row, the number of earlier failures of the pod's index
+    waiting        : the number of failures of each index that waits for its next pod
+    failure        : why the Job has failed, or ""
     """
 
     succeeded: int = 0
@@ -77,12 +81,15 @@ class Jobs(Reconciler):
         return max(spec.backoff_limit - self._progress[owner].failed, 0)
 
     def reconcile(self, owner: int, now_ns: int) -> int:
-        workloads, progress = self._workloads, self._progress[owner]
-        active, rules = workloads.active(owner), workloads.spec(owner).job_rules
+        workloads = self._workloads
+        progress = self._progress[owner]
+        active = workloads.active(owner)
+        rules = workloads.spec(owner).job_rules
         if now_ns >= rules.deadline_ns and self.desired(owner) > 0:
             progress.failure = "the Job has reached its activeDeadlineSeconds"
         desired = self.desired(owner)
         deadline_ns = rules.deadline_ns if desired > 0 else NEVER
+        # With `waits_for_failure`, a terminating pod is replaced only after it has ended.
         missing = desired - len(workloads.pods(owner) if rules.waits_for_failure else active)
         first_ns, max_ns = JOB_BACKOFF_NS
         resumes_ns = progress.failed_ns + min(first_ns * 2 ** (progress.streak - 1), max_ns) if progress.streak else 0
@@ -102,8 +109,9 @@ class Jobs(Reconciler):
         return 0 if progress.failure else min(self._workloads.replicas(owner), remaining)
 
     def steady_uncreated(self, owner: int) -> int | None:
-        """Return how many more pods a Job will create, if each success creates one of them at once; or else None."""
-        workloads, progress = self._workloads, self._progress[owner]
+        """Return how many more pods a Job will create, if it replaces each succeeded pod at once. Otherwise None."""
+        workloads = self._workloads
+        progress = self._progress[owner]
         rows = workloads.pods(owner)
         if progress.streak or progress.waiting or workloads.gate is not None:
             return None
@@ -123,16 +131,19 @@ class Jobs(Reconciler):
             if owner < 0 or self._workloads.spec(owner).kind != "Job":
                 continue
             if change.event_type == "FINISHED" and is_terminating(self._state, row):
-                continue
+                continue  # The pod was counted when it began to terminate.
             progress = self._progress[owner]
             if change.event_type == "FINISHED" and change.value == _SUCCEEDED:
-                progress.succeeded, progress.streak = progress.succeeded + 1, 0
+                progress.succeeded = progress.succeeded + 1
+                progress.streak = 0
             else:
-                progress.streak, progress.failed_ns = progress.streak + 1, self._failed_at_ns(row, change)
+                progress.streak = progress.streak + 1
+                progress.failed_ns = self._failed_at_ns(row, change)
                 self._count_failure(owner, row, is_disruption=change.event_type == "LEAVING")
 
     def _count_failure(self, owner: int, row: int, *, is_disruption: bool) -> None:
-        spec, progress = self._workloads.spec(owner), self._progress[owner]
+        spec = self._workloads.spec(owner)
+        progress = self._progress[owner]
         rules = spec.job_rules
         action = rules.on_disruption if is_disruption else "Count"
         progress.failed += action != "Ignore"
@@ -152,7 +163,7 @@ class Jobs(Reconciler):
             progress.failure = "the Job has reached its maxFailedIndexes"
 
     def _failed_at_ns(self, row: int, change: Change) -> int:
-        """Return the time at which a pod failed. For an unready terminating pod, that is when it became unready."""
+        """Return the time at which a pod failed. An unready terminating pod failed when it became unready."""
         if change.event_type == "FINISHED" or self._state.pod_ready_ns[row] <= change.time_ns:
             return change.time_ns
         return min(int(self._state.pod_unready_ns[row]), change.time_ns)

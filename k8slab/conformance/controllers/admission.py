@@ -55,13 +55,15 @@ def _text(name: str, amount: Fraction) -> str:
         scale = next(power for power in (3, 6, 9) if (amount * 10**power).denominator == 1)
         return f"{amount * 10**scale}{'m' if scale == 3 else 'u' if scale == 6 else 'n'}"
     integer = int(amount)
-    units = [*_BINARY, *_DECIMAL] if any(part in name for part in ("memory", "storage", "hugepages")) else _DECIMAL
+    is_bytes = any(part in name for part in ("memory", "storage", "hugepages"))
+    units = [*_BINARY, *_DECIMAL] if is_bytes else _DECIMAL
     for suffix, size in units:
         if integer and integer % size == 0:
             return f"{integer // size}{suffix}"
     return str(integer)
 
 
+# The suffix and the size of each unit, from the largest unit to the smallest.
 _BINARY = [(f"{letter}i", 1024**power) for power, letter in zip(range(6, 0, -1), "EPTGMK", strict=True)]
 _DECIMAL = [(letter, 1000**power) for power, letter in zip(range(6, 0, -1), "EPTGMk", strict=True)]
 
@@ -78,7 +80,8 @@ def _container(record: Json) -> ContainerResources:
 
 
 def _pod(record: Json) -> AdmittedPod:
-    pod_level, deleted = record.get("pod_resources"), record.get("deletion_timestamp_s_ago")
+    pod_level = record.get("pod_resources")
+    deleted_s_ago = record.get("deletion_timestamp_s_ago")
     return AdmittedPod(
         tuple(_container(container) for container in record.get("containers") or ()),
         tuple(_container(container) for container in record.get("init_containers") or ()),
@@ -88,7 +91,7 @@ def _pod(record: Json) -> AdmittedPod:
         record.get("phase") or "",
         record.get("active_deadline_s"),
         record.get("priority_class") or "",
-        None if deleted is None else -ns(deleted),
+        None if deleted_s_ago is None else -ns(deleted_s_ago),  # The current time of a case is 0.
         record.get("deletion_grace_s"),
         tuple(_term(term) for term in record.get("pod_affinity_terms") or ()),
     )
@@ -99,7 +102,7 @@ def _term(record: Json) -> AffinityTerm:
 
 
 def _selectors(record: list[Any] | None) -> tuple[ScopeSelector, ...]:
-    """Scopes by name, or as selectors with operator and values."""
+    """Parse a list of scopes. Each scope is a name, or a selector with an operator and values."""
     return tuple(
         ScopeSelector(item)
         if isinstance(item, str)
@@ -143,9 +146,9 @@ def _matching_scopes(case: Json) -> Json:
 
 
 def _handles(case: Json) -> Json:
-    toggled = (case.get("old_active_deadline_s") is None) != (case.get("new_active_deadline_s") is None)
+    deadline_toggled = (case.get("old_active_deadline_s") is None) != (case.get("new_active_deadline_s") is None)
     enabled = case.get("in_place_resize_enabled", True)
-    return {"handled": handles(case["operation"], case["subresource"], toggled, resize=enabled)}
+    return {"handled": handles(case["operation"], case["subresource"], deadline_toggled, resize=enabled)}
 
 
 _LISTS: dict[str, Callable[..., Any]] = {

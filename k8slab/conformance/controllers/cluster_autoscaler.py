@@ -63,7 +63,8 @@ def _node(record: Json) -> NodeShape:
 
 
 def _pod(record: Json) -> PodShape:
-    port, spread = record.get("host_port"), record.get("spread")
+    port = record.get("host_port")
+    spread = record.get("spread")
     return PodShape(
         record.get("cpu_milli") or 0,
         record.get("memory_bytes") or 0,
@@ -102,7 +103,8 @@ def _limiter(case: Json) -> Json:
     thresholds = [
         Threshold(record.get("max_nodes") or 0, ns(record.get("max_duration_s") or 0)) for record in case["thresholds"]
     ]
-    limiter, now_ns = EstimationLimiter(thresholds), ns(case["elapsed_at_start_s"])
+    limiter = EstimationLimiter(thresholds)
+    now_ns = ns(case["elapsed_at_start_s"])
     for number, operation in enumerate(case["operations"]):
         if operation == "reset":
             limiter.start(now_ns)
@@ -150,7 +152,8 @@ def _option(record: Json) -> ExpansionOption:
 
 
 def _expander(case: Json) -> Json:
-    options, name = [_option(record) for record in case["options"]], case["expander"]
+    options = [_option(record) for record in case["options"]]
+    name = case["expander"]
     if name == "priority":
         best = _by_priority(options, case.get("priorities") or {})
     elif name == "price":
@@ -202,13 +205,13 @@ def _requests(record: Json) -> dict[str, int]:
 
 
 def _node_pod(record: Json) -> NodePod:
-    deleted = record.get("deleted_s_ago")
+    deleted_s_ago = record.get("deleted_s_ago")
     return NodePod(
         _requests(record),
         tuple(InitContainer(_requests(init), init.get("restart_always", False)) for init in record.get("init") or ()),
         record.get("daemonset", False) or record.get("daemonset_annotation", False),
         record.get("mirror", False),
-        None if deleted is None else -ns(deleted),
+        None if deleted_s_ago is None else -ns(deleted_s_ago),  # The current time of a case is 0.
         record.get("grace_s", 30),
     )
 
@@ -231,23 +234,23 @@ def _eligibility(case: Json) -> Json:
         case["scale_down_unready_enabled"],
         IgnoredPods(daemon_sets=case["ignore_daemonsets"]),
     )
-    loaded = next((record["name"] for record in case["nodes"] if record["name"].startswith("regular")), "")
+    node_with_pods = next((record["name"] for record in case["nodes"] if record["name"].startswith("regular")), "")
     result = {}
     for record in case["nodes"]:
-        pods = case["pods_on_first_regular_node"] if record["name"] == loaded else []
+        pods = case["pods_on_first_regular_node"] if record["name"] == node_with_pods else []
         result[record["name"]] = eligibility(_candidate(record, pods), config, 0)
     unremovable = {name: reason.value for name, reason in result.items() if reason is not UnremovableReason.NO_REASON}
     return {"unneeded": [name for name in result if name not in unremovable], "unremovable": unremovable}
 
 
 def _candidate(record: Json, pods: list[Json]) -> ScaleDownCandidate:
-    tainted = record.get("to_be_deleted_taint_s_ago")
+    tainted_s_ago = record.get("to_be_deleted_taint_s_ago")
     return ScaleDownCandidate(
         record["name"],
         _requests(record),
         [_node_pod(pod) for pod in pods],
         record.get("ready", True),
-        None if tainted is None else -ns(tainted),
+        None if tainted_s_ago is None else -ns(tainted_s_ago),
         record.get("scale_down_disabled", False),
     )
 
@@ -261,7 +264,8 @@ def _removable_count(case: Json) -> Json:
 
 
 def _unremovable_reason(case: Json) -> Json:
-    broken, quota = case["config_error"], case["min_nodes_quota"]
+    broken = case["config_error"]
+    quota = case["min_nodes_quota"]
     group = GroupState(
         case["target_size"],
         case["min_size"],
@@ -301,6 +305,7 @@ def _by_group(ranges: Iterable[tuple[str, int, int]]) -> list[GroupNodes]:
 
 
 def _ranges(groups: Iterable[GroupNodes]) -> list[list[Any]]:
+    """Convert node names back to [group, first, end] ranges. A node that follows the last range extends it."""
     result: list[list[Any]] = []
     for group in groups:
         for number in map(int, group.nodes):

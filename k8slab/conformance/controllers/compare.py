@@ -1,4 +1,4 @@
-"""Comparison of computed results with recorded ones. Only recorded keys are compared."""
+"""Comparison of computed results with recorded results. Only recorded keys are compared."""
 
 from __future__ import annotations
 
@@ -34,7 +34,8 @@ def differences(expected: Mapping[str, Any], actual: Mapping[str, Any], kind: st
 def _differences(recorded: Any, got: Any, path: str, kind: str) -> Iterator[Difference]:
     top = path.split("/")[0]
     if top in _SETS and isinstance(recorded, list) and isinstance(got, list):
-        recorded, got = sorted(recorded, key=_text), sorted(got, key=_text)
+        recorded = sorted(recorded, key=_text)
+        got = sorted(got, key=_text)
     if isinstance(recorded, dict) and isinstance(got, dict) and (top in _AMOUNTS or recorded.keys() == got.keys()):
         for key in sorted({*recorded, *got}):
             if key in recorded and key in got:
@@ -46,7 +47,8 @@ def _differences(recorded: Any, got: Any, path: str, kind: str) -> Iterator[Diff
 
 
 def _equal(recorded: Any, got: Any, top: str, kind: str) -> bool:
-    if isinstance(recorded, bool) or isinstance(got, bool):
+    """Return whether two values match. `top` is the top-level key that holds them, and `kind` is the kind of case."""
+    if isinstance(recorded, bool) or isinstance(got, bool):  # True must not equal 1.
         return recorded is got
     if isinstance(recorded, list) and isinstance(got, list):
         return len(recorded) == len(got) and all(_equal(a, b, top, kind) for a, b in zip(recorded, got, strict=True))

@@ -40,12 +40,13 @@ def _synced(case: Json) -> BudgetStatus:
         for pod in case["pods"]
     ]
     spec = BudgetSpec(case["min_available"], case["max_unavailable"])
-    disrupted = {pod: ns(at) for pod, at in case["disrupted_pods"].items()}
+    disrupted = {pod: ns(time_s) for pod, time_s in case["disrupted_pods"].items()}
     return budget_status(spec, pods, case["controllers"], disrupted, 0)
 
 
 def _eviction(case: Json) -> Json:
-    record, budget = case["pod"], case["budget"]
+    record = case["pod"]
+    budget = case["budget"]
     pod = EvictedPod("pod", record.get("phase") or "", record.get("ready") == "True", record.get("deleting", False))
     spec = BudgetSpec(unhealthy_pod_eviction_policy=case["policy"])
     # A case omits the condition. The disruption controller sets it together with the counts.

@@ -90,7 +90,7 @@ def _containers(record: Json, key: str) -> tuple[ScaledContainer, ...]:
 
 
 def _resource_samples(rows: list[Json], resource: str, container: str | None) -> dict[str, MetricSample]:
-    """Return each pod's sample for one container or all. Skip pods with incomplete metrics."""
+    """Return each pod's sample for one container, or for all its containers. Skip pods with incomplete metrics."""
     samples = {}
     for row in rows:
         containers = row["containers"] if container is None else {container: row["containers"].get(container, {})}
@@ -310,7 +310,9 @@ def _hpa_behavior(case: Json) -> Behavior | None:
 
 
 def _metric_spec(record: Json) -> MetricSpec:
-    kind, resource, container = record["type"], record.get("resource", ""), record.get("container")
+    kind = record["type"]
+    resource = record.get("resource", "")
+    container = record.get("container")
     target = record.get("target") if record.get("target") is not None else record.get("target_milli")
     if target is None:
         # A missing target fails in the same way as an unsupported target type.
@@ -321,12 +323,14 @@ def _metric_spec(record: Json) -> MetricSpec:
 def _selector_fault(faults: list[str]) -> str:
     if "selector_missing" in faults or "selector_unparsable" in faults:
         return "InvalidSelector"
-    return "AmbiguousSelector" if "selector_shared_with_other_hpa" in faults else ""
+    if "selector_shared_with_other_hpa" in faults:
+        return "AmbiguousSelector"
+    return ""
 
 
 def _reading(metric: MetricSpec, case: Json) -> Reading:
-    broken = "metrics_api_error" in case["faults"]
-    if broken or (metric.type == "External" and "external_metrics_error" in case["faults"]):
+    api_fails = "metrics_api_error" in case["faults"]
+    if api_fails or (metric.type == "External" and "external_metrics_error" in case["faults"]):
         return MetricUnavailable("api_error", "the metrics API did not answer")
     if metric.type == "Pods":
         return _custom_samples(case["custom_pod_metrics"])

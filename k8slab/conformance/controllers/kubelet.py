@@ -22,7 +22,8 @@ Json = dict[str, Any]
 
 
 def _backoff(case: Json) -> Json:
-    backoff, entry = Backoff(ns(case["initial_s"]), ns(case["max_s"])), None
+    backoff = Backoff(ns(case["initial_s"]), ns(case["max_s"]))
+    entry: BackoffEntry | None = None
     results = []
     for operation in case["operations"]:
         entry, answer = _apply_operation(backoff, entry, operation)
@@ -34,7 +35,9 @@ def _backoff(case: Json) -> Json:
 def _apply_operation(
     backoff: Backoff, entry: BackoffEntry | None, operation: Json
 ) -> tuple[BackoffEntry | None, float | bool | None]:
-    op, now_ns = operation["op"], ns(operation["t"])
+    """Return the entry after an operation, and the operation's answer. Only a query has an answer."""
+    op = operation["op"]
+    now_ns = ns(operation["t"])
     event_ns = ns(operation["event"]) if "event" in operation else now_ns
     if op == "get":
         return entry, seconds(entry.wait_ns) if entry is not None else 0
@@ -45,7 +48,8 @@ def _apply_operation(
     if op == "next":
         return backoff.next(entry, now_ns, event_ns), None
     if op == "gc":
-        return None if entry is None or backoff.can_discard(entry, now_ns) else entry, None
+        kept = None if entry is None or backoff.can_discard(entry, now_ns) else entry
+        return kept, None
     if op == "reset":
         return None, None
     raise UnknownName("backoff operation", op, ("get", "exists", "in_backoff_since", "next", "gc", "reset"))
@@ -54,7 +58,8 @@ def _apply_operation(
 def _backoff_ticks(case: Json) -> Json:
     backoff = Backoff(ns(case["initial_s"]), ns(case["max_s"]))
     entry: BackoffEntry | None = None
-    in_backoff, values = [], []
+    in_backoff = []
+    values = []
     for tick in case["ticks"]:
         waiting = backoff.in_backoff_since_update(entry, ns(tick))
         in_backoff.append(waiting)
@@ -65,9 +70,9 @@ def _backoff_ticks(case: Json) -> Json:
 
 
 def _restart(case: Json) -> Json:
-    state, _, ending = case["container"].partition("_")
+    state, _, exit_code = case["container"].partition("_")
     if state == "exited":
-        return {"restart": should_restart(case["restart_policy"], ContainerState.EXITED, int(ending != "0"))}
+        return {"restart": should_restart(case["restart_policy"], ContainerState.EXITED, int(exit_code != "0"))}
     return {"restart": should_restart(case["restart_policy"], ContainerState(case["container"]))}
 
 
@@ -94,11 +99,13 @@ def _observation(probe: Probe, record: Json, **fields: Any) -> ProbeObservation:
 
 def _probe(case: Json) -> Json:
     probe = _probe_of(case)
-    worker, first = ProbeWorker(), True
+    worker = ProbeWorker()
+    first = True
     result: Json = {"states": [], "on_hold": [], "run_length": []}
     for record in case["steps"]:
         if first and "initial_state" in case:
-            worker, first = replace(worker, state=ProbeResult(case["initial_state"])), False
+            worker = replace(worker, state=ProbeResult(case["initial_state"]))
+            first = False  # The case starts with a container that the worker already knows.
         worker = step(
             probe, worker, _observation(probe, record, new_container=first or record.get("new_container", False))
         )

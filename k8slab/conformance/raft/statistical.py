@@ -67,10 +67,12 @@ def _tolerance(case: Case) -> float | None:
 
 def _compare(label: str, case: Case, observed: float) -> CaseResult:
     """Compare with a value and its tolerance, an upper bound, or a bound stated in a sentence."""
-    expected, tolerance = case["expect"], _tolerance(case)
+    expected = case["expect"]
+    tolerance = _tolerance(case)
     if isinstance(expected, str):
         bound = _bound(expected)
         mismatches = _within(label, bound, observed)
+        # A case that passes reports the recorded sentence as its result.
         return _outcome(observed if mismatches else expected, mismatches)
     if tolerance is None:
         return _outcome(observed, _within(label, (None, expected), observed))
@@ -108,7 +110,8 @@ def _randomized(case: Case) -> CaseResult:
 
 def _conflicts(case: Case) -> CaseResult:
     """Check how often the two earliest timeouts expire at the same tick, which can split the vote."""
-    voters, ticks = _voters(case), case.get("election_tick", 10)
+    voters = _voters(case)
+    ticks = case.get("election_tick", 10)
     rounds = int(case.get("rounds") or case.get("trials") or _DEFAULT_ROUNDS)
     draws = [_draw_timeouts(case["role"], ticks, voters, rounds, member) for member in range(voters)]
     conflicts = sum(sorted(timeouts)[0] == sorted(timeouts)[1] for timeouts in zip(*draws, strict=True))
@@ -116,6 +119,7 @@ def _conflicts(case: Case) -> CaseResult:
 
 
 def _voters(case: Case) -> int:
+    """Return the number of voters. A case gives a number or a list, under one of several keys."""
     sizes = (case[key] for key in ("voters", "cluster", "nodes", "size", "members") if key in case)
     size = next(sizes, 5)
     return int(size) if not isinstance(size, list) else len(size)
@@ -154,7 +158,7 @@ def _delays(one_way: Any) -> tuple[float, float]:
     return (one_way[0], one_way[-1]) if isinstance(one_way, list) else (one_way, one_way)
 
 
-# Maps the quantile names in tolerance and range keys (see FORMAT.md) to those under "expect".
+# Maps the quantile names in tolerance and range keys (see FORMAT.md) to the names under "expect".
 _QUANTILES: Final = {"p50": "p0.5", "p99": "p0.99", "p999": "p0.999", "p99.9": "p0.999", "mean": "mean"}
 
 
@@ -164,7 +168,7 @@ def _paper(case: Case) -> CaseResult:
     actual = {key: _quantile(elections, key) for key in case["expect"]}
     mismatches: list[str] = []
     for key, limit in case.items():
-        label, _, short = key.partition("_")
+        label, _, short = key.partition("_")  # such as "tolerance_p99"
         if label not in ("tolerance", "range"):
             continue
         quantile = _QUANTILES.get(short, short.replace("p", "p0.", 1))

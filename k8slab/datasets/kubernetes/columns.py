@@ -51,7 +51,7 @@ _LARGEST: Final = 2**63 - 1
 
 
 class NodeSource(Protocol):
-    """The node columns that the pipeline reads. A Cluster has them too, so nodes can come from tables."""
+    """The node columns that the pipeline reads. A Cluster has these columns too, so nodes can come from tables."""
 
     @property
     def names(self) -> Names: ...
@@ -96,7 +96,10 @@ def node_table(nodes: list[ApiObject]) -> NodeTable:
 
 
 class AssignedPods:
-    """The bound and the nominated pods, apart from the rows of their nodes. `schema` is that of the nodes."""
+    """The columns of the bound and the nominated pods. `columns_on` adds the rows of their nodes.
+
+    The argument `schema` is the schema of the nodes.
+    """
 
     def __init__(self, schema: ResourceSchema, bound: list[ApiObject], nominated: list[ApiObject]) -> None:
         reader = PodReader(bound=True)
@@ -107,6 +110,7 @@ class AssignedPods:
 
         bound_parsed = list(map(read_bound, bound))
         nominated_parsed = list(map(PodReader().read, nominated))
+        # The amount 1 keeps each resource of the nodes in the schema.
         self._schema = _schema([dict.fromkeys(schema.names, 1)], [*bound_parsed, *nominated_parsed])
         self._bound = _pod_columns(bound, bound_parsed, self._schema, "") if bound else None
         self._nominated = _pod_columns(nominated, nominated_parsed, self._schema, "") if nominated else None
@@ -117,9 +121,9 @@ class AssignedPods:
 
     def columns_on(self, nodes: NodeSource) -> Columns:
         """Return the columns of the pods and their nodes, with a schema that covers nodes and pods, and no source."""
-        devices = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
+        device_counts = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
         for pod in self._with_gpu_index:
-            check_gpu_index(pod, node_of(pod), devices[nodes.names.row(node_of(pod))])
+            check_gpu_index(pod, node_of(pod), device_counts[nodes.names.row(node_of(pod))])
         rows = np.array(list(map(nodes.names.row, self._bound_nodes.values)), dtype=np.int64)
         return {
             "schema": self._schema,
@@ -159,7 +163,8 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
     """Derive the state from cordons and taints, like kube-scheduler. A condition without its taint is ignored."""
     if node.spec.flag("unschedulable"):
         return _STATE[NodeState.CORDONED]
-    ready = [c.text("status") for c in node.status.items("conditions") if c.text("type") == "Ready"][:1]
+    conditions = node.status.items("conditions")
+    ready = [condition.text("status") for condition in conditions if condition.text("type") == "Ready"][:1]
     pairs = {(status, taint.key) for status in ready for taint in taints}
     return _STATE[next((_UNREADY[pair] for pair in pairs if pair in _UNREADY), NodeState.READY)]
 
@@ -190,13 +195,13 @@ def _pod_columns(pods: list[ApiObject], parsed: list[ParsedPod], schema: Resourc
     rows = _replica_rows(pods)
     return {
         "names": Names(f"{pod.namespace}/{name}" for pod in pods for name in pod.replica_names or (pod.name,)),
-        "requests": _matrix(schema, [item.request for item in parsed])[rows],
+        "requests": _matrix(schema, [parsed_pod.request for parsed_pod in parsed])[rows],
         "schema": schema,
         "namespaces": Codes.of(pod.namespace for pod in pods).take(rows),
-        "tolerations": Codes.of(item.tolerations for item in parsed).take(rows),
+        "tolerations": Codes.of(parsed_pod.tolerations for parsed_pod in parsed).take(rows),
         "priority": np.array([priority(pod) for pod in pods])[rows],
         "labels": {key: column.take(rows) for key, column in _labels(pods).items()},
-        "specs": Codes.of(None if item.spec == PLAIN else item.spec for item in parsed).take(rows),
+        "specs": Codes.of(None if parsed_pod.spec == PLAIN else parsed_pod.spec for parsed_pod in parsed).take(rows),
         "leaving": np.array([termination_code(pod) for pod in pods])[rows],
         "started_ns": np.array([started_ns(pod) for pod in pods], dtype=np.int64)[rows],
         "source": source,
@@ -204,7 +209,7 @@ def _pod_columns(pods: list[ApiObject], parsed: list[ParsedPod], schema: Resourc
 
 
 def all_labels(obj: ApiObject) -> dict[str, str]:
-    """Return the labels of a pod or node, and those that stand for its other properties."""
+    """Return the labels of a pod or node, with the extra labels that stand for its other properties."""
     extra = {**(gpu_labels(obj) if obj.kind == "Pod" else _feature_labels(obj)), **disruption_properties(obj)}
     return {**obj.labels, **extra}
 
@@ -217,10 +222,11 @@ def ordered_request(pod: ParsedPod) -> Amounts:
 def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
     codes: dict[str, Ints] = {}
     values: dict[str, dict[str, int]] = {}
-    for row, item in enumerate(objects):
-        for key, value in all_labels(item).items():
+    for row, obj in enumerate(objects):
+        for key, value in all_labels(obj).items():
             if key not in codes:
-                codes[key], values[key] = np.full(len(objects), -1, dtype=np.int64), {}
+                codes[key] = np.full(len(objects), -1, dtype=np.int64)  # -1 means that an object lacks the label.
+                values[key] = {}
             codes[key][row] = values[key].setdefault(value, len(values[key]))
     return {key: Codes(codes[key].astype(np.int32), tuple(values[key])) for key in sorted(codes)}
 
@@ -233,9 +239,11 @@ def _feature_labels(node: ApiObject) -> dict[str, str]:
 
 def _schema(nodes: list[Amounts], pods: list[ParsedPod]) -> ResourceSchema:
     """Return a schema of all resources with a nonzero amount or adjustment on any node or pod."""
-    requests = {id(item.request): item.request for item in pods}.values()
+    # Pods with equal requests usually share one dict, which needs to be read only once.
+    requests = {id(pod.request): pod.request for pod in pods}.values()
     resources = {resource for vector in (*nodes, *requests) for resource, value in vector.items() if value}
-    resources |= {adjustment.resource for item in pods for adjustment in item.spec.adjustments}
+    resources |= {adjustment.resource for pod in pods for adjustment in pod.spec.adjustments}
+    # Sort by name, but with ephemeral-storage first.
     return ResourceSchema.of(sorted(resources, key=lambda resource: (resource != "ephemeral-storage", resource)))
 
 

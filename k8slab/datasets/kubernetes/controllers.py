@@ -40,7 +40,13 @@ _JOB_INDEX: Final = "batch.kubernetes.io/job-completion-index"
 
 @dataclass(frozen=True)
 class _ControllerPlan:
-    """A controller, its template pod, the existing pods that it keeps, and its desired replica count."""
+    """The pods that one controller should have.
+
+    controller : the Deployment, StatefulSet or other workload object
+    template   : the controller's template, as a pod
+    kept       : the existing pods that the controller keeps
+    replicas   : the desired number of pods, including the kept pods
+    """
 
     controller: ApiObject
     template: ApiObject
@@ -58,15 +64,18 @@ def expand_controllers(dump: Dump, nodes: NodeSource, *, simulated: bool = False
 
 class _Expansion:
     def __init__(self, dump: Dump, nodes: NodeSource, simulated: bool) -> None:
-        self._dump, self._nodes, self._report, self._simulated = dump, nodes, dump.report, simulated
+        self._dump = dump
+        self._nodes = nodes
+        self._report = dump.report
+        self._simulated = simulated
         self._deleted: set[ApiObject] = set()
         self._used_names: dict[str, set[str]] = {}
         self._pods = [self._applied_pod(pod) for pod in dump.of("Pod")]
         self._index = dump.reused(PodIndex, self._pods)
         self._autoscalers = {}
-        for item in dump.of("HorizontalPodAutoscaler"):
-            target = item.spec.inside("scaleTargetRef")
-            self._autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
+        for autoscaler in dump.of("HorizontalPodAutoscaler"):
+            target = autoscaler.spec.inside("scaleTargetRef")
+            self._autoscalers[target.text("kind"), autoscaler.namespace, target.text("name")] = autoscaler
 
     @cached_property
     def _now_ns(self) -> int | None:
@@ -95,13 +104,13 @@ class _Expansion:
         return sorted(pods, key=lambda pod: pod.number)
 
     def _names_in(self, namespace: str) -> set[str]:
-        """Return the names of the pods in a namespace, to which the caller adds those of new pods."""
+        """Return the names of the pods in a namespace, as a set to which the caller adds the names of new pods."""
         if namespace not in self._used_names:
             self._used_names[namespace] = set(self._index.names.get(namespace, ()))
         return self._used_names[namespace]
 
     def _applied_pod(self, pod: ApiObject) -> ApiObject:
-        """Return the live pod if a Pod manifest of the same name does not change it."""
+        """Return the live pod in place of a Pod manifest that does not change it. Return any other pod as it is."""
         if pod.previous is None or pod.is_live or is_finished(pod.previous):
             return pod
         unchanged = templates.matches_template(pod.previous, pod)
@@ -154,6 +163,7 @@ class _Expansion:
         return replicas
 
     def _report_other_template(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> None:
+        """Report the pods that differ from the template of a controller that is not applied, and so are kept."""
         with_its_pods = any(pod.file_start == controller.file_start for pod in pods)
         if controller.is_live and with_its_pods:
             return
@@ -168,11 +178,14 @@ class _Expansion:
             return pods
         if controller.kind == "StatefulSet":
             surplus = [pod for pod in pods if _ordinal(pod) not in _ordinals(controller, replicas)]
+        elif len(pods) > replicas:
+            surplus = _deletion_order(pods, self._now_ns)[: len(pods) - replicas]
         else:
-            surplus = _deletion_order(pods, self._now_ns)[: len(pods) - replicas] if len(pods) > replicas else []
+            surplus = []
         return self._delete(pods, surplus, "scaled-down", controller)
 
     def _roll_out(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> list[ApiObject]:
+        """Delete the pods that a changed template replaces, and return the remaining pods."""
         if controller.previous and controller.kind != "Job":  # The API server adds labels to a Job's template.
             changed = [] if templates.same_template(template, templates.template_pod(controller.previous)) else pods
         else:
@@ -183,12 +196,14 @@ class _Expansion:
         return self._delete(pods, updated, "rolled-out", controller)
 
     def _delete(self, pods: list[ApiObject], deleted: list[ApiObject], code: str, owner: ApiObject) -> list[ApiObject]:
+        """Report the `deleted` pods under the notice `code`, and return the rest of `pods`."""
         self._report.add(code, owner.title, len(deleted))
         self._deleted.update(deleted)
         return [pod for pod in pods if pod not in self._deleted]
 
     def _create(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
-        kind, missing = plan.controller.kind, plan.replicas - len(plan.kept)
+        kind = plan.controller.kind
+        missing = plan.replicas - len(plan.kept)
         if kind == "DaemonSet":
             yield from self._daemon_pods(plan)
         elif missing <= 0:
@@ -208,7 +223,8 @@ class _Expansion:
             yield with_metadata(templates.pin_to_node(plan.template, node), {}, name=name)
 
     def _stateful_pods(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
-        used, revision = self._names_in(plan.controller.namespace), _revision(plan, REVISION_HASH)
+        used = self._names_in(plan.controller.namespace)
+        revision = _revision(plan, REVISION_HASH)
         for ordinal in _ordinals(plan.controller, plan.replicas):
             name = f"{plan.controller.name}-{ordinal}"
             existing = self._dump.get("Pod", f"{plan.controller.namespace}/{name}")
@@ -218,24 +234,27 @@ class _Expansion:
                 yield with_metadata(plan.template, {**labels, REVISION_HASH: revision}, name=name)
 
     def _job_pods(self, plan: _ControllerPlan, missing: int) -> Iterator[ApiObject]:
-        job, pod = plan.controller, plan.template
+        job = plan.controller
+        pod = plan.template
         if not job.spec.flag("manualSelector"):
             pod = with_metadata(pod, {"job-name": job.name, "batch.kubernetes.io/job-name": job.name})
         names = self._new_names(pod, missing)
         if not _has_distinct_pods(job):
             yield replace(pod, replica_names=names)
             return
-        active = {item.labels.get(_JOB_INDEX) for item in plan.kept}
+        active = {kept_pod.labels.get(_JOB_INDEX) for kept_pod in plan.kept}
         indexes = (index for index in map(str, count()) if index not in active)
         yield from (with_metadata(pod, {_JOB_INDEX: next(indexes)}, name=name) for name in names)
 
     def _deployment_pod(self, plan: _ControllerPlan) -> ApiObject:
         """Return the template pod as a member of a ReplicaSet, whose selector the default topology spreading uses."""
-        deployment, revision = plan.controller, _revision(plan, TEMPLATE_HASH)
+        deployment = plan.controller
+        revision = _revision(plan, TEMPLATE_HASH)
         owner = owner_of(plan.kept[-1]) if plan.kept else None
         name = owner.name if owner else f"{deployment.name}-{revision}"
         selector = deployment.spec.inside("selector")
         labels = (selector.pairs("matchLabels") or {}) if selector.content else plan.template.labels
+        # The selector must also match the kept pods, so it has the hash only if they do.
         if not plan.kept or TEMPLATE_HASH in plan.kept[-1].labels:
             labels[TEMPLATE_HASH] = revision
         owners = templates.owner_references("Deployment", deployment.name)
@@ -246,7 +265,9 @@ class _Expansion:
         return with_metadata(plan.template, {TEMPLATE_HASH: revision}, ownerReferences=references)
 
     def _new_names(self, template: ApiObject, number: int) -> tuple[str, ...]:
-        used, prefix = self._names_in(template.namespace), template.name
+        """Reserve and return the first `number` unused names of the form NAME-0, NAME-1 and so on."""
+        used = self._names_in(template.namespace)
+        prefix = template.name
         names = tuple(islice((name for index in count() if (name := f"{prefix}-{index}") not in used), number))
         used.update(names)
         return names
@@ -257,7 +278,9 @@ def _deletion_order(pods: list[ApiObject], now_ns: int | None) -> list[ApiObject
     per_node = Counter(map(node_of, pods))
 
     def key(pod: ApiObject) -> tuple[bool, bool, bool, int, int]:
-        node, cost = node_of(pod), deletion_cost(str(pod.metadata.inside("annotations").get(DELETION_COST)))
+        node = node_of(pod)
+        cost = deletion_cost(str(pod.metadata.inside("annotations").get(DELETION_COST)))
+        # The criteria, in order: no node, Pending, not ready, a low deletion cost, many replicas on the same node.
         return bool(node), pod.status.get("phase") != "Pending", not is_not_ready(pod), cost, -per_node[node]
 
     return sorted(youngest_first(pods, now_ns), key=key)
@@ -269,6 +292,7 @@ def _has_distinct_pods(controller: ApiObject) -> bool:
 
 
 def _revision(plan: _ControllerPlan, label: str) -> str:
+    """Return the revision of new pods: the label of the last kept pod, or else a hash of the template."""
     existing = plan.kept[-1].labels.get(label) if plan.kept else None
     return existing or templates.template_hash(plan.template)
 
@@ -279,6 +303,7 @@ def _ordinals(stateful_set: ApiObject, replicas: int) -> range:
 
 
 def _ordinal(pod: ApiObject) -> int:
+    """Return the number at the end of a pod's name, or -1. An ordinal is an int32, which has at most 10 digits."""
     suffix = pod.name.rpartition("-")[2]
     return int(suffix) if suffix.isdecimal() and len(suffix) <= 10 else -1
 
@@ -290,5 +315,6 @@ def _updates(controller: ApiObject, pod: ApiObject) -> bool:
     strategy = controller.spec.inside("updateStrategy")
     if controller.kind not in ("StatefulSet", "DaemonSet") or strategy.text("type") == "OnDelete":
         return False
+    # A rolling update leaves the first `partition` pods alone.
     partition = strategy.inside("rollingUpdate").integer("partition", 0, _INT32, 0)
     return _ordinal(pod) not in _ordinals(controller, partition)

@@ -23,13 +23,15 @@ from k8slab.errors import InputError
 _OwnedPod = tuple[str, str, Mapping[str, str]]
 
 _INT32: Final = 2**31 - 1
+# The kinds that have a scale subresource. The kinds in _WITHOUT_SCALE are known to lack it.
 _WITH_SCALE: Final = ("ReplicaSet", "StatefulSet", "ReplicationController", "Deployment")
+# The kinds whose selectors the default topology spread constraints use.
 _SPREADING_KINDS: Final = ("ReplicationController", "ReplicaSet", "StatefulSet")
 _WITHOUT_SCALE: Final = ("Job", "DaemonSet", "Node")
 
 
 def api_objects(dump: Dump) -> ApiObjects:
-    """Convert the objects of a dump. Raises InputError, naming object and field, for an invalid one."""
+    """Convert the objects of a dump. Raises InputError, naming object and field, for an invalid object."""
     server = server_version(dump)
     return ApiObjects(
         namespaces={obj.name: obj.labels for obj in dump.of("Namespace")},
@@ -67,6 +69,7 @@ def _budgets(dump: Dump) -> Iterator[DisruptionBudget]:
 
 @once_per_object
 def _budget_with_scalable_pods(obj: ApiObject) -> DisruptionBudget:
+    """Convert a budget, assuming that the controllers of all its pods have a scale subresource."""
     return DisruptionBudget(
         obj.namespace,
         obj.name,
@@ -91,6 +94,7 @@ def _pods_without_scale(dump: Dump, namespaces: set[str]) -> defaultdict[str, li
     for pod, owner in dump.summary("Pod", _with_other_owners):
         if pod.namespace in namespaces:
             found[pod.namespace].append((owner.kind, owner.name, pod.labels))
+    # The future pods are the pods that the manifests of Jobs and DaemonSets will create.
     for obj in (*dump.of("Job"), *dump.of("DaemonSet")):
         if obj.namespace in namespaces and not obj.is_live and not obj.spec.flag("suspend"):
             labels = ApiObject("Pod", obj.spec.inside("template").content, controller=obj).labels
@@ -99,6 +103,7 @@ def _pods_without_scale(dump: Dump, namespaces: set[str]) -> defaultdict[str, li
 
 
 def _with_other_owners(pods: list[ApiObject]) -> list[tuple[ApiObject, Owner]]:
+    """Return the pods whose controller is not of a kind in _WITH_SCALE, each with its controller."""
     return [(pod, owner) for pod in pods if (owner := owner_of(pod)) and owner.kind not in _WITH_SCALE]
 
 
@@ -110,7 +115,9 @@ def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:
     selector = _selector(budget)
     owners = {(kind, name) for kind, name, labels in pods if selector is not None and selects(selector, labels)}
     reasons = [condition.text("reason") for condition in budget.status.items("conditions")]
-    failed, live = "SyncFailed" in reasons, budget.previous or budget
+    failed = "SyncFailed" in reasons
+    live = budget.previous or budget
+    # The status describes the live budget. It says nothing about a manifest that selects other pods.
     status_applies = _needs_scale(live) and _selector(live) == selector
     synced = status_applies and not failed and any(map(budget.status.get, ("expectedPods", "disruptionsAllowed")))
     for kind, name in sorted(owners):
@@ -124,6 +131,7 @@ def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:
 def _budget_spec(obj: ApiObject) -> BudgetSpec:
     settings = {key: obj.spec.get(key) for key in ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy")}
     for key, value in settings.items():
+        # `describe` quotes only numbers and short words. Any other value is invalid, and may be secret.
         if describe(value) != repr(value):
             obj.spec.fail(key, value, "a number, a percentage or a policy name")
     try:

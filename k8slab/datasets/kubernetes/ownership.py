@@ -79,13 +79,15 @@ def deployments_by_replica_set(dump: Dump) -> Mapping[ApiObject, ApiObject]:
 def _match_deployments(replica_sets: list[ApiObject], deployments: list[ApiObject]) -> dict[ApiObject, ApiObject]:
     find = {obj.full_name: obj for obj in deployments}.get
     matched = {}
-    for item in replica_sets:
-        if (owner := owner_of(item)) is None:
-            deployment = _deployment_by_name(find, item.name, item)
+    for replica_set in replica_sets:
+        if (owner := owner_of(replica_set)) is None:
+            deployment = _deployment_by_name(find, replica_set.name, replica_set)
+        elif owner.kind == "Deployment":
+            deployment = find(f"{replica_set.namespace}/{owner.name}")
         else:
-            deployment = find(f"{item.namespace}/{owner.name}") if owner.kind == "Deployment" else None
+            deployment = None
         if deployment is not None:
-            matched[item] = deployment
+            matched[replica_set] = deployment
     return matched
 
 
@@ -94,13 +96,18 @@ def _controller_of(
 ) -> ApiObject | None:
     if controller := dump.get(owner.kind, f"{owner.namespace}/{owner.name}"):
         return deployments.get(controller, controller)
-    return _deployment_by_name(partial(dump.get, "Deployment"), owner.name, pod) if owner.kind == "ReplicaSet" else None
+    if owner.kind == "ReplicaSet":  # The dump lacks the ReplicaSet, but may have its Deployment.
+        return _deployment_by_name(partial(dump.get, "Deployment"), owner.name, pod)
+    return None
 
 
 def _deployment_by_name(
     find: Callable[[str], ApiObject | None], replica_set: str, member: ApiObject
 ) -> ApiObject | None:
-    """Find a Deployment from the name of its ReplicaSet, which is DEPLOYMENT-HASH, and a member's labels."""
+    """Find a Deployment from the name of its ReplicaSet, which is DEPLOYMENT-HASH.
+
+    `member` is the ReplicaSet or one of its pods. The Deployment must select the labels of `member`.
+    """
     for name in (replica_set.rpartition("-")[0], replica_set):
         deployment = find(f"{member.namespace}/{name}")
         if deployment and selects(_selector(deployment) or (), member.labels):
@@ -114,6 +121,7 @@ def _adopter(pod: ApiObject, candidates: list[tuple[ApiObject, Selector]]) -> Ap
     for controller, selector in candidates:
         if not selects(selector, labels):
             continue
+        # A StatefulSet adopts only pods that are named STATEFULSET-ORDINAL.
         if controller.kind == "StatefulSet" and pod.name.rpartition("-")[0] != controller.name:
             continue
         # A Deployment's ReplicaSets also select the template hash, which a bare pod lacks.

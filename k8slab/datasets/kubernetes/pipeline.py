@@ -52,7 +52,7 @@ def resolve_pods(dump: Dump, nodes: NodeSource, *, simulated: bool = False) -> l
 
 
 def existing_pod_index(dump: Dump, pods: list[ApiObject]) -> PodIndex:
-    """Return the index of those pods that no controller has just created."""
+    """Return the index of the pods that no controller has just created."""
     return dump.reused(PodIndex, [pod for pod in pods if pod.controller is None])
 
 
@@ -61,9 +61,12 @@ def assign_pods(dump: Dump, nodes: NodeSource, pods: list[ApiObject]) -> Columns
     names = set(nodes.names)
     index = existing_pod_index(dump, pods)
     unfinished = [pod for pod in pods if pod not in index.finished]
-    bound, unbound, orphaned = [], [], []
+    bound = []
+    unbound = []
+    orphaned = []  # bound to a node that is not in the input
     for pod in unfinished:
-        if (node := index.node.get(pod) or node_of(pod)) in names:
+        node = index.node.get(pod) or node_of(pod)  # The index lacks the pods that controllers have just created.
+        if node in names:
             bound.append(pod)
         elif node:
             orphaned.append(pod)
@@ -115,7 +118,9 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     """Return the columns for Workload.from_kubernetes."""
     if which not in _WHICH:
         raise InputError(f'which={which!r}: expected "pending", "all" or "given"')
-    dump, noun = Dump.read(source), _WHICH[which]
+    dump = Dump.read(source)
+    noun = _WHICH[which]
+    # The nodes are read only for DaemonSets, which create one pod for each node.
     nodes = node_table(dump.of("Node") if dump.of("DaemonSet") else [])
     all_pods = resolve_pods(dump, nodes)
     candidates = [pod for pod in all_pods if (is_pending(pod) if which == "pending" else not is_finished(pod))]
@@ -127,14 +132,14 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
         pods = [pod for pod in candidates if not names or is_scheduled_by(pod, names, dump.report)]
         pods = pods if which == "given" else in_arrival_order(pods)
     used = names.union(map(scheduler_of, pods))
-    others = ", ".join(sorted({scheduler_of(pod) for pod in candidates} - used)) if names else ""
-    if not pods and others:
+    other_schedulers = ", ".join(sorted({scheduler_of(pod) for pod in candidates} - used)) if names else ""
+    if not pods and other_schedulers:
         requested = " or ".join(map(repr, sorted(names)))
-        raise InputError(f"{dump.origin}: no {noun}s of scheduler {requested} in it, only of {others}")
+        raise InputError(f"{dump.origin}: no {noun}s of scheduler {requested} in it, only of {other_schedulers}")
     if not pods:
         raise_no_pods(dump, f"{noun}s")
     skipped = _describe_skipped(
-        (count_pods(candidates) - count_pods(pods), noun, f" of other schedulers ({others})"),
+        (count_pods(candidates) - count_pods(pods), noun, f" of other schedulers ({other_schedulers})"),
         (count_pods(all_pods) - count_pods(candidates), "other pod", ""),
     )
     description = f"{dump.origin}: {counted(count_pods(pods), noun)}{skipped}"
@@ -166,5 +171,6 @@ def raise_no_pods(dump: Dump, noun: str, remedy: str = "") -> Never:
 
 
 def _describe_skipped(*counts: tuple[int, str, str]) -> str:
+    """Describe the skipped objects. Each argument is a count, a noun, and the words that follow the noun."""
     text = ", ".join(counted(count, noun) + where for count, noun, where in counts if count)
     return f"; skipped {text}" if text else ""

@@ -24,7 +24,7 @@ _INT32: Final = 2**31 - 1
 def with_gang_labels(pod: ApiObject, dump: Dump) -> ApiObject:
     """Return the pod with the labels of its gang, or unchanged if it has none."""
     labels = _gang_labels(pod, dump)
-    # An API server rejects a label value with a slash, which most topology keys have.
+    # The key may be an annotation: an API server rejects a label value with a slash, which most topology keys have.
     if key := _annotated_topology_key(pod):
         labels = {TOPOLOGY_KEY: key, **labels}
     if not labels:
@@ -70,18 +70,21 @@ def _gang_labels(pod: ApiObject, dump: Dump) -> dict[str, str]:
         return {}
     group = dump.get("PodGroup", f"{pod.namespace}/{name}")
     if group is None:
+        # The notices about groups count only pending pods.
         dump.report.add("missing-pod-group", f"{pod.namespace}/{name}", pod.count * is_pending(pod))
         return {}
     for field in _UNMODELED_FIELDS:
         if group.spec.get(field):
             dump.report.add("pod-group-field", f"spec.{field}", pod.count * is_pending(pod))
+    # The PodGroups of scheduler-plugins and Volcano have minMember in place of a policy.
     if (policy := group.spec.child("schedulingPolicy")) is None:
         return {GANG: name, MIN_COUNT_LABEL: str(max(group.spec.integer("minMember", 0, _INT32), 1))}
     labels = _policy_labels(name, policy)
     topology = group.spec.inside("schedulingConstraints").items("topology")
     if len(topology) > 1:
-        group.spec.fail("schedulingConstraints.topology", [item.content for item in topology], "one constraint")
+        group.spec.fail("schedulingConstraints.topology", [entry.content for entry in topology], "one constraint")
     if topology:
+        # The policy "basic" gives no labels, so a group with a topology constraint becomes a gang with a minimum of 1.
         labels = {GANG: name, MIN_COUNT_LABEL: "1", **labels, TOPOLOGY_KEY: topology[0].required_text("key")}
     return labels
 
@@ -99,7 +102,8 @@ def _group_name(pod: ApiObject) -> str:
 
 def _workload_labels(pod: ApiObject, reference: Fields, dump: Dump) -> dict[str, str]:
     """Resolve a reference to a pod group inside a Workload, as in Kubernetes 1.35."""
-    name, group_name = reference.required_text("name"), reference.required_text("podGroup")
+    name = reference.required_text("name")
+    group_name = reference.required_text("podGroup")
     workload = dump.get("Workload", f"{pod.namespace}/{name}")
     if workload is not None:
         for group in workload.spec.items("podGroups"):

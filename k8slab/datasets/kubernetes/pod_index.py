@@ -18,11 +18,13 @@ class OwnerName(NamedTuple):
 
 
 class PodIndex:
-    """Some pods, by their state and their owner. Get it from `Dump.reused`. All lists are in the order of the input.
+    """Pods by their state and their owner. Get an index from `Dump.reused`. All lists are in the order of the input.
 
     position  : the index of each pod in the input
+    finished  : the pods that have succeeded or failed
     ended     : the pods that are finished or terminating
     node      : the node of each unfinished pod, or ""
+    by_owner  : the pods of each controller
     ownerless : the pods that name no controller
     names     : the names of the pods in each namespace
     """

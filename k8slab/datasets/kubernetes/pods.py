@@ -56,7 +56,7 @@ _STATUS_FIELDS: Final = ("containerStatuses", "initContainerStatuses", "resource
 _LARGEST_WEIGHT: Final = 100
 _INT32: Final = 2**31 - 1
 _NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(LEAVING))
-# A controller's next pod has the spec of its running pods, but another reader.
+# All readers share this cache: a controller's next pod has the spec of its running pods, but another reader parses it.
 _SPECS: Final[ResultsByContent[PodSpec]] = ResultsByContent()
 
 
@@ -100,8 +100,10 @@ def termination_code(pod: ApiObject) -> int:
     """Return whether and why a pod is terminating, as an index into `LEAVING`."""
     if not pod.metadata.get("deletionTimestamp"):
         return _NOT_TERMINATING
-    # Like kube-scheduler, use only the first such condition.
-    targets = [c for c in pod.status.items("conditions") if c.text("type") == "DisruptionTarget"]
+    # Like kube-scheduler, use only the first DisruptionTarget condition.
+    targets = [
+        condition for condition in pod.status.items("conditions") if condition.text("type") == "DisruptionTarget"
+    ]
     preempted = targets and (targets[0].text("status"), targets[0].text("reason")) == ("True", "PreemptionByScheduler")
     return _PREEMPTED if preempted else _DELETED
 
@@ -123,9 +125,9 @@ class ParsedPod:
 
 
 class PodReader:
-    """Parses pods, with caches for the fields that many pods share, such as those of one controller.
+    """Parses pods, with caches for the fields that many pods share, such as the pods of one controller.
 
-    bound : the pods run on nodes, so read the resources that they hold instead of those needed for admission
+    bound : the pods run on nodes, so read the resources that they hold instead of the requests for admission
     keep_node : treat spec.nodeName as a scheduling constraint
     """
 
@@ -138,7 +140,8 @@ class PodReader:
 
     def read(self, pod: ApiObject) -> ParsedPod:
         """Parse a pod. Raises InputError, naming object and field, for values that an API server would reject."""
-        # Claims can depend on the name of their pod.
+        # Only existing bound pods are cached as a whole. The key omits the node and the name, and claims can depend on
+        # the name of their pod.
         if not self._bound or self._keep_node or pod.controller is not None or pod_claims(pod):
             return self._parse(pod)
         return _cached(self._running, _running_pod_key(pod), lambda: self._parse(pod))
@@ -155,8 +158,8 @@ class PodReader:
             # No node lists the resource that is named after a DeviceClass, so the claim takes its place.
             if named := [name for name in pod.spec.get(EXTENDED_CLASSES) or () if name.startswith(CLASS_PREFIX)]:
                 request = {name: value for name, value in request.items() if name not in named}
-        tolerated = fingerprint(pod.spec.get("tolerations"))
-        tolerations = _cached(self._tolerations, tolerated, lambda: tolerations_of(pod))
+        tolerations_key = fingerprint(pod.spec.get("tolerations"))
+        tolerations = _cached(self._tolerations, tolerations_key, lambda: tolerations_of(pod))
         gpus = pod_gpus(pod)
         return ParsedPod({**request, **gpus} if gpus else request, spec, tolerations)
 
@@ -218,6 +221,7 @@ def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[
         [[(c.get("restartPolicy"), c.get("image"), c.get("ports")) for c in group] for group in containers],
         pod.metadata.get("ownerReferences"),
         nominated_node(pod),
+        # The namespace and the labels are in the key only if a constraint reads them, so that more pods share a key.
         pod.namespace if pod.spec.get("affinity") else None,
         pod.metadata.get("labels") if pod.spec.get("topologySpreadConstraints") else None,
         pod.metadata.get("labels") if is_new and "LabelKeys" in repr(pod.spec.get("affinity")) else None,
@@ -275,7 +279,9 @@ def _pod_term(term: Fields, is_new: bool) -> PodTerm:
             *_label_key_requirements(term, "matchLabelKeys", "In"),
             *_label_key_requirements(term, "mismatchLabelKeys", "NotIn"),
         )
-    namespaces, namespace_selector = term.texts("namespaces"), _selector(term, "namespaceSelector")
+    namespaces = term.texts("namespaces")
+    namespace_selector = _selector(term, "namespaceSelector")
+    # A term that names no namespaces applies to the namespace of its pod.
     if not namespaces and namespace_selector is None:
         namespaces = (term.owner.namespace,)
     return PodTerm(
@@ -291,12 +297,12 @@ def _selector(fields: Fields, key: str) -> Selector | None:
 
 
 def _spread(fields: Fields) -> SpreadConstraint:
-    fields.required_text("topologyKey")
+    fields.required_text("topologyKey")  # Raises InputError if the key is missing.
     merged = _label_key_requirements(fields, "matchLabelKeys", "In")
     constraint = parse_spread_constraint(fields.content, f"{fields.owner}: {fields.path}")
     if constraint.selector is None:
         return constraint
-    # The API server may have merged them already.
+    # The API server may have merged the label keys already, so drop duplicates.
     return replace(constraint, selector=tuple(dict.fromkeys((*constraint.selector, *merged))))
 
 

@@ -1,4 +1,4 @@
-"""The number of pods that a controller keeps active, and how many of them it replaces at once."""
+"""The number of pods that a controller keeps active, and how many pods it replaces at once."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
 
-REPLICA_FAILURE, SUSPENDED = "its status reports ReplicaFailure", "suspended"
+REPLICA_FAILURE = "its status reports ReplicaFailure"
+SUSPENDED = "suspended"
 _PAUSED: Final = "paused"
 _JOB_ENDED: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
 _INT32: Final = 2**31 - 1
@@ -20,8 +21,9 @@ _DELAY_NS: Final = 5 * SECOND_NS
 
 
 def inactive_reason(controller: ApiObject, pods: list[ApiObject]) -> str:
-    """Return why a controller with these existing pods creates no more; "" if it may."""
+    """Return why a controller with these existing pods creates no more pods, or "" if it may create pods."""
     reason = _reason_without_pods(controller)
+    # A pause makes a Deployment inactive only if the Deployment has no pods yet.
     return _refusal_or_end(controller) if pods and reason == _PAUSED else reason
 
 
@@ -80,11 +82,12 @@ def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report
 
 
 def desired_job_pods(job: ApiObject, pods: list[ApiObject]) -> int:
-    """Return the number of pods that a Job runs at once, given those that have succeeded."""
+    """Return the number of pods that a Job runs at once, given the pods that have succeeded."""
     parallelism = _replica_count(job.spec, "parallelism")
     recorded = (job.previous or job).status.integer("succeeded", 0, _INT32, 0)
     succeeded = max(recorded, sum(pod.status.get("phase") == "Succeeded" for pod in pods))
     if job.spec.get("completions") is None:
+        # Without `completions`, a Job creates no more pods after the first success.
         return 0 if succeeded else parallelism
     return max(0, min(parallelism, job.spec.integer("completions", 0, _INT32) - succeeded))
 
@@ -92,7 +95,7 @@ def desired_job_pods(job: ApiObject, pods: list[ApiObject]) -> int:
 def youngest_first(pods: list[ApiObject], now_ns: int | None) -> list[ApiObject]:
     """Order pods by how long they have been ready, as a ReplicaSet does shortly after `now_ns` when all else is equal.
 
-    It compares the ages by their powers of two, and pods with the same power by their UIDs.
+    A ReplicaSet compares ages by their powers of two, and pods with the same power by their UIDs.
     """
     since_ns = {}
     for pod in pods:
@@ -110,7 +113,8 @@ def youngest_first(pods: list[ApiObject], now_ns: int | None) -> list[ApiObject]
 
 def strategy_fields(controller: ApiObject) -> dict[str, Any]:
     """Return the arguments of the `Strategy` of a Deployment, StatefulSet or DaemonSet."""
-    spec, kind = controller.spec, controller.kind
+    spec = controller.spec
+    kind = controller.kind
     given = spec.inside("strategy" if kind == "Deployment" else "updateStrategy")
     rolling = given.inside("rollingUpdate")
     # The API server adds rollingUpdate to a StatefulSet only together with the type.
@@ -131,7 +135,9 @@ def strategy_fields(controller: ApiObject) -> dict[str, Any]:
 
 def _has_condition(controller: ApiObject, *types: str) -> bool:
     conditions = controller.status.items("conditions")
-    return any(one.text("type") in types and one.get("status") in ("True", True) for one in conditions)
+    return any(
+        condition.text("type") in types and condition.get("status") in ("True", True) for condition in conditions
+    )
 
 
 def _replica_count(spec: Fields, key: str) -> int:

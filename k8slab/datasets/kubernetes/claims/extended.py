@@ -1,7 +1,7 @@
 """Extended resources that DRA backs: a pod requests nvidia.com/gpu, and gets devices of a DeviceClass.
 
 A node without a device plugin for the resource is given an allocatable amount, so that scores, quotas and metrics
-work as with a plugin. That amount is an upper bound. The pod also gets a claim, which decides whether it fits.
+work as with a plugin. The amount is an upper bound. The pod also gets a claim, which decides whether the pod fits.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.claims.objects import Device
 from k8slab.domain.claims.subjects import NodeFacts
 
+# A CEL expression that holds only for the devices of one driver: `device.driver == "NAME"`, alone or before `&&`.
 _REQUIRES_DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(?:&&[^|?]*)?""")
 _CONTAINERS: Final = ("initContainers", "containers")
 _MAX_SHARES: Final = 256
@@ -26,12 +27,13 @@ _MAX_SHARES: Final = 256
 class ExtendedResources:
     """The extended resources that the DeviceClasses of a dump provide.
 
-    amounts : by resource, its amount on each node that has it through DRA
+    amounts : by resource and node name, the amount that the node has through DRA
     """
 
     def __init__(self, dump: Dump) -> None:
         self._dump = dump
-        # Of the classes that name a resource, the newest wins, and then the first by name.
+        # Of the classes that name a resource, the newest wins, and then the first by name. The winner is sorted last,
+        # so that it replaces the others in `named`. A class without a timestamp counts as the newest.
         classes = sorted(dump.of("DeviceClass"), key=lambda item: item.name, reverse=True)
         classes.sort(key=lambda item: item.metadata.timestamp_ns("creationTimestamp") or 2**63)
         named = {resource: item for item in classes if (resource := item.spec.text("extendedResourceName"))}
@@ -45,11 +47,11 @@ class ExtendedResources:
         return bool(self._classes)
 
     def nodes(self) -> list[ApiObject]:
-        """Return the nodes of the dump, with these resources among their allocatable ones."""
+        """Return the nodes of the dump, with the extended resources added to their allocatable resources."""
         return list(map(self._with_amounts, self._dump.of("Node"))) if self.amounts else self._dump.of("Node")
 
     def spec_changes(self, pod: ApiObject) -> dict[str, Any]:
-        """Return the field to add to a pod's spec if it requests such resources."""
+        """Return the field to add to a pod's spec if the pod requests extended resources that DRA backs."""
         if not self._classes:
             return {}
         resources = [item.inside("resources") for key in _CONTAINERS for item in pod.spec.items(key)]
@@ -58,7 +60,7 @@ class ExtendedResources:
         return {EXTENDED_CLASSES: classes} if classes else {}
 
     def _with_amounts(self, node: ApiObject) -> ApiObject:
-        added = {resource: found[node.name] for resource, found in self.amounts.items() if node.name in found}
+        added = {resource: by_node[node.name] for resource, by_node in self.amounts.items() if node.name in by_node}
         key = _allocatable_key(node)
         status = {**node.status.content, key: {**node.status.inside(key).content, **added}}
         return replace(node, content={**node.content, "status": status})
@@ -76,22 +78,24 @@ class ExtendedResources:
             return {}
         counts: Counter[str] = Counter()
         for obj in self._dump.of("ResourceSlice"):
-            if drivers - {obj.spec.text("driver")}:
+            if drivers - {obj.spec.text("driver")}:  # The class requires another driver.
                 continue
-            source = device_slice(obj.name, obj.spec)
-            reached = [] if source.node else [node for node in nodes if node.matches(source.nodes)]
-            for device in source.devices:
-                name = source.node or device.node
-                names = [name] if name else [node.name for node in reached if node.matches(device.nodes)]
+            resource_slice = device_slice(obj.name, obj.spec)
+            # A slice or a device either names one node, or selects the nodes that can use it.
+            selected = [] if resource_slice.node else [node for node in nodes if node.matches(resource_slice.nodes)]
+            for device in resource_slice.devices:
+                name = resource_slice.node or device.node
+                names = [name] if name else [node.name for node in selected if node.matches(device.nodes)]
                 counts.update(dict.fromkeys(names, _shares(device)))
         return {node.name: counts[node.name] for node in nodes if counts[node.name]}
 
 
 def _allocatable_key(node: ApiObject) -> str:
+    """Return the status field with a node's allocatable resources. The API server defaults them to the capacity."""
     return "capacity" if node.status.get("allocatable") is None else "allocatable"
 
 
 def _shares(device: Device) -> int:
-    """Return how many requests that name no capacity a device can serve."""
-    bounds = [item.total // item.default for item in device.capacities if item.default]
+    """Return how many requests a device can serve, if each request takes the default amount of each capacity."""
+    bounds = [capacity.total // capacity.default for capacity in device.capacities if capacity.default]
     return min([*bounds, _MAX_SHARES]) if device.shared else 1

@@ -52,7 +52,7 @@ _LARGEST: Final = 2**63 - 1
 
 def claim_objects(dump: Dump) -> ClaimObjects:
     """Convert the storage and device objects. Raises InputError, naming object and field, for an invalid one."""
-    # The newest default class wins, and the ledger takes the last.
+    # The newest default class wins, so it must come last. "~" sorts a class without a timestamp after all others.
     classes = sorted(dump.of("StorageClass"), key=lambda obj: str(obj.metadata.get("creationTimestamp") or "~"))
     device_claims = {obj.full_name: _device_claim(_current(obj), dump) for obj in dump.of("ResourceClaim")}
     claims = dump.of("PersistentVolumeClaim")
@@ -84,7 +84,10 @@ def claim_objects(dump: Dump) -> ClaimObjects:
 
 
 def _with_standard_zone(objects: ClaimObjects, nodes: list[dict[str, str]]) -> ClaimObjects:
-    """Replace drivers' own zone labels that equal the standard one on every node, because new nodes lack them."""
+    """Replace a driver's zone label by the standard zone label, if the two labels are equal on every node.
+
+    New nodes lack the driver's label.
+    """
     keys = {key for labels in nodes for key in labels if key.endswith("/zone") and key != ZONE}
     aliases = {key for key in keys if all(labels.get(key) == labels.get(ZONE) for labels in nodes)}
     if not aliases:
@@ -102,7 +105,8 @@ def _with_standard_zone(objects: ClaimObjects, nodes: list[dict[str, str]]) -> C
     def driver(item: NodeDriver) -> NodeDriver:
         return replace(item, topology_keys=tuple(map(standard, item.topology_keys)))
 
-    classes, capacities = objects.storage_classes.items(), objects.capacities.items()
+    classes = objects.storage_classes.items()
+    capacities = objects.capacities.items()
     return replace(
         objects,
         volumes={key: replace(item, node_affinity=terms(item.node_affinity)) for key, item in objects.volumes.items()},
@@ -113,7 +117,10 @@ def _with_standard_zone(objects: ClaimObjects, nodes: list[dict[str, str]]) -> C
 
 
 def _current(obj: ApiObject) -> ApiObject:
-    """Return the live object that a manifest is applied over, because applying it leaves a binding in place."""
+    """Return the live object that a manifest is applied over, or else the object itself.
+
+    Applying a manifest leaves the binding of the live object in place.
+    """
     return obj.previous if obj.previous is not None and not obj.is_live else obj
 
 
@@ -125,6 +132,7 @@ def _is_stale(reference: Fields, target: ApiObject | None) -> bool:
 
 
 def _owning_pod(obj: ApiObject, find_pod: Callable[[str], ApiObject | None]) -> str:
+    """Return the name of the pod that owns a claim, or ""."""
     for owner in obj.metadata.items("ownerReferences"):
         name = owner.text("name")
         if owner.get("kind") == "Pod" and not _is_stale(owner, find_pod(f"{obj.namespace}/{name}")):
@@ -144,7 +152,8 @@ def _volumes(
 
 
 def _volume(obj: ApiObject, claims: dict[str, ApiObject], is_bound: bool) -> Volume:
-    spec, reference = obj.spec, obj.spec.inside("claimRef")
+    spec = obj.spec
+    reference = obj.spec.inside("claimRef")
     reserved_for = f"{reference.text('namespace') or 'default'}/{reference.text('name')}" if reference.content else ""
     if is_bound or obj.status.get("phase") == "Released" or obj.metadata.get("deletionTimestamp"):
         available = False
@@ -169,6 +178,7 @@ def _volume(obj: ApiObject, claims: dict[str, ApiObject], is_bound: bool) -> Vol
 
 
 def _csi_identity(spec: Fields) -> tuple[str, str]:
+    """Return the CSI driver and the handle of a volume. Both are "" if no CSI driver serves the volume."""
     if (csi := spec.child("csi")) is not None:
         return csi.text("driver"), csi.text("volumeHandle")
     for source, (driver, key, _) in _MIGRATED.items():
@@ -191,7 +201,8 @@ def _volume_claims(claims: list[ApiObject], pods: list[ApiObject]) -> dict[str, 
 
 
 def _volume_claim(obj: ApiObject, pods: dict[str, ApiObject]) -> VolumeClaim:
-    annotations, phase = obj.metadata.inside("annotations"), obj.status.text("phase")
+    annotations = obj.metadata.inside("annotations")
+    phase = obj.status.text("phase")
     volume = obj.spec.text("volumeName")
     # The controller completes the binding of a manifest that names its volume.
     completed = annotations.get("pv.kubernetes.io/bind-completed") is not None or phase == "Bound" or not obj.is_live
@@ -208,7 +219,8 @@ def _volume_claim(obj: ApiObject, pods: dict[str, ApiObject]) -> VolumeClaim:
 
 
 def _storage_class(obj: ApiObject) -> StorageClass:
-    root, annotations = obj.root, obj.metadata.inside("annotations")
+    root = obj.root
+    annotations = obj.metadata.inside("annotations")
     provisioner = root.text("provisioner")
     mode = root.choice("volumeBindingMode", ("Immediate", "WaitForFirstConsumer"), "Immediate")
     return StorageClass(

@@ -28,7 +28,7 @@ _SOURCES: Final = frozenset({
 })  # fmt: skip
 # A pod can request devices of any DeviceClass as the extended resource with this prefix and the class's name.
 CLASS_PREFIX: Final = "deviceclass.resource.kubernetes.io/"
-# The field that admission adds to a pod's spec: the DeviceClass of each of its extended resources that DRA backs.
+# The field that admission adds to a pod's spec: the DeviceClass of each extended resource that DRA backs.
 EXTENDED_CLASSES: Final = "k8slab.io/extended-resources"
 _CLASS_ANNOTATION: Final = "volume.beta.kubernetes.io/storage-class"
 _OPERATORS: Final = ("Equal", "Exists")
@@ -43,8 +43,8 @@ def pod_claims(pod: ApiObject) -> PodClaims | None:
     if not (templates or has_devices or _may_have_claims(pod.spec.get("volumes"))):
         return None
     # A StatefulSet's claim template replaces the volume of the same name.
-    from_templates = {item.inside("metadata").required_text("name"): volume_request(item) for item in templates}
-    volumes = [item for item in pod.spec.items("volumes") if item.text("name") not in from_templates]
+    from_templates = {entry.inside("metadata").required_text("name"): volume_request(entry) for entry in templates}
+    volumes = [entry for entry in pod.spec.items("volumes") if entry.text("name") not in from_templates]
     uses = [VolumeUse(f"{name}-{POD_NAME}", request) for name, request in from_templates.items()]
     uses += [use for volume in volumes if (use := _volume_use(pod, volume))]
     disks = tuple(disk for volume in volumes for disk in _inline_disks(volume))
@@ -55,7 +55,10 @@ def pod_claims(pod: ApiObject) -> PodClaims | None:
 
 
 def _may_have_claims(volumes: Any) -> bool:
-    """Check the raw field first, because nearly every pod has volumes and few have claims."""
+    """Return whether the raw `volumes` field needs parsing. Nearly every pod has volumes, and few have claims.
+
+    A malformed field needs parsing too, so that the parser reports the error.
+    """
     if not isinstance(volumes, list):
         return volumes is not None
     return any(not is_object(volume) or not _SOURCES.isdisjoint(volume) for volume in volumes)
@@ -69,6 +72,7 @@ def _volume_use(pod: ApiObject, volume: Fields) -> VolumeUse | None:
         return None
     name = source.required_text("claimName")
     is_stateful = any(owner.get("kind") == "StatefulSet" for owner in pod.metadata.items("ownerReferences"))
+    # The claim of an existing StatefulSet pod gets the same form as a claim from a template: NAME-POD_NAME.
     if is_stateful and pod.controller is None and name.endswith(f"-{pod.name}"):
         name = name.removesuffix(pod.name) + POD_NAME
     return VolumeUse(name)
@@ -100,8 +104,9 @@ def volume_request(claim: Fields) -> VolumeRequest:
 
 
 def storage_class_of(item: Fields) -> str | None:
-    """Return the storage class of a claim or a volume, or None if it names none. The beta annotation comes first."""
-    annotations, spec = item.inside("metadata", "annotations"), item.inside("spec")
+    """Return the storage class of a claim or a volume, or None. The beta annotation overrides the field."""
+    annotations = item.inside("metadata", "annotations")
+    spec = item.inside("spec")
     for fields, key in (annotations, _CLASS_ANNOTATION), (spec, "storageClassName"):
         if fields.get(key) is not None:
             return fields.text(key)
@@ -116,7 +121,7 @@ def size_bytes(fields: Fields, key: str) -> int | None:
 def device_uses(pod: ApiObject) -> Iterator[DeviceUse]:
     """Yield the resource claims of a pod."""
     statuses = pod.status.items("resourceClaimStatuses")
-    generated = {item.text("name"): item.text("resourceClaimName") for item in statuses}
+    generated = {status.text("name"): status.text("resourceClaimName") for status in statuses}
     for entry in pod.spec.items("resourceClaims"):
         name = entry.required_text("name")
         source = entry.child("source") or entry  # the field of Kubernetes 1.30 and earlier
@@ -137,17 +142,19 @@ def device_claim_spec(spec: Fields) -> DeviceClaimSpec:
     """Parse the spec of a ResourceClaim."""
     devices = spec.inside("devices")
     constraints = (
-        MatchAttribute(item.text(key), item.texts("requests"), distinct=key == "distinctAttribute")
-        for item in devices.items("constraints")
+        MatchAttribute(constraint.text(key), constraint.texts("requests"), distinct=key == "distinctAttribute")
+        for constraint in devices.items("constraints")
         for key in ("matchAttribute", "distinctAttribute")
-        if item.get(key)
+        if constraint.get(key)
     )
     return DeviceClaimSpec(tuple(map(_alternatives, devices.items("requests"))), tuple(constraints))
 
 
 def milli_amount(fields: Fields, key: str, default: int | None = None) -> int:
     """Return a quantity in thousandths. The field is required unless it has a default."""
-    return default if default is not None and fields.get(key) is None else math.ceil(fields.quantity(key) * 1000)
+    if default is not None and fields.get(key) is None:
+        return default
+    return math.ceil(fields.quantity(key) * 1000)
 
 
 def milli_amounts(fields: Fields) -> DeviceAmounts:
@@ -156,7 +163,7 @@ def milli_amounts(fields: Fields) -> DeviceAmounts:
 
 
 def device_tolerations(fields: Fields) -> tuple[tuple[str, str, str, str], ...]:
-    """Return the tolerations of a request or of an allocation result."""
+    """Return the tolerations of a request or of an allocation result, each as (key, operator, value, effect)."""
     return tuple(
         (rule.text("key"), rule.choice("operator", _OPERATORS, "Equal"), rule.text("value"), rule.text("effect"))
         for rule in fields.items("tolerations")
@@ -165,7 +172,7 @@ def device_tolerations(fields: Fields) -> tuple[tuple[str, str, str, str], ...]:
 
 def cel_selectors(fields: Fields) -> tuple[str, ...]:
     """Return the CEL expressions of a request or a DeviceClass."""
-    return tuple(item.inside("cel").required_text("expression") for item in fields.items("selectors"))
+    return tuple(selector.inside("cel").required_text("expression") for selector in fields.items("selectors"))
 
 
 def _alternatives(request: Fields) -> tuple[DeviceRequest, ...]:

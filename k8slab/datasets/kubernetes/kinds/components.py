@@ -23,10 +23,10 @@ PRIORITY_CONFIG_MAP: Final = "cluster-autoscaler-priority-expander"
 DEFAULT_NAMESPACE: Final = "kube-system"
 # Pruning drops commands, and leaves the autoscaler's flags in this annotation, as a JSON list.
 FLAGS_ANNOTATION: Final = "k8slab.io/autoscaler-flags"
-# On the list of a snapshot: the ConfigMaps, as NAMESPACE/NAME, that RBAC did not allow it to get.
+# An annotation on the List of a snapshot: the ConfigMaps, as NAMESPACE/NAME, that RBAC did not allow k8slab to get.
 FORBIDDEN_CONFIG_MAPS: Final = "k8slab.io/forbidden-config-maps"
 
-# The check for a dict is much faster, and each pod of a dump is examined.
+# dict comes first because isinstance is much faster for dict than for Mapping, and each pod of a dump is examined.
 _OBJECT: Final = (dict, Mapping)
 _SHELLS: Final = ("sh", "bash", "ash")
 _ARCHITECTURES: Final = ("", "-amd64", "-arm64", "-s390x")
@@ -36,8 +36,10 @@ _VARIABLE: Final = re.compile(r"\$[({]?(\w+)[)}]?")
 def find_container(body: Body, program: str) -> Body | None:
     """Return the container of a pod or a controller that runs a program, judging by its image or its command."""
     for container in _objects(_pod_spec(body).get("containers")):
-        image, command = str(container.get("image")), container.get("command")
+        image = str(container.get("image"))
+        command = container.get("command")
         if program in image:
+            # An image is REGISTRY/NAME:TAG@DIGEST.
             name = image.rpartition("/")[2].partition("@")[0].partition(":")[0]
             if name.endswith(tuple(program + suffix for suffix in _ARCHITECTURES)):
                 return container
@@ -47,7 +49,10 @@ def find_container(body: Body, program: str) -> Body | None:
 
 
 def autoscaler_flags(body: Body) -> Flags | None:
-    """Return the flags of a workload that runs cluster-autoscaler. None if it does not, or its command was dropped."""
+    """Return the flags of a workload that runs cluster-autoscaler.
+
+    Return None for any other workload, or if the command was dropped and FLAGS_ANNOTATION does not record the flags.
+    """
     container = find_container(body, AUTOSCALER)
     if container is not None and (container.get("command") or container.get("args")):
         return parse_flags(_arguments(container, AUTOSCALER))
@@ -60,7 +65,7 @@ def autoscaler_flags(body: Body) -> Flags | None:
 
 
 def autoscaler_config_maps(flags: Flags) -> tuple[str, str]:
-    """Return NAMESPACE/NAME of the status ConfigMap and of the priority expander's."""
+    """Return NAMESPACE/NAME of the status ConfigMap and of the priority expander's ConfigMap."""
     namespace = flags.last("namespace", DEFAULT_NAMESPACE)
     status = flags.last("status-config-map-name", STATUS_CONFIG_MAP)
     return f"{namespace}/{status}", f"{namespace}/{PRIORITY_CONFIG_MAP}"
@@ -75,6 +80,7 @@ def descheduler_config_map(body: Body) -> str | None:
     if path is None:
         return None
     mounts = _objects(container.get("volumeMounts"))
+    # The volumes that are mounted at the policy file, or at a folder above it.
     names = [
         mount.get("name") for mount in mounts if f"{path[1]}/".startswith(f"{mount.get('mountPath')}".rstrip("/") + "/")
     ]
@@ -85,7 +91,7 @@ def descheduler_config_map(body: Body) -> str | None:
 
 
 def _arguments(container: Body, program: str) -> list[str]:
-    """Return the words after the program, with the variables replaced whose values the container lists."""
+    """Return the words after the program. A variable is replaced by its value if the container's `env` has one."""
     command, args = (value if type(value := container.get(key)) is list else [] for key in ("command", "args"))
     words = [str(word) for word in (*command, *args)]
     if command and words[0].rpartition("/")[2] in _SHELLS:
@@ -100,10 +106,11 @@ def _arguments(container: Body, program: str) -> list[str]:
 
 
 def _program_in_script(script: str, program: str) -> list[str]:
+    """Return the arguments of a program in a shell script, up to the next operator or the end of the line."""
     call = re.search(rf"(?:^|[\s/]){program}[ \t]([^;&|>\n]*)", script.replace("\\\n", " "))
     try:
         return shlex.split(call[1]) if call else []
-    except ValueError:
+    except ValueError:  # An unclosed quote or escape.
         return call[1].split() if call else []
 
 

@@ -28,8 +28,8 @@ _NUMEROUS: Final = {
 def check_fields(obj: ApiObject, report: Report) -> None:
     """Report an object's unknown and unmodeled fields.
 
-    Of the numerous objects that an API server has validated, only the top level of the spec is checked, and the
-    notice does not name each.
+    If an object is of a kind in _NUMEROUS and an API server has validated it, only the top level of its spec is
+    checked, and the notice names the kind instead of the object. Pods without a node are always checked in full.
     """
     content = obj.content
     title = None
@@ -60,7 +60,7 @@ def _findings(value: Any, schema: Schema) -> list[tuple[str, str, str]]:
         for key, child in value.items():
             if (field := schema.get(key)) is None:
                 if not (schema is AMOUNTS and is_tracked_resource(str(key))):
-                    # Wrong indentation can turn a value into a key.
+                    # Wrong indentation can turn a secret value into a key, so only a short word is shown.
                     name = str(key) if describe(key) == repr(key) else "<invalid name>"
                     found.append(("unknown-field", f".{name}", _hint(name, tuple(schema))))
             elif field.fields:
@@ -79,6 +79,7 @@ def _findings(value: Any, schema: Schema) -> list[tuple[str, str, str]]:
 def _hint(name: str, known: tuple[str, ...]) -> str:
     if name in POD_SPEC or name in CONTAINER or name in RESOURCES:
         return " (check its indentation)"
+    # Compare without case and without a prefix such as "nvidia.com/".
     options = {option.casefold().rpartition("/")[2]: option for option in known}
     nearest = get_close_matches(name.casefold(), options, n=1)
     return f" (did you mean {options[nearest[0]]}?)" if nearest else ""

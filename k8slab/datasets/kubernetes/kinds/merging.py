@@ -1,7 +1,7 @@
 """Merge a manifest into a live object, as client-side `kubectl apply` does.
 
-The manifest's fields win. A field that only the live object has is removed if the last applied manifest had it, and
-is otherwise kept, because something else has set it.
+The manifest's fields win. A field that only the live object has is removed if the last applied manifest had the
+field. Otherwise the field is kept, because another client has set it.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def merge_manifest(live: ApiObject, manifest: ApiObject, report: Report) -> Mapp
 def _merged_spec(live: ApiObject, manifest: ApiObject, last: Mapping[str, Any], report: Report) -> Mapping[str, Any]:
     spec: dict[str, Any] = merged(live.spec.content, manifest.spec.content, last.get("spec"))
     if manifest.spec.get("template") and live.spec.inside("template", "metadata", "annotations").content:
-        # The digests of a pruned live template do not describe the new one.
+        # The digests of a pruned live template do not describe the new template.
         digests = manifest.spec.inside("template", "metadata", "annotations").get(TEMPLATE_DIGESTS)
         spec = merged(spec, {"template": {"metadata": {"annotations": {TEMPLATE_DIGESTS: digests}}}})
     if live.kind == "PodDisruptionBudget" and manifest.spec.get("selector") is not None:
@@ -84,6 +84,7 @@ def merged(live: Any, manifest: Any, last: Any = None, field: str = "") -> Any:
     if old is None or new is None:
         return manifest
     earlier = _by_merge_key(last, field) or {}
+    # Keep the items that another client has added.
     kept = [item for key, item in old.items() if key not in new and key not in earlier]
     return [*(merged(old.get(key), item, earlier.get(key), field) for key, item in new.items()), *kept]
 
@@ -113,11 +114,16 @@ def as_manifest(content: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def field_names(value: Any, field: str = "") -> Any:
-    """Return the parts of a manifest that `merged` reads from the last applied one: its keys, without the values."""
+    """Return the parts that `merged` reads from a last applied manifest: the keys, with 0 in place of each value.
+
+    An item of a merged list keeps the value that identifies the item.
+    """
     if is_object(value):
         return {key: field_names(child, key) for key, child in value.items()}
     items = _by_merge_key(value, field)
-    return 0 if items is None else [{**field_names(item), _MERGE_KEYS[field]: key} for key, item in items.items()]
+    if items is None:
+        return 0
+    return [{**field_names(item), _MERGE_KEYS[field]: key} for key, item in items.items()]
 
 
 def _by_merge_key(items: Any, field: str) -> dict[Any, Any] | None:
@@ -141,7 +147,7 @@ def last_applied(live: ApiObject) -> Mapping[str, Any] | None:
 
 
 def _replaced_spec(live: ApiObject, manifest: ApiObject, report: Report) -> Mapping[str, Any]:
-    """Return the manifest's spec, with the live fields that manifests usually leave to others."""
+    """Return the manifest's spec, with the live fields that manifests usually leave to other clients."""
     if "template" not in live.spec.content and "replicas" not in live.spec.content:
         return manifest.spec.content
     kept = [key for key in ("replicas", "selector", "template") if manifest.spec.get(key) is None]
@@ -153,6 +159,7 @@ def _replaced_spec(live: ApiObject, manifest: ApiObject, report: Report) -> Mapp
     for key in _CONSTRAINTS:
         if old.get(key) and key not in new.content:
             report.add("removed-field", f"{key} of {manifest.title}")
+    # `kubectl rollout restart` sets this annotation. Without it, the template would count as changed.
     if restarted := live.spec.inside("template", "metadata", "annotations").get(RESTARTED_AT):
         annotations = {RESTARTED_AT: restarted, **manifest.spec.inside("template", "metadata", "annotations").content}
         spec["template"] = merged(spec["template"], {"metadata": {"annotations": annotations}})

@@ -67,16 +67,17 @@ def canonical(value: Any, field: str = "spec") -> Any:
         is_canonical = type(child) in _SCALARS and key not in _QUANTITY_FIELDS  # Most fields need no call.
         form = child if is_canonical else canonical(child, key)
         if key not in _SPECIAL_FIELDS:  # Most fields have no default.
-            if form or form not in _EMPTY:
+            if form or form not in _EMPTY:  # 0 and False are values, not empty fields.
                 fields[str(key)] = form
             continue
         default = _pull_policy(value) if key == "imagePullPolicy" else _DEFAULTS_BY_PARENT.get((field, key))
         is_unset = form in (*_EMPTY, default, _DEFAULTS.get(key))
-        # An empty selector selects everything, and a missing one nothing.
+        # An empty selector selects everything, but a missing selector selects nothing.
         is_empty_selector = form == {} and key in _SELECTOR_FIELDS
         if is_empty_selector or not is_unset:
             fields[str(key)] = form
-    if "serviceAccount" in fields:  # A stored template has this deprecated alias too, and the other field overrides it.
+    # A stored template also has the deprecated alias serviceAccount, which serviceAccountName overrides.
+    if "serviceAccount" in fields:
         fields.setdefault("serviceAccountName", fields.pop("serviceAccount"))
     return fields
 
@@ -87,6 +88,7 @@ def digest(form: Any) -> str:
 
 
 def _pull_policy(container: Mapping[str, Any]) -> str:
+    """Return the imagePullPolicy that the API server gives to a container without one."""
     reference, _, image_digest = str(container.get("image")).partition("@")
     tag = reference.rpartition("/")[2].partition(":")[2]
     return "Always" if tag == "latest" or not (tag or image_digest) else "IfNotPresent"
@@ -105,4 +107,4 @@ def _parsed_milli(quantity: Any) -> Any:
     try:
         return math.ceil(parse_quantity(quantity) * 1000)
     except InputError:
-        return quantity  # The reader reports it.
+        return quantity  # The reader of the pod reports the invalid quantity.
