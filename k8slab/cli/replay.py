@@ -356,7 +356,7 @@ def replay_command(
     if resample and seeds > 1:
         raise InputError("each sample of --resample has its own seed; leave out --seeds")
     optional_files = remedy_files(remedies, max_runs)
-    chosen = seed_range(seed, resample or seeds, workers)
+    chosen_seeds = seed_range(seed, resample or seeds, workers)
     placer = load_policy(policy)
     queues = _read_queues(queue, has_kueue=bool(kueue))
     configurations = _read_kueue(kueue, local_queue, eviction_delay, fair_sharing)
@@ -394,7 +394,7 @@ def replay_command(
                 usage=given_usage,
                 kueue=configurations,
                 tenant_weights=weights,
-                seeds=chosen,
+                seeds=chosen_seeds,
                 resample=resample is not None,
                 block=_optional_time(block),
                 workers=workers,
@@ -488,6 +488,7 @@ def _read_trace(path: Path | None, seed: int, **options: Any) -> Trace:
 
 
 def _pairs(texts: list[str] | None, option: str) -> dict[str, str]:
+    """Parse the NAME=VALUE arguments of an option. Only --column allows an empty value, which means no column."""
     pairs: dict[str, str] = {}
     for text in texts or ():
         name, separator, value = text.partition("=")

@@ -1,7 +1,7 @@
 """Checks the choices of the compiled placement paths against a recording of kube-scheduler.
 
 kube-scheduler picks one of the best nodes at random. Each path is therefore asked for the best node with the lowest
-row, which must be the lowest row among the recorded ones.
+row, which must be the lowest row among the recorded best nodes.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ class CompiledChoices:
                 assert cluster.bound is not None, "victims are bound pods"
                 node = _node_name(nodes, decisions.node_rows.item())
                 victims = sorted(cluster.bound.names[eviction.row] for eviction in decisions.evictions)
+                # Any tied node is correct, and its victims are then compared with the recorded victims of this node.
                 expected = node if node in preemption["nominatedTies"] else preemption["nominatedNode"]
                 recorded_victims = sorted(preemption["candidates"][expected]["victims"])
                 self._compare(path, "preemption", [expected, recorded_victims], [node, victims])
@@ -110,16 +111,20 @@ def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterato
     from k8slab.policies.incremental.service import PlacementService
     from k8slab.policies.resident.cache import TableCache
 
-    service, nodes, pods = PlacementService(policy, state), state.node_columns(), state.pod_columns(rows)
+    service = PlacementService(policy, state)
+    nodes = state.node_columns()
+    pods = state.pod_columns(rows)
     label_keys = class_label_keys(policy, nodes, pods)
     unsupported = cannot_keep_scan(policy, nodes, pods)
+    # A str in place of the scan is the reason why this path does not apply.
     scan = unsupported or ResidentScan.build(policy, state, nodes, pods, label_keys, 0, "lowest")
     cache = TableCache(policy, state)
     for row in rows[:, np.newaxis]:
-        indexed = sum(use.attempts for use in service.paths if use.path == "tree")
+        # The service selects its own path. Its choice counts only if its number of tree attempts has grown.
+        tree_attempts = sum(use.attempts for use in service.paths if use.path == "tree")
         node_row = service.place(row).item()
         service.forget(row)
-        used_index = sum(use.attempts for use in service.paths if use.path == "tree") > indexed
+        used_index = sum(use.attempts for use in service.paths if use.path == "tree") > tree_attempts
         chosen = {"incremental tree": node_row} if used_index else {}
         if not isinstance(scan, str) and scan.sync(nodes := state.node_columns()):
             pod = state.pod_columns(row)

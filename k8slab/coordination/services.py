@@ -52,12 +52,16 @@ if TYPE_CHECKING:
     from k8slab.infrastructure.reported_heartbeats import ReportedHeartbeats
 
 T = TypeVar("T")
+# The default nodes, with their zones.
 OWN_NODES: Final = {"node-1": "zone-2", "node-2": "zone-3", "node-3": "zone-1"}
 
 
 @dataclass(frozen=True)
 class Options:
-    """The arguments of `KubernetesOrchestrator` that apply however it is coordinated."""
+    """The arguments of `KubernetesOrchestrator` that apply however it is coordinated.
+
+    `KubernetesOrchestrator` documents them.
+    """
 
     node_id: str
     clock: ClockPort
@@ -92,7 +96,10 @@ class Services:
         consensus: ConsensusManager | ElectionPort,
         intents: IntentPort | None = None,
     ) -> None:
-        self.options, self.nodes, self.consensus, self._intents = options, nodes, consensus, intents
+        self.options = options
+        self.nodes = nodes
+        self.consensus = consensus
+        self._intents = intents
         clock = options.clock
         rules = _namespace_rules(options)
         self.admitted_pods = _with_admission(pods, clock) if rules else None
@@ -113,6 +120,7 @@ class Services:
             on_node_failure=self.replicated("evacuate_node", self.healer.evacuate_node),
         )
         shared = state_of(nodes)
+        # None unless the pod and node repositories share one state.
         self.state = shared if shared is not None and shared is state_of(self.pods) else None
         self.control = ControlLoop(
             self.monitor,
@@ -143,7 +151,8 @@ class Services:
         self._enable_configured_features(rules)
 
     def _enable_configured_features(self, rules: list[NamespaceRules]) -> None:
-        policy, admitted = self.scheduler.policy, self.admitted_pods
+        policy = self.scheduler.policy
+        admitted = self.admitted_pods
         if admitted is not None:
             admitted.admission = self.live.enable_admission(rules, self.options.priority_classes, admitted.limits_of)
         scores = [score.name for profile in policy.profiles for score, _ in profile.scores]
@@ -186,7 +195,7 @@ class Services:
 
     @cached_property
     def added_nodes(self) -> AddedNodes:
-        """What `add_node` keeps."""
+        """The service behind `add_node`, which is created on first use."""
         from k8slab.coordination.nodes import AddedNodes
 
         return AddedNodes(self.nodes, self.health, self._event_clock)
@@ -207,7 +216,7 @@ class Services:
         return Manifests(source, self.live.workloads.state.schema, self.scheduler.policy, self.options.priority_classes)
 
     def apply(self, manifests: Manifests) -> dict[str, Outcome]:
-        """Apply all objects, unless one is invalid. Return the outcomes by KIND/NAME."""
+        """Apply all objects, unless any object is invalid. Return the outcomes by KIND/NAME."""
         live = self.live
         for spec, replicas in manifests.deployments:
             live.check_apply(spec, replicas)
@@ -273,6 +282,7 @@ def _compile_plugins(policy: Policy, schema: ResourceSchema) -> None:
     """Place a sample pod before any lock is taken, if the policy has plugins that even the NumPy path must compile."""
     if not (node_plugins_of(policy) or any(isinstance(score, GpuScore) for score, _ in policy.scores)):
         return
+    # The sample requests one whole GPU of each GPU resource, and 1 of any other resource.
     request = [MILLI_PER_GPU // MILLI_PER_UNIT.get(name, MILLI_PER_GPU) for name in schema.names]
     state = ClusterState(schema)
     state.add_nodes(["sample"], [[4 * amount] for amount in request])

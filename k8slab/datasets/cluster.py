@@ -48,7 +48,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
     """An immutable set of nodes, with the pods that already run on them.
 
     Create one with `load`, `from_frame`, `from_kubernetes`, `synthetic` or `of`. Runs never modify it; they work on a
-    `new_state()`. In array shapes, N is the number of nodes and R of resources.
+    `new_state()`. In array shapes, N is the number of nodes and R is the number of resources.
 
     Attributes
     ----------
@@ -407,7 +407,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         rows += [(name, f"{text} allocatable") for name, text in _parts.totals(self.schema, self.totals())]
         codes, sample = _parts.request_classes(self.allocatable.T)
         counts = np.bincount(codes, minlength=len(sample))
-        top = np.argsort(-counts, kind="stable")[:4]
+        top = np.argsort(-counts, kind="stable")[:4]  # the four most frequent node shapes
         shapes = [f"{counts[c]:,} × ({_parts.shape_text(self.schema, self.allocatable[:, sample[c]])})" for c in top]
         more = f"; and {len(sample) - len(top)} more" if len(sample) > len(top) else ""
         rows.append((counted(len(sample), "shape"), "; ".join(shapes) + more))
@@ -443,8 +443,8 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         """
         used = self.foreign.copy()
         if self.bound is not None:
-            for r in range(len(self.schema)):
-                np.add.at(used[r], self.bound_node, self.bound.requests[:, r])
+            for resource in range(len(self.schema)):
+                np.add.at(used[resource], self.bound_node, self.bound.requests[:, resource])
         return used
 
     def with_arrays(self, **arrays: npt.ArrayLike) -> Cluster:
@@ -538,7 +538,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         Parameters
         ----------
         schema : ResourceSchema, optional
-            Additional resources to track, such as those of a workload.
+            Additional resources to track, such as the resources of a workload.
         clock : ClockPort, optional
             The clock of the state. If necessary, the start times of bound pods are shifted to before its current time.
 
@@ -568,7 +568,8 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         state.set_node_arrays(cluster.arrays)
         if cluster.bound is not None and len(cluster.bound):
             running = cluster.bound if clock is None else _shift_start_times(cluster.bound, clock.now())
-            bound, nodes = running.add_to(state), node_rows[cluster.bound_node]
+            bound = running.add_to(state)
+            nodes = node_rows[cluster.bound_node]
             labeled, devices = cluster._labeled_devices(cluster.bound, state.node_devices.capacity)
             # force: an observed cluster may be overcommitted, after a resize or by static pods
             state.bind(bound[labeled], nodes[labeled], devices=devices, force=True)
@@ -588,7 +589,9 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         labeled = (index.codes >= 0) & (requests > 0)
         devices = np.zeros((int(labeled.sum()), capacity.shape[1]), dtype=np.int64)
         for allocation, row in zip(devices, np.flatnonzero(labeled).tolist(), strict=True):
-            node, text = int(self.bound_node[row]), str(index[row])
+            node = int(self.bound_node[row])
+            text = str(index[row])
+            # A part that is not a number becomes an index that no node has, and so gives the error below.
             numbers = [int(part) if part.isdecimal() else MAX_DEVICES for part in text.split("-")]
             device_count = int((capacity[node] > 0).sum())
             if max(numbers) >= device_count:
@@ -679,6 +682,6 @@ def _shift_start_times(pods: Workload, now_ns: int) -> Workload:
     started = pods.started_ns != NOT_STARTED
     shift_ns = int(pods.started_ns[started].max()) + 1 - now_ns if started.any() else 0
     # Shift all pods equally, because preemption prefers the victims that started last.
-    return (
-        pods if shift_ns <= 0 else replace(pods, started_ns=np.where(started, pods.started_ns - shift_ns, NOT_STARTED))
-    )
+    if shift_ns <= 0:
+        return pods
+    return replace(pods, started_ns=np.where(started, pods.started_ns - shift_ns, NOT_STARTED))

@@ -41,15 +41,17 @@ def _indices(pods: Mask) -> list[int]:
 
 
 def _pods_by_node(cycle: Cycle, pods: Mask, amounts: Ints) -> dict[int, list[EvictablePod]]:
-    """Return these pods with what their order of eviction depends on, and with their rows of `amounts`."""
+    """Return the selected pods by node, each with its row of `amounts` and the fields that order evictions."""
     state = cycle.state
     requests = state.pod_request[cycle.rows]
     is_burstable = requests[:, [state.schema.index(CPU), state.schema.index(MEMORY)]].any(axis=1)
+    # The QoS class is 0 for BestEffort, 1 for Burstable and 2 for Guaranteed.
     qos: Ints = np.where(is_burstable, 1, 0)
     if QOS in cycle.pods.labels:
         qos[cycle.pods.labels[QOS].equals(GUARANTEED)] = 2
     prefers_to_stay = cycle.has_label(PREFER_NO_EVICTION)
-    tolerations = [*(each or () for each in cycle.pods.tolerations.values), ()]
+    # A pod without tolerations has the code -1, which selects the final ().
+    tolerations = [*(value or () for value in cycle.pods.tolerations.values), ()]
     entries = map(
         EvictablePod,
         _indices(pods),
@@ -72,18 +74,18 @@ def balance_utilization(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
     """Run LowNodeUtilization or HighNodeUtilization, in which each choice depends on the evictions before it."""
     state = cycle.state
     listed = [state.schema.index(name) for name in strategy.thresholds]
-    # Even without a threshold, these limit the room on the destinations.
+    # Even without a threshold, CPU, memory and the pod count limit the free capacity of the destinations.
     unlisted = [row for row in map(state.schema.index, (CPU, MEMORY, PODS)) if row not in listed]
     resources = [*listed, *unlisted]
     evictable = cycle.evictable(strategy)
     if strategy.only_thresholded_resources:
         evictable &= state.pod_request[cycle.rows][:, listed].any(axis=1)
-    of_pods, of_nodes = cycle.amounts(by_usage=strategy.by_usage)
-    pods = _pods_by_node(cycle, evictable, of_pods[:, resources])
+    pod_amounts, node_amounts = cycle.amounts(by_usage=strategy.by_usage)
+    pods = _pods_by_node(cycle, evictable, pod_amounts[:, resources])
     nodes = [
         NodeUsage(
             node=node,
-            used=tuple(of_nodes[resources, node].tolist()),
+            used=tuple(node_amounts[resources, node].tolist()),
             allocatable=tuple(state.allocatable[resources, node].tolist()),
             pods=pods[node],
             schedulable=not cycle.cordoned[node],
@@ -108,7 +110,7 @@ def balance_utilization(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
 
 
 def balance_duplicates(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
-    """Evict the pods of a controller beyond an even share per node. Upstream does not check for room."""
+    """Evict the pods of a controller beyond an even share per node. Upstream does not check for free capacity."""
     groups: dict[object, dict[int, list[int]]] = defaultdict(lambda: defaultdict(list))
     for pod in _indices(cycle.evictable(strategy)):
         owner = cycle.owner(pod)
@@ -123,7 +125,13 @@ def balance_duplicates(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
 
 
 class _Spread(NamedTuple):
-    """A spread constraint, with the parts of a pod that decide which nodes it includes."""
+    """A spread constraint, with the parts of a pod that decide which nodes the constraint includes.
+
+    namespace   : the namespace of the pod
+    constraint  : the topology spread constraint
+    node_rules  : the pod's node selector and required node affinity, or PLAIN if the constraint ignores them
+    tolerations : the pod's tolerations, or () if the constraint ignores taints
+    """
 
     namespace: str
     constraint: SpreadConstraint
@@ -139,7 +147,8 @@ def balance_spread(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
         spec = cycle.pods.spec(pod)
         node_rules = replace(PLAIN, node_selector=spec.node_selector, node_required=spec.node_required)
         for constraint in spec.spread:
-            if strategy.hard_constraints if constraint.hard else strategy.soft_constraints:
+            is_enabled = strategy.hard_constraints if constraint.hard else strategy.soft_constraints
+            if is_enabled:
                 spread = _Spread(
                     namespace=cycle.namespace(pod),
                     constraint=constraint,
@@ -206,7 +215,7 @@ def remove_for_node_affinity(cycle: Cycle, strategy: Strategy, evict: Evict) -> 
     for kind in strategy.affinity_types:
         is_misplaced = _fails_required if kind == names.REQUIRED_AFFINITY else _misses_preferred
         for pod in _indices(cycle.evictable(strategy) & has_affinity):
-            # Upstream accepts any node that fits, even the pod's own.
+            # Upstream accepts any node that fits, even the pod's current node.
             if is_misplaced(cycle, pod) and (cycle.fitting_nodes(pod) & cycle.considered).any():
                 evict(pod)
 
@@ -231,18 +240,18 @@ def remove_for_anti_affinity(cycle: Cycle, strategy: Strategy, evict: Evict) -> 
         if term.topology_key not in cycle.nodes.labels:
             return False
         domain_of = cycle.nodes.labels[term.topology_key].codes
-        own = domain_of[cycle.node[pod]]
-        return bool(own >= 0 and (domain_of[cycle.node[cycle.rivals(pod, term) & present]] == own).any())
+        domain = domain_of[cycle.node[pod]]  # -1 if the node lacks the label
+        return bool(domain >= 0 and (domain_of[cycle.node[cycle.rivals(pod, term) & present]] == domain).any())
 
     candidates = cycle.evictable(strategy) & cycle.with_spec(lambda spec: spec.anti_affinity)
     for pods in _pods_by_node(cycle, candidates, np.zeros((len(cycle.rows), 0), dtype=np.int64)).values():
         for pod in (entry.pod for entry in eviction_order(pods)):
             if any(is_violated(pod, term) for term in cycle.pods.spec(pod).anti_affinity) and evict(pod):
-                present[pod] = False
+                present[pod] = False  # An evicted pod no longer violates the anti-affinity of other pods.
 
 
 def remove_for_restarts(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
-    """Evict the pods with too many restarts. On each node, those with the most go first."""
+    """Evict the pods with too many restarts. On each node, the pods with the most restarts go first."""
     restarts = cycle.state.pod_restarts[cycle.rows] + cycle.number_in_label(names.EARLIER_RESTARTS)
     if strategy.counts_init_restarts:
         restarts += cycle.number_in_label(names.EARLIER_INIT_RESTARTS)

@@ -46,6 +46,7 @@ TAINT_PERIOD_NS: Final = SECOND_NS // 10
 REPEAT_EVICTION_NS: Final = SECOND_NS
 UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
+# The status of the Ready condition, by node state. For all other states it is "True".
 _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
 _ADDED, _REMOVED, _UPDATED, _BOUND = (
     EVENT_TYPES.index(event_type) for event_type in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
@@ -57,8 +58,17 @@ _SETS_TAINTS: Final = np.isin(EVENT_TYPES, ("NODE_ADDED", "NODE_UPDATED"))
 class LifecycleMemory:
     """The stored form of the controller, apart from its eviction timers. Nodes are rows.
 
-    zones   : the zone of each node
-    counted : whether each node counts toward the health of its zone
+    changed      : the nodes that were passed to `changed` since the last run
+    initial      : the nodes that had NoExecute taints from the start, until the first run
+    unhealthy    : the nodes that were unhealthy at the last pass
+    evicting     : the NoExecute taints of each node that has any
+    zones        : the zone of each node
+    counted      : whether each node counts toward the health of its zone
+    zone_states  : the state of each zone at the last pass
+    queues       : by zone, the queue of nodes that wait for a NoExecute taint
+    seen_version : the state version up to which the journal has been read
+    pass_ns      : the time of the next pass, or None if no pass is scheduled
+    evicted_ns   : the time of the latest eviction, or None
     """
 
     changed: frozenset[int]
@@ -75,7 +85,14 @@ class LifecycleMemory:
 
 
 class _DueEviction(NamedTuple):
-    """Pods of one node that share a timer. `sequence` is unique, so sorting never compares the later fields."""
+    """Pods of one node that share a timer.
+
+    at_ns    : the time at which the timer fires
+    sequence : a unique number, so that sorting never compares the later fields
+    node     : the row of the node
+    timer    : the shared timer
+    pods     : int64[n]  the rows of the pods
+    """
 
     at_ns: int
     sequence: int
@@ -181,7 +198,7 @@ class NodeLifecycleController:
         self._due = sorted(entry for entry in due if len(entry.pods))
 
     def export(self) -> LifecycleMemory:
-        """Return what a Raft member needs to taint the same nodes at the same times as the others."""
+        """Return what a Raft member needs to taint the same nodes at the same times as the other members."""
         return LifecycleMemory(
             frozenset(self._changed),
             tuple(self._initial),
@@ -197,14 +214,20 @@ class NodeLifecycleController:
         )
 
     def restore(self, memory: LifecycleMemory) -> None:
-        """Replace the result of `export`."""
-        self._changed, self._initial = set(memory.changed), list(memory.initial)
-        self._unhealthy_rows, self._evicting = list(memory.unhealthy), dict(memory.evicting)
+        """Replace the controller's state with a result of `export`."""
+        self._changed = set(memory.changed)
+        self._initial = list(memory.initial)
+        self._unhealthy_rows = list(memory.unhealthy)
+        self._evicting = dict(memory.evicting)
         zones = Codes.of(memory.zones)
-        self._zones, self._zone_of = list(zones.values), zones.codes.astype(np.int64)
+        self._zones = list(zones.values)
+        self._zone_of = zones.codes.astype(np.int64)
         self._counts_in_zone = np.array(memory.counted, dtype=np.bool_)
-        self._seen, self._pass_ns, self._evicted_ns = memory.seen_version, memory.pass_ns, memory.evicted_ns
-        self._states, self._queues = dict(memory.zone_states), {}
+        self._seen = memory.seen_version
+        self._pass_ns = memory.pass_ns
+        self._evicted_ns = memory.evicted_ns
+        self._states = dict(memory.zone_states)
+        self._queues = {}
         for zone, queue in memory.queues.items():
             self._queue(zone).restore(queue)
 
@@ -218,12 +241,13 @@ class NodeLifecycleController:
         }
 
     def restore_timers(self, timers: Mapping[int, EvictionTimer]) -> None:
-        """Replace the result of `timers`."""
+        """Replace the eviction timers with a result of `timers`."""
         groups: dict[tuple[int, EvictionTimer], list[int]] = {}
         for pod, timer in timers.items():
             if (node := int(self._state.pod_node[pod])) >= 0:
                 groups.setdefault((node, timer), []).append(pod)
-        self._timers, self._due = {}, []
+        self._timers = {}
+        self._due = []
         for (node, timer), pods in groups.items():
             self._timers.setdefault(node, {}).update(dict.fromkeys(pods, timer))
             self._sequence += 1
@@ -244,6 +268,7 @@ class NodeLifecycleController:
             next_ns = min(next_ns, self._due[0].at_ns)
         for queue in self._queues.values():
             if (token_ns := queue.next_ns(now_ns)) is not None:
+                # Round up to the next time at which the queues are processed.
                 next_ns = min(next_ns, -(-token_ns // TAINT_PERIOD_NS) * TAINT_PERIOD_NS)
         return None if next_ns == NEVER else next_ns
 
@@ -269,7 +294,8 @@ class NodeLifecycleController:
 
     def _read_journal(self, now_ns: int) -> None:
         record = self._state.record(self._seen)
-        initial, self._initial = self._initial, []
+        initial = self._initial
+        self._initial = []
         for row in sorted({*initial, *self._affected_nodes(record)}):
             self._update_timers(row, now_ns)
         if self._unhealthy_rows and self._may_change_zones(record) and not self._matches_last_pass():
@@ -357,6 +383,7 @@ class NodeLifecycleController:
         """Return the nodes that are unhealthy, queued, or have a readiness NoExecute taint."""
         rows = unhealthy.copy()
         for row, taints in self._evicting.items():
+            # For a ready node, `no_execute_taints` removes the readiness taints and keeps all other taints.
             rows[row] |= tuple(no_execute_taints("True", taints)) != taints
         rows[[int(name) for queue in self._queues.values() for name in queue]] = True
         return self._live_rows(rows)
@@ -398,17 +425,20 @@ class NodeLifecycleController:
         return {zone: (nodes - down, down) for zone, nodes, down in zip(self._zones, totals, not_ready, strict=True)}
 
     def _index_new_nodes(self) -> None:
-        known, count = len(self._zone_of), self._state.node_count
+        known = len(self._zone_of)
+        count = self._state.node_count
         if known == count:
             return
         index = {zone: code for code, zone in enumerate(self._zones)}
-        zone_of, counts = [], []
+        zone_of = []
+        counted = []
         for row in range(known, count):
             labels = self._state.node_labels(row)
             zone_of.append(index.setdefault(zone_key(labels), len(index)))
-            counts.append(not excluded_from_disruption(labels))
+            counted.append(not excluded_from_disruption(labels))
         self._zones = list(index)
-        self._zone_of, self._counts_in_zone = np.append(self._zone_of, zone_of), np.append(self._counts_in_zone, counts)
+        self._zone_of = np.append(self._zone_of, zone_of)
+        self._counts_in_zone = np.append(self._counts_in_zone, counted)
 
     # -- Taint-based eviction ---------------------------------------------------------------------
 
@@ -427,7 +457,7 @@ class NodeLifecycleController:
         return False
 
     def _affected_nodes(self, record: Record) -> list[int]:
-        """Return the nodes whose NoExecute taints changed, or that have some and got pods."""
+        """Return the nodes whose NoExecute taints changed, and the nodes with NoExecute taints that got pods."""
         event_types = record.event_type.tobytes()
         found: set[int] = set()
         if _ADDED in event_types or _UPDATED in event_types:
@@ -456,6 +486,7 @@ class NodeLifecycleController:
         daemon = [False] * len(pods) if self._daemons is None else self._daemons(pods).tolist()
         timers: dict[int, EvictionTimer] = {}
         groups: dict[EvictionTimer, list[int]] = {}
+        # Pods get the same timer if they agree in their tolerations, in being DaemonSet pods and in their old timer.
         cache: dict[tuple[int, bool, EvictionTimer | None], EvictionTimer | None] = {}
         for pod, code, is_daemon in zip(pods.tolist(), tolerations.codes.tolist(), daemon, strict=True):
             case = code, is_daemon, before.get(pod)
@@ -485,6 +516,7 @@ class NodeLifecycleController:
         while self._due and self._due[0].at_ns <= now_ns:
             _, _, row, timer, pods = heapq.heappop(self._due)
             timers = self._timers.get(row, {})
+            # Skip the pods whose timer has been replaced or canceled since this entry was pushed.
             due_pods = np.array([pod for pod in pods.tolist() if timers.get(pod) == timer], dtype=np.int64)
             still_bound = due_pods[self._state.pod_node[due_pods] == row]
             keys = ", ".join(taint.key for taint in _no_execute(self._taints(row)))

@@ -40,21 +40,25 @@ from k8slab.policies.trials.placement import TrialPlacement
 from k8slab.units import counted
 
 # The maximum number of scans in one fast-forward interval. Pod completions are prepared for the whole interval, so a
-# longer one wastes more work when an early scan ends it.
+# longer interval wastes more work when an early scan ends it.
 _MAX_SCANS_AHEAD: Final = 48
 
 
 @dataclass(frozen=True)
 class AutoscalerConfig:
-    """Controller flags. `ScaleUpLimits` and `ScaleDownRules` hold the others.
+    """Controller flags. `ScaleUpLimits` and `ScaleDownRules` hold the other flags.
 
     scan_ns                : interval between scans
     new_pod_delay_ns       : pods younger than this do not trigger a scale-up
     scoring                : simulate scheduling with the policy's scores instead of first fit
+    scale_down             : whether unneeded nodes are removed
     delay_after_add_ns     : scale-down cooldown after a scale-up
     delay_after_failure_ns : scale-down cooldown after a failed scale-down
     delay_after_delete_ns  : scale-down cooldown from the start of a deletion
     provision_ns           : a requested node that has not joined after this time has failed
+    limits                 : the flags of scale-up
+    rules                  : the flags of scale-down
+    times                  : the timing of a node's deletion
     soft_taint_count       : the most nodes that a scan taints or untaints as deletion candidates; 0 for none
     max_unready_percent, ok_unready : the autoscaler halts while the cluster's unready nodes exceed both limits, and
                              does not scale up a group whose unready nodes exceed both
@@ -152,6 +156,7 @@ class ClusterAutoscaler:
         self._tainter = SoftTainter(state, config.soft_taint_count if config.scale_down else 0, managed)
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
         self._unsupported = SCANS.unsupported([config, config.limits, config.rules, config.times, *provider.groups])
+        # By pod row: the reason in the pod's latest NotTriggerScaleUp event.
         self._reported: dict[int, str] = {}
         # By group: requested nodes that had neither joined nor failed at the last check.
         self._requested: dict[int, int] = {}
@@ -191,7 +196,8 @@ class ClusterAutoscaler:
         counts = self._snapshot.counts()
         if self._unsupported or self._halted or self._too_many_unready(counts.unready, counts.total):
             return None
-        next_ns, every_ns = self._ticks.next_ns, self._ticks.period_ns
+        next_ns = self._ticks.next_ns
+        every_ns = self._ticks.period_ns
         before_ns = min(
             self._deletion.next_action_ns(),
             self._provider.next_failure_ns(self._config.provision_ns),
@@ -218,10 +224,11 @@ class ClusterAutoscaler:
         self._last_scan = None
 
     def skip_repeated_scans(self, before_ns: int) -> bool:
-        """Skip the scans before `before_ns` that would repeat the last one. Return whether there were any."""
+        """Skip the scans before `before_ns` that would repeat the last scan. Return whether there were any."""
         if self._last_scan is None or self._unsupported or self._down.next_recheck_ns() <= self._ticks.next_ns:
             return False
-        (last_ns, version, inputs), cooldown_ns = self._last_scan, self._cooldown_until_ns
+        last_ns, version, inputs = self._last_scan
+        cooldown_ns = self._cooldown_until_ns
         if version != self._state.version or inputs != self._scan_inputs():
             return False
         before_ns = min(
@@ -239,7 +246,8 @@ class ClusterAutoscaler:
     def _scan_inputs(self) -> tuple[object, ...]:
         """Return all that a scan reads, apart from the state and timers."""
         provider = self._provider
-        pending, upcoming = self._unschedulable().tobytes(), provider.upcoming().tobytes()
+        pending = self._unschedulable().tobytes()
+        upcoming = provider.upcoming().tobytes()
         return pending, upcoming, provider.groups, self._deletion.deleting_nodes()
 
     def run_once(self, now_ns: int) -> None:
@@ -350,7 +358,7 @@ class ClusterAutoscaler:
             self._provider.launch(number, count, now_ns)
             self._requested[number] = self._requested.get(number, 0) + count
             self._record("scale-up", self._provider.groups[number].name, count, pods, reason, now_ns)
-            pods = 0  # The first row counts the pods of all.
+            pods = 0  # The row of the first group counts the pods of all groups.
 
     def _report_no_scale_up(self, plan: ScaleUpPlan, now_ns: int) -> None:
         reason = plan.format_reasons() if len(plan.unhelped) else ""
@@ -382,8 +390,9 @@ class ClusterAutoscaler:
             for group in groups:
                 nodes = [*map(int, group.nodes)]
                 for node, since_ns in zip(nodes, self._down.take(nodes), strict=True):
-                    span_ns, used = now_ns - since_ns, self._down.utilization(node)
-                    reason = f"unneeded for {span_ns / SECOND_NS:g} s, utilization {used:.2f}"
+                    span_ns = now_ns - since_ns
+                    utilization = self._down.utilization(node)
+                    reason = f"unneeded for {span_ns / SECOND_NS:g} s, utilization {utilization:.2f}"
                     self._deletion.begin(node, reason, now_ns, drained=drained)
                     action = "scale-down" if drained else "scale-down-empty"
                     self._record(action, group.group, 1, 0, reason, now_ns, node)

@@ -50,9 +50,10 @@ _NO_MATCH: Final = "node(s) didn't match the pod's tolerations or affinity"
 class ScaleUpLimits:
     """Scale-up flags.
 
-    max_nodes_total : the maximum cluster size, or 0 for no limit
-    resources       : limits on the capacity of all nodes; scale-down respects their minimums
-    balancing       : None unless a scale-up is divided among similar groups
+    max_nodes_total        : the maximum cluster size, or 0 for no limit
+    max_nodes_per_scale_up : the most nodes that one scan may add
+    resources              : limits on the capacity of all nodes; scale-down respects their minimums
+    balancing              : None unless a scale-up is divided among similar groups
     """
 
     max_nodes_total: int = 0
@@ -93,7 +94,9 @@ class ScaleUpPlan:
 class _Demand(NamedTuple):
     """The pods that need new nodes.
 
-    members : by pod class, the indices of its pods
+    pods    : int64[n]  the rows of the pods
+    classes : int32[n]  the pod class of each pod
+    members : by pod class, the indices of its pods in `pods`
     trial   : the cluster with the other pending pods, or None if only single-node filters matter
     """
 
@@ -104,7 +107,12 @@ class _Demand(NamedTuple):
 
 
 class _Candidate(NamedTuple):
-    """An expansion option, the groups that would share its nodes (its own first) and the indices of its pods."""
+    """One possible scale-up.
+
+    option : the expansion option that the expander sees
+    groups : the groups that would share the new nodes, starting with the option's group
+    helped : the indices in `_Demand.pods` of the pods that would get a node
+    """
 
     option: ExpansionOption
     groups: list[int]
@@ -177,7 +185,7 @@ class ScaleUpPlanner:
     # -- pods that need new nodes -------------------------------------------------------
 
     def _split_nominated(self, pods: Ints) -> tuple[Ints, Reservations]:
-        """Return the pods without a live nominated node, and reservations for those that have one."""
+        """Return the pods without a live nominated node, and reservations for the other pods."""
         nodes = self._state.pod_nominated[pods].astype(np.int64)
         nominated = nodes >= 0
         if not np.count_nonzero(nominated):
@@ -187,7 +195,8 @@ class ScaleUpPlanner:
 
     def _place_without_scale_up(self, pods: Ints, nominated: Reservations) -> tuple[PendingPlacement, Ints]:
         """Place the pods on existing nodes, then on upcoming nodes. Also return the pods that fit neither."""
-        classes, templates = self._feasibility.class_of(pods), self._snapshot.upcoming_templates()
+        classes = self._feasibility.class_of(pods)
+        templates = self._snapshot.upcoming_templates()
         if self._needs_plugins(classes):
             with self._snapshot.trial(pods, templates, nominated) as trial:
                 nodes = trial.place(pods)
@@ -220,7 +229,8 @@ class ScaleUpPlanner:
     def _best_plan(
         self, demand: _Demand, pending: PendingPlacement, now_ns: int, unready: Sequence[bool]
     ) -> ScaleUpPlan:
-        sizes, room = self.sizes(), self._totals.room()
+        sizes = self.sizes()
+        room = self._totals.room()
         reasons = {
             number: _UNREADY if unready[number] else self._skip_reason(number, sizes, room, now_ns)
             for number in range(len(sizes))
@@ -229,6 +239,7 @@ class ScaleUpPlanner:
         candidates: list[_Candidate] = []
         helped_by_any = np.zeros(len(demand.pods), dtype=np.bool_)
         for number, classes in runnable.items():
+            # A similar group shares the scale-up only if it can run all the pod classes that this group can run.
             similar = [k for k in self._similar.of(number) if k in runnable and {*classes} <= {*runnable[k]}]
             candidate, reasons[number] = self._candidate([number, *similar], classes, demand, sizes)
             if candidate is not None:
@@ -254,13 +265,13 @@ class ScaleUpPlanner:
         if self._headroom(number, sizes) < least:
             return _AT_MAX
         max_nodes = self._max_nodes_in_scan()
-        if max_nodes < 0 or 0 < max_nodes < least:
+        if max_nodes < 0 or 0 < max_nodes < least:  # A negative limit allows no node, and 0 means no limit.
             return _CLUSTER_FULL
         exceeded = self._totals.exceeded_by(number, least, room)
         return f"max cluster {', '.join(exceeded)} limit reached" if exceeded else ""
 
     def _headroom(self, number: int, sizes: Ints) -> int:
-        """Return how many nodes a group lacks to its maximum size, or to the limit of its instance type."""
+        """Return how many nodes a group can add, within its maximum size and the limit of its instance type."""
         groups = self._provider.groups
         group = groups[number]
         headroom = group.max_size - sizes.item(number)
@@ -290,7 +301,7 @@ class ScaleUpPlanner:
     def _candidate(
         self, groups: list[int], classes: list[int], demand: _Demand, sizes: Ints
     ) -> tuple[_Candidate | None, str]:
-        """Return the option of the first group, if it helps a pod, and the reason why it does not help all."""
+        """Return the option of the first group, if it helps a pod, and the reason if some pod is not helped."""
         number = groups[0]
         group = self._provider.groups[number]
         max_nodes = min_limit(self._max_nodes_in_scan(), sum(self._headroom(k, sizes) for k in groups))
@@ -310,7 +321,8 @@ class ScaleUpPlanner:
         # As upstream, the expander has compared the options before this cut.
         total, _ = self._totals.take(chosen.groups[0], chosen.option.node_count, room)
         bounds = [GroupSize(sizes.item(k), self._provider.groups[k].max_size) for k in chosen.groups]
-        increases, new_sizes = {}, sizes.copy()
+        increases = {}
+        new_sizes = sizes.copy()
         for number, share in zip(chosen.groups, balance(bounds, total), strict=True):
             count, room = self._totals.take(number, min(share, self._headroom(number, new_sizes)), room)
             if count > 0:
@@ -319,7 +331,7 @@ class ScaleUpPlanner:
         return increases
 
     def _estimate(self, number: int, classes: list[int], demand: _Demand, max_nodes: int) -> tuple[int, Ints]:
-        """Return the number of nodes that the pods of these classes need, and the indices of those that get one."""
+        """Return the number of nodes that these pod classes need, and the indices of the pods that get a node."""
         order = [classes[k] for k in decreasing_order([*map(self._shape, classes)], self._node_shapes[number])]
         members = [demand.members[pod_class] for pod_class in order]
         if demand.trial is None:
@@ -365,14 +377,16 @@ class ScaleUpPlanner:
     def _option(self, group: ManagedGroup, number: int, count: int, classes: Codes32) -> ExpansionOption:
         # Pods of one class share a shape, which avoids creating one per pod.
         class_ids = sorted(classes.tolist())
-        names, shapes = tuple(f"class-{c}" for c in class_ids), tuple(self._shape(c) for c in class_ids)
+        names = tuple(f"class-{class_id}" for class_id in class_ids)
+        shapes = tuple(self._shape(class_id) for class_id in class_ids)
         return ExpansionOption(group.name, count, names, shapes, self._capacities[number], gpu=group.gpu)
 
     def _rejection_reason(self, group: ManagedGroup, number: int, pod_class: int) -> str:
         """Return why a pod class does not fit the group's nodes."""
         if not self._feasibility.on_template[pod_class, number]:
             return _NO_MATCH
-        request, available = self._feasibility.request[pod_class], group.template.available
+        request = self._feasibility.request[pod_class]
+        available = group.template.available
         names = self._state.schema.names
         short = [name for name, needed, free in zip(names, request, available, strict=True) if needed > max(free, 0)]
         if short:

@@ -86,7 +86,8 @@ class _Histograms:
         """Return float64[W, 3]: the target, lower and upper percentiles."""
         from k8slab.kernels.pod_autoscaling.vertical import percentiles
 
-        buckets, out = self._buckets, np.empty((len(self._total), len(_QUANTILES)))
+        buckets = self._buckets
+        out = np.empty((len(self._total), len(_QUANTILES)))
         percentiles(
             _QUANTILES, buckets.epsilon, buckets.first_bucket_size, buckets.ratio, self._weights, self._total, out
         )
@@ -106,17 +107,22 @@ class VerticalRecommender:
         self._first_ns = np.full(workloads, NEVER)
         self._last_ns = np.zeros(workloads, dtype=np.int64)
         self._samples = np.zeros(workloads, dtype=np.int64)
-        self._window_end_ns, self._seen_ns = np.full(pods, NEVER), np.full(pods, NEVER)
-        self._peak, self._oom_peak = np.zeros(pods), np.zeros(pods)
+        # By pod: the state of `memory_peaks` in kernels.pod_autoscaling.vertical.
+        self._window_end_ns = np.full(pods, NEVER)
+        self._seen_ns = np.full(pods, NEVER)
+        self._peak = np.zeros(pods)
+        self._oom_peak = np.zeros(pods)
 
     def grow(self, pods: int) -> None:
         """Extend the per-pod arrays to `pods` rows."""
         missing = pods - len(self._peak)
         if missing > 0:
-            never, zeros = np.full(missing, NEVER), np.zeros(missing)
+            never = np.full(missing, NEVER)
+            zeros = np.zeros(missing)
             self._window_end_ns = np.concatenate([self._window_end_ns, never])
             self._seen_ns = np.concatenate([self._seen_ns, never])
-            self._peak, self._oom_peak = np.concatenate([self._peak, zeros]), np.concatenate([self._oom_peak, zeros])
+            self._peak = np.concatenate([self._peak, zeros])
+            self._oom_peak = np.concatenate([self._oom_peak, zeros])
 
     def add_cpu(self, workload: Ints, cores: Floats, at_ns: Ints) -> None:
         """Add CPU samples, one per pod and minute. All arrays have shape [S] and are in time order."""
@@ -130,7 +136,7 @@ class VerticalRecommender:
         self._add_memory(pod, workload, memory_bytes, at_ns, np.zeros(len(pod), dtype=np.bool_))
 
     def add_oom(self, pod: Ints, workload: Ints, request_bytes: Ints, at_ns: Ints) -> Mask:
-        """Add OOM kills, and return bool[n]: which ones count. Kills before a pod's current day are too old."""
+        """Add OOM kills, and return bool[n]: which kills count. Kills before a pod's current day are too old."""
         end = self._window_end_ns[pod]
         fresh = (end == NEVER) | (at_ns >= np.where(end == NEVER, 0, end) - MEMORY_INTERVAL_NS)
         used = np.maximum(request_bytes.astype(np.float64), self._peak[pod])
@@ -156,7 +162,7 @@ class VerticalRecommender:
             self._oom_peak,
             out,
         )
-        rows = out[:count]
+        rows = out[:count]  # The columns are the workload, the value, the weight and the time.
         self._memory.add(rows[:, 0].astype(np.int64), rows[:, 1].copy(), rows[:, 2].copy(), rows[:, 3].astype(np.int64))
 
     def confidence(self) -> Floats:
@@ -171,11 +177,14 @@ class VerticalRecommender:
         shares : int64[W]  the number of containers that share the minimum of a pod
         """
         confidence_days = self.confidence()
-        cpu, memory = self._cpu.percentiles() * 1000.0, self._memory.percentiles()
+        cpu = self._cpu.percentiles() * 1000.0  # from cores to milli-CPU
+        memory = self._memory.percentiles()
+        # The fields of Recommendations in order: the target, the lower bound and the upper bound of each resource.
+        # Each has its own confidence factor, (1 + multiplier / days) ** exponent, which is 1 for the target.
         parts = [
-            _estimate(_to_amounts(values[:, k]), confidence_days, multiplier, exponent, minimum // shares)
+            _estimate(_to_amounts(values[:, column]), confidence_days, multiplier, exponent, minimum // shares)
             for values, minimum in ((cpu, POD_MIN_CPU_MILLI), (memory, POD_MIN_MEMORY_BYTES))
-            for k, multiplier, exponent in ((0, 0.0, 1.0), (1, 0.001, -2.0), (2, 1.0, 1.0))
+            for column, multiplier, exponent in ((0, 0.0, 1.0), (1, 0.001, -2.0), (2, 1.0, 1.0))
         ]
         return Recommendations(*parts)
 

@@ -14,7 +14,7 @@ from k8slab.domain.ports import ClockPort, ControllerPort
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.kernels.runtime.fast_forward_columns import ScanSchedule
 
-# Maximum rounds in which controllers may trigger each other within one time step. Converging ones need far fewer.
+# Maximum rounds in which controllers may trigger each other within one time step. Far fewer are normally needed.
 MAX_ROUNDS: Final = 1000
 # Users' controllers may still declare their watches under the released attribute names.
 _RELEASED_NAMES: Final = {
@@ -70,7 +70,7 @@ class LookaheadController(ControllerPort, Protocol):
     """A controller that can run ahead through steps that affect no other controller, and roll them back."""
 
     def look_ahead(self, now_ns: int, before_ns: int) -> int:
-        """Run the steps before `before_ns`, stopping at the first one that would act or emit an event.
+        """Run the steps before `before_ns`, stopping at the first step that would act or emit an event.
 
         Return the time of that step, or `before_ns`. The result is valid only while the controller's inputs change with
         time alone.
@@ -84,11 +84,11 @@ class LookaheadController(ControllerPort, Protocol):
 class ScanningController(ControllerPort, Protocol):
     """A controller that scans periodically and can state the conditions under which its scans have no effect.
 
-    One whose schedules always have `period_ns == 0` sets `can_skip_scans = False`. It is then not asked for a schedule
-    when it is due first.
+    A controller whose schedules always have `period_ns == 0` sets `can_skip_scans = False`. It is then not asked for a
+    schedule when it is due first.
 
     If the controller has `skip_repeated_scans(before_ns)`, the calendar calls it when no other controller is due before
-    that time. The method skips the scans that would only repeat the last one, and returns whether there were any.
+    that time. The method skips the scans that would only repeat the last scan, and returns whether there were any.
     """
 
     def scan_schedule(self, now_ns: int) -> ScanSchedule | None:
@@ -104,7 +104,7 @@ class ScanningController(ControllerPort, Protocol):
 class FastForwardPort(Protocol):
     """Simulates many time steps of a set of controllers at once, with the same result as single steps.
 
-    One that sets `uses_scan_schedules = False` gets no `scans`, and its intervals end at each scan.
+    A fast-forwarder that sets `uses_scan_schedules = False` gets no `scans`, and its intervals end at each scan.
     """
 
     @property
@@ -205,8 +205,11 @@ class Calendar:
     def _index_controllers(self) -> None:
         # Checking a whole protocol is much slower than checking one attribute.
         candidates = (controller for controller in self._controllers if hasattr(controller, "scan_schedule"))
-        self._scanner = next((one for one in candidates if isinstance(one, ScanningController)), None)
-        self._pod_watchers = [one for one in self._controllers if _watch(one, "watches_pods_on", None) is not None]
+        scanners = (candidate for candidate in candidates if isinstance(candidate, ScanningController))
+        self._scanner = next(scanners, None)
+        self._pod_watchers = [
+            candidate for candidate in self._controllers if _watch(candidate, "watches_pods_on", None) is not None
+        ]
         predicates = (_watch(controller, "watches_node", None) for controller in self._controllers)
         self._node_predicates = [predicate for predicate in predicates if predicate is not None]
 
@@ -263,8 +266,12 @@ class Calendar:
         skip = getattr(self._scanner, "skip_repeated_scans", None)
         if skip is None:
             return False
-        others = [next_ns for one, next_ns in zip(self._controllers, due_ns, strict=True) if one is not self._scanner]
-        before_ns = min([until_ns + 1, *others])
+        others_due_ns = [
+            next_ns
+            for controller, next_ns in zip(self._controllers, due_ns, strict=True)
+            if controller is not self._scanner
+        ]
+        before_ns = min([until_ns + 1, *others_due_ns])
         return before_ns > at_ns and bool(skip(before_ns))
 
     def _try_fast_forward(self, at_ns: int, until_ns: int, due_ns: list[int]) -> bool:
@@ -276,7 +283,11 @@ class Calendar:
         if forwarder is None:
             return False
         scanner = self._scanner if getattr(forwarder, "uses_scan_schedules", True) else None
-        others, covered, before_ns, scanner_ns = [], forwarder.covers, until_ns + 1, NEVER
+        others = []  # the controllers that the fast-forwarder does not cover
+        covered = forwarder.covers
+        # The interval ends when one of the others is due. The scanner and the lookahead controllers are exceptions.
+        before_ns = until_ns + 1
+        scanner_ns = NEVER
         for controller, next_ns in zip(self._controllers, due_ns, strict=True):
             if controller not in covered:
                 others.append(controller)
@@ -317,7 +328,7 @@ class Calendar:
         return not any(watches(node.labels, node.taints) for watches in self._node_predicates)
 
     def _run_round(self, now_ns: int) -> list[ControllerPort]:
-        """Run each controller that is due when its turn comes, and return those that ran."""
+        """Run each controller that is due when its turn comes, and return the controllers that ran."""
         ran = []
         for controller in self._controllers:
             at_ns = controller.next_ns(now_ns)

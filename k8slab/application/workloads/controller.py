@@ -68,6 +68,7 @@ class WorkloadController(WorkloadPods):
         super().__init__(state, sink, on_create)
         self._add_reconcilers()
         self._dirty: set[int] = set()
+        # The (start time, index) of each workload that has not started yet, in time order.
         self._starts: list[tuple[int, int]] = []
         # The time at which to reconcile each workload again.
         self._requeue_ns: dict[int, int] = {}
@@ -79,7 +80,9 @@ class WorkloadController(WorkloadPods):
             self.add(spec)
 
     def _add_reconcilers(self) -> None:
-        self.daemon_sets, self.stateful_sets, self.jobs = DaemonSets(self), StatefulSets(self), Jobs(self)
+        self.daemon_sets = DaemonSets(self)
+        self.stateful_sets = StatefulSets(self)
+        self.jobs = Jobs(self)
         self._reconcilers: dict[Kind, Reconciler] = {
             "Deployment": Deployments(self),
             "StatefulSet": self.stateful_sets,
@@ -91,7 +94,8 @@ class WorkloadController(WorkloadPods):
         vars(self).update({"_rollouts": {}, "_revisions": {}, **attributes})
         if "_reconcilers" not in attributes:  # Older pickles have one controller for all kinds.
             self._add_reconcilers()
-            self.daemon_sets.owners, self.stateful_sets.ordinals = attributes["_daemons"], attributes["_numbered"]
+            self.daemon_sets.owners = attributes["_daemons"]
+            self.stateful_sets.ordinals = attributes["_numbered"]
 
     # -- updates -----------------------------------------------------------------------
 
@@ -174,7 +178,8 @@ class WorkloadController(WorkloadPods):
         if restart or not self._is_same_template(current, spec):
             current = self._discard_draft(owner, current)
         previous = self._rollouts.get(owner)
-        matches = [item for item in rollouts.templates_so_far(previous, current) if self._is_same_template(item, spec)]
+        templates = rollouts.templates_so_far(previous, current)
+        matches = [template for template in templates if self._is_same_template(template, spec)]
         is_new = restart or not matches
         new = rollouts.as_revision(spec, str(rollouts.next_number(previous))) if is_new else matches[-1]
         self._specs[owner] = replace(new, strategy=spec.strategy)
@@ -184,8 +189,9 @@ class WorkloadController(WorkloadPods):
         elif spec.strategy != current.strategy and (rollout := self.unfinished_rollout(owner)) is not None:
             self.set_rollout(owner, replace(rollout, counts=()))  # The progress deadline starts again.
         if (rollout := self.unfinished_rollout(owner)) is not None:
+            # A new template of a paused workload is a draft. It uses up a revision number only when it is resumed.
             if is_new and spec.strategy.paused:
-                self.set_rollout(owner, replace(rollout, number=rollout.number - 1))  # It is a draft.
+                self.set_rollout(owner, replace(rollout, number=rollout.number - 1))
             elif not spec.strategy.paused and rollouts.is_draft(rollout, new):
                 self.set_rollout(owner, replace(rollout, number=rollout.number + 1))
         return new is not current
@@ -195,7 +201,7 @@ class WorkloadController(WorkloadPods):
         return first.startup_ns == second.startup_ns and rollouts.same_template(first, second)
 
     def _discard_draft(self, owner: int, current: WorkloadSpec) -> WorkloadSpec:
-        """Forget a template that has no ReplicaSet, and return the latest one that has.
+        """Forget a template that has no ReplicaSet, and return the latest template that has a ReplicaSet.
 
         The edits of a paused Deployment thus become one revision.
         """
@@ -213,7 +219,8 @@ class WorkloadController(WorkloadPods):
     def rollback(self, owner: int, now_ns: int) -> None:
         """Return to the previous template, as kubectl rollout undo does. Raises StateConflict if there is none."""
         self._check_not_paused(owner)
-        current, rollout = self._specs[owner], self._rollouts.get(owner)
+        current = self._specs[owner]
+        rollout = self._rollouts.get(owner)
         if rollout is None or not rollout.old:
             raise StateConflict(f"{current.kind} {current.name!r} has no earlier revision to roll back to")
         self._specs[owner] = replace(rollout.old[-1], strategy=current.strategy)
@@ -230,7 +237,8 @@ class WorkloadController(WorkloadPods):
 
     def continue_rollout(self, owner: int, rollout: Rollout) -> None:
         """Roll out a workload's current template from the given state."""
-        spec, objects = self._specs[owner], self._state.objects
+        spec = self._specs[owner]
+        objects = self._state.objects
         replica_set = spec.spec.owner if spec.kind == "Deployment" else None
         if replica_set is not None and (spec.namespace, replica_set) not in objects.controllers_by_owner:
             # Default topology spreading counts only the pods of the new ReplicaSet.
@@ -276,7 +284,8 @@ class WorkloadController(WorkloadPods):
 
     def _record_progress(self, owner: int, rollout: Rollout, now_ns: int) -> int:
         """Update the progress of an unfinished rollout, and return the next time at which it can change."""
-        spec, active = self._specs[owner], self.active(owner)
+        spec = self._specs[owner]
+        active = self.active(owner)
         status = self._status(owner, self.pods(owner), now_ns)
         updated = rollouts.with_progress(rollout, status, self.desired(owner), spec.strategy, now_ns)
         if updated is not rollout:
@@ -317,18 +326,21 @@ class WorkloadController(WorkloadPods):
         self.stateful_sets.adopt()
         created = self._dropped + Counter(owner_of.tolist())
         self._made = [created[owner] for owner in range(count)]
-        self._members, self._removed = (rows, owner_of[rows].copy()), []
+        self._members = rows, owner_of[rows].copy()
+        self._removed = []
         self._revisions.clear()
         self.jobs.reset()
+        # Read the whole journal again, to count the ended pods of Jobs.
         self._seen = self._journal_start
         self._read_journal()
         self._seen = state.version
         self._dirty.update(range(count))
 
     def prepare_compaction(self, rows: RowMap) -> None:
-        """Renumber the pods, and count the dropped ones so that their names are not reused."""
+        """Renumber the pods, and count the dropped pods so that their names are not reused."""
         assert all(spec.kind == "Deployment" for spec in self._specs), "only Deployments survive a compaction"
-        state, created = self._state, self._made
+        state = self._state
+        created = self._made
         self._journal_start = state.version
         self.adopt()  # a Raft follower does not track pods
         self._made = list(map(max, created, self._made))
@@ -398,6 +410,7 @@ class WorkloadController(WorkloadPods):
         rows = np.fromiter(chain.from_iterable(self._pods), dtype=np.int64)
         is_active = self._is_live(rows) & ~is_terminating(state, rows)
         is_complete = counts == self.all_replicas()
+        # `repeat` gives the owner of each pod in `rows`. An inactive pod makes its owner incomplete.
         is_complete[np.repeat(np.arange(len(counts)), counts)[~is_active]] = False
         complete = {owner for owner in np.flatnonzero(is_complete).tolist() if self._specs[owner].kind == "Deployment"}
         return complete.difference(self._rollouts, self._requeue_ns, self._backoffs or ())

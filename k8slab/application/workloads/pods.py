@@ -44,13 +44,13 @@ class WorkloadPods:
     gate: AdmissionController | None = None
     # Starts the graceful termination of the pods that a rollout replaces. Without it, they are removed immediately.
     terminate: Callable[[Ints, str, int], None] | None = None
-    # The same for the pods that a scale-down deletes.
+    # Like `terminate`, for the pods that a scale-down deletes.
     terminate_surplus: Callable[[Ints, int], None] | None = None
     # Set by a simulation, whose explanations read it.
     condition_log: list[ConditionChange] | None = None
-    # Whether admission has rejected a pod since this was last reset.
+    # Whether admission has rejected a pod since this flag was last reset.
     _was_rejected = False
-    # The pods with lower rows existed before time 0, so those that are ready then are also available.
+    # The pods with lower rows existed before time 0, so a pod among them that is ready at time 0 is also available.
     existing_pods = 0
     _append_only = ("_numbers",)
 
@@ -64,7 +64,9 @@ class WorkloadPods:
         self._numbers: dict[str, int] = {}
         self._replicas = array("q")
         self._pods: list[list[int]] = []
+        # The number of pods that each workload has created so far, which numbers the name of its next pod.
         self._made: list[int] = []
+        # The result of `members`, and the rows that are yet to be dropped from it.
         self._members: tuple[Ints, Codes32] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int32)
         self._removed: list[Ints] = []
         self._rejections: dict[int, AdmissionResult] = {}
@@ -92,7 +94,7 @@ class WorkloadPods:
         return self._numbers.get(name)
 
     def find_all(self, names: Iterable[str]) -> list[int]:
-        """Return the indices of those of the workloads that exist."""
+        """Return the indices of the named workloads. Unknown names are left out."""
         return [self._numbers[name] for name in names if name in self._numbers]
 
     def spec(self, owner: int) -> WorkloadSpec:
@@ -127,7 +129,8 @@ class WorkloadPods:
             # Update incrementally. With hundreds of workloads, a rebuild would cost a millisecond per change.
             kept = np.ones(len(rows), dtype=np.bool_)
             kept[rows.searchsorted(np.concatenate(self._removed))] = False
-            rows, owners = rows[kept], owners[kept]
+            rows = rows[kept]
+            owners = owners[kept]
             self._removed.clear()
             self._members = rows, owners
         return self._members
@@ -140,7 +143,7 @@ class WorkloadPods:
         return self._rejections[owner].message if owner in self._rejections else ""
 
     def exceeded_quota(self, owner: int) -> ExceededQuota | None:
-        """Return the quota that rejected the workload's latest pod, if one did."""
+        """Return the quota that rejected the workload's latest pod, or None."""
         return self._rejections[owner].exceeded if owner in self._rejections else None
 
     def rollout(self, owner: int) -> Rollout | None:
@@ -162,7 +165,8 @@ class WorkloadPods:
 
     def revisions(self, rows: Ints) -> list[str]:
         """Return the revision of each pod."""
-        known, listed = self._revisions, rows.tolist()
+        known = self._revisions
+        listed = rows.tolist()
         if unknown := [row for row in listed if row not in known]:
             labels = self._state.pod_columns(np.array(unknown, dtype=np.int64)).labels.get(REVISION)
             known.update((row, (labels and labels[index]) or "") for index, row in enumerate(unknown))
@@ -184,12 +188,14 @@ class WorkloadPods:
 
     def available_ns(self, owner: int, rows: Ints) -> Ints:
         """Return int64[n]: the times at which pods have been ready for minReadySeconds, or NEVER."""
-        spec, ready_ns = self._specs[owner], self._state.pod_ready_ns[rows]
+        spec = self._specs[owner]
+        ready_ns = self._state.pod_ready_ns[rows]
         wait_ns = spec.strategy.min_ready_ns
         if not wait_ns and (spec.startup_ns or self.unfinished_rollout(owner) is None):
             return np.asarray(ready_ns)
         waits = (ready_ns < NEVER) & ((rows >= self.existing_pods) | (ready_ns > 0))
         if not wait_ns:
+            # Without minReadySeconds and a startup time, a rollout would take no time, so its new pods wait.
             wait_ns = MIN_STEP_NS
             waits &= self.is_updated(owner, rows)
         return np.asarray(ready_ns + np.where(waits, wait_ns, 0))
@@ -211,7 +217,7 @@ class WorkloadPods:
         return is_live
 
     def unfinished(self, rows: Ints) -> Ints:
-        """Return those of the pods that have neither succeeded nor failed."""
+        """Return the pods among `rows` that have neither succeeded nor failed."""
         phase = self._state.pod_phase[rows]
         return np.asarray(rows[(phase != _SUCCEEDED) & (phase != _FAILED)])
 
@@ -243,7 +249,7 @@ class WorkloadPods:
             ages,
             -rows,
         ]
-        return rows[np.lexsort(keys[::-1])]  # The last key of lexsort is the primary one.
+        return rows[np.lexsort(keys[::-1])]  # The last key of lexsort is the primary key.
 
     # -- creating and deleting pods ------------------------------------------------------
 
@@ -287,7 +293,7 @@ class WorkloadPods:
 
     def _with_explicit_requests(self, spec: WorkloadSpec, request: Ints) -> WorkloadSpec:
         """Return the spec with the nonzero resources of `request` marked as explicitly requested."""
-        resources = [self._state.schema.names[r] for r in np.flatnonzero(request)]
+        resources = [self._state.schema.names[index] for index in np.flatnonzero(request)]
         return replace(spec, spec=spec.spec.naming(resources))
 
     def create(
@@ -335,12 +341,14 @@ class WorkloadPods:
         distinct, index = np.unique(owners, return_inverse=True)
         specs = [self._specs[owner] for owner in distinct.tolist()]
         labels = [spec.pod_labels([0]) for spec in specs]
-        rows, names = self._state.pod_count + np.arange(len(owners)), np.empty(len(owners), dtype=object)
+        rows = self._state.pod_count + np.arange(len(owners))
+        names = np.empty(len(owners), dtype=object)
         for number, owner in enumerate(distinct.tolist()):
-            (own,), first = (index == number).nonzero(), self._made[owner]
-            names[own] = [*specs[number].pod_names(range(first, first + len(own)))]
-            self._made[owner] += len(own)
-            self._pods[owner] += rows[own].tolist()
+            (positions,) = (index == number).nonzero()
+            first = self._made[owner]
+            names[positions] = [*specs[number].pod_names(range(first, first + len(positions)))]
+            self._made[owner] += len(positions)
+            self._pods[owner] += rows[positions].tolist()
         self._state.add_pods(
             names.tolist(),
             np.array([*map(self.request, distinct.tolist())])[index],
@@ -348,8 +356,8 @@ class WorkloadPods:
             tolerations=Codes.of(spec.tolerations for spec in specs).take(index),
             priority=np.array([spec.priority for spec in specs])[index],
             labels={
-                key: Codes.of(own[key][0] if key in own else None for own in labels).take(index)
-                for key in {key: None for own in labels for key in own}
+                key: Codes.of(of_job[key][0] if key in of_job else None for of_job in labels).take(index)
+                for key in {key: None for of_job in labels for key in of_job}  # all keys, in order of appearance
             },
             specs=Codes.of(None if spec.spec == PLAIN else spec.spec for spec in specs).take(index),
             owner=owners,
@@ -368,7 +376,7 @@ class WorkloadPods:
         self._removed.append(rows)
 
     def replace_pods(self, owner: int, rows: Ints, now_ns: int) -> None:
-        """Delete pods for a rollout. Those on a node keep their resources and quota until they have terminated."""
+        """Delete pods for a rollout. Bound pods keep their resources and quota until they have terminated."""
         graceful = (self._state.pod_node[rows] >= 0) & (self.terminate is not None)
         if self.terminate is not None and graceful.any():
             self.terminate(rows[graceful], "rollout", now_ns)
@@ -376,7 +384,7 @@ class WorkloadPods:
             self.remove(owner, rows[~graceful])
 
     def scale_down(self, owner: int, rows: Ints, now_ns: int) -> None:
-        """Delete surplus pods. Those on a node keep their resources and quota until they have terminated."""
+        """Delete surplus pods. Bound pods keep their resources and quota until they have terminated."""
         graceful = (self._state.pod_node[rows] >= 0) & (self.terminate_surplus is not None)
         if self.terminate_surplus is not None and graceful.any():
             self.terminate_surplus(rows[graceful], now_ns)

@@ -28,7 +28,14 @@ def has_constraints(spec: PodSpec) -> bool:
 
 
 class DeploymentTable(NamedTuple):
-    """All Deployments, by index. `created` counts the pods of each so far."""
+    """All Deployments, by index.
+
+    specs    : the spec of each Deployment
+    replicas : the desired replica count of each Deployment
+    created  : the number of pods that each Deployment has created so far
+    rollouts : the latest rollout of each Deployment whose template has changed
+    deleted  : the indices of the deleted Deployments
+    """
 
     specs: list[WorkloadSpec]
     replicas: list[int]
@@ -40,7 +47,8 @@ class DeploymentTable(NamedTuple):
 class RestorableWorkloads(WorkloadController):
     """A `WorkloadController` for Deployments that another process may have changed.
 
-    Pods refer to their Deployment by index, so a deleted one stays, with no replicas, until its name is used again.
+    Pods refer to their Deployment by index, so a deleted Deployment stays, with no replicas, until its name is used
+    again.
     """
 
     def __init__(self, state: ClusterStatePort, sink: EventSinkPort) -> None:
@@ -55,6 +63,7 @@ class RestorableWorkloads(WorkloadController):
         owner = self._numbers.get(spec.name)
         if owner is None or owner not in self._deleted:
             return super().add(spec)
+        # The Deployment takes over the index of a deleted Deployment of the same name.
         if self.default_spread:
             objects = self._state.objects
             others = tuple(service for service in objects.services if service.name != spec.name)
@@ -109,6 +118,7 @@ class RestorableWorkloads(WorkloadController):
         state = self._state
         for key in (HOSTNAME, OS_LABEL):
             column = state.node_label(key)
+            # The live nodes that lack the label. Without a column, all nodes lack it.
             for row in np.flatnonzero(state.node_alive & (column is None or column.codes < 0)).tolist():
                 value = state.node_name(row) if key == HOSTNAME else "linux"
                 state.update_node(row, labels={**state.node_labels(row), key: value})
@@ -120,10 +130,15 @@ class RestorableWorkloads(WorkloadController):
         )
 
     def restore(self, table: DeploymentTable) -> None:
-        """Replace the result of `export`. Deployments that remain must keep their indices."""
-        specs, count = table.specs, len(table.specs)
-        self._specs, self._replicas, self._made = list(specs), array("q", table.replicas), list(table.created)
-        self._rollouts, self._deleted, self._requeue_ns = dict(table.rollouts), set(table.deleted), {}
+        """Replace the Deployments with a result of `export`. Deployments that remain must keep their indices."""
+        specs = table.specs
+        count = len(table.specs)
+        self._specs = list(specs)
+        self._replicas = array("q", table.replicas)
+        self._made = list(table.created)
+        self._rollouts = dict(table.rollouts)
+        self._deleted = set(table.deleted)
+        self._requeue_ns = {}
         self._numbers = {spec.name: owner for owner, spec in enumerate(specs)}
         self._pods = [*self._pods[:count], *([] for _ in range(len(self._pods), count))]
         self._revisions.clear()
@@ -145,7 +160,8 @@ class RestorableWorkloads(WorkloadController):
     def track_all(self) -> None:
         """Find the pods of all Deployments in the state again."""
         self._pods = [[] for _ in self._specs]
-        self._members, self._removed = (self._members[0][:0], self._members[1][:0]), []
+        self._members = self._members[0][:0], self._members[1][:0]  # empty arrays of the same types
+        self._removed = []
         self.track(np.flatnonzero(self._state.pod_alive), self._members[0])
 
     def track(self, added: Ints, removed: Ints) -> None:

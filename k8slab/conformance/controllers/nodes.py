@@ -34,6 +34,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
 from k8slab.errors import UnknownName
 
 Json = dict[str, Any]
+# The keys of the readiness taints by their short names in the cases, and the reverse.
 _SHORT = {"not-ready": NOT_READY, "unreachable": UNREACHABLE}
 _LONG = {key: short for short, key in _SHORT.items()}
 
@@ -52,6 +53,7 @@ def _zone_disruption(case: Json) -> Json:
 
 
 def _counts(nodes: list[Json]) -> dict[str, tuple[int, int]]:
+    """Return zone -> (ready, not ready). Excluded nodes do not count."""
     counted: Counter[tuple[str, bool]] = Counter()
     for node in nodes:
         counted[node["zone"], node["ready"] == "True"] += not node.get("excluded", False)
@@ -84,7 +86,7 @@ def _node_status(case: Json) -> Json:
     if case["then_advance_s"]:
         now_ns = ns(case["then_advance_s"])
         _, later = _observe(monitor, case, case["heartbeat_after"], case["lease_renewed_after"], health, now_ns)
-        # A status posted in the meantime overrides the change caused by its absence.
+        # A status that was posted in the meantime overrides the change that the missing status caused.
         change = later if later or case["heartbeat_after"] is not None else change
     if change is None:
         return {"changed": False}

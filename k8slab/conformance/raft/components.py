@@ -30,17 +30,20 @@ from k8slab.errors import InputError
 
 def check_quorum_case(case: Case) -> CaseResult:
     """Check a quorum case, also with the voter sets swapped and with a single set joined to itself."""
-    voters, outgoing = case["voters"], case["outgoing"] or []
+    voters = case["voters"]
+    outgoing = case["outgoing"] or []
     halves = [(voters, outgoing), (outgoing, voters)]
     if not outgoing:
         halves.append((voters, voters))
     results = [_quorum(case, *pair) for pair in halves]
+    # All variants must agree, so a variant that differs from the first is compared in its place.
     differing = next((result for result in results if result != results[0]), results[0])
     return compare_exactly("A", case["expect"], differing)
 
 
 def _quorum(case: Case, voters: list[int], outgoing: list[int]) -> Any:
-    incoming_names, outgoing_names = set(map(name, voters)), set(map(name, outgoing))
+    incoming_names = set(map(name, voters))
+    outgoing_names = set(map(name, outgoing))
     if case["op"] == "vote":
         votes = {name(int(member)): granted for member, granted in case["votes"].items()}
         return joint_vote_result(incoming_names, outgoing_names, votes)
@@ -64,7 +67,8 @@ def check_confchange(case: Case) -> CaseResult:
 
 def _change(tracker: ProgressTracker, step: Json) -> Json:
     changes = decode_change({"changes": step["changes"]}).changes
-    current, added = tracker.membership, frozenset[str]()
+    current = tracker.membership
+    added = frozenset[str]()
     try:
         if step["op"] == "simple":
             membership, added = current.simple(changes)
@@ -96,9 +100,9 @@ def _restore(case: Case) -> Json:
     membership = decode_membership(case["conf_state"])
     tracker.set_membership(membership, membership.members, case["last_index"])
     restored = Membership.of(
-        [m for m in tracker.progress if m in membership.voters],
-        outgoing=[m for m in tracker.progress if m in membership.outgoing],
-        learners=[m for m, progress in tracker.progress.items() if progress.is_learner],
+        [member for member in tracker.progress if member in membership.voters],
+        outgoing=[member for member in tracker.progress if member in membership.outgoing],
+        learners=[member for member, progress in tracker.progress.items() if progress.is_learner],
         learners_next=membership.learners_next,
         auto_leave=membership.auto_leave,
     )
@@ -112,8 +116,11 @@ def _is_leave_joint(case: Case) -> bool:
 
 def _equivalent(case: Case) -> bool:
     """Compare two configurations as multisets, because the cases store members as lists."""
-    a, b = case["a"], case["b"]
-    return _unchecked(a) == _unchecked(b) and all(sorted(a[key]) == sorted(b[key]) for key in _MEMBERS)
+    first = case["a"]
+    second = case["b"]
+    return _unchecked(first) == _unchecked(second) and all(
+        sorted(first[key]) == sorted(second[key]) for key in _MEMBERS
+    )
 
 
 def _unchecked(conf: Json) -> Membership:

@@ -25,16 +25,18 @@ from k8slab.domain.raft.messages import NO_MEMBER, Message
 
 DROPPED = "raft proposal dropped"
 NO_SUCH_PEER = "raft: cannot step as peer not found"
-# Local message types, which never come from a peer. Their term is handled like that of any other message.
+# Local message types, which never come from a peer. Their term is handled like the term of any other message.
 _LOCAL = frozenset({"campaign", "beat", "check_quorum", "forget_leader", "unreachable", "snapshot_status"})
 
 
 def deliver(raft: Raft, value: Json) -> str | None:
-    """Deliver a message or perform a local one. Return the etcd-raft error message, if any."""
-    kind, source, term = value["type"], name(value.get("from", 0)), value.get("term", 0)
+    """Deliver a message or perform the action of a local message. Return the etcd-raft error message, if any."""
+    kind = value["type"]
+    source = name(value.get("from", 0))
+    term = value.get("term", 0)
     if kind in _LOCAL and term > raft.term:
         raft.become_follower(term, NO_MEMBER)
-    if kind in _LOCAL and 0 < term < raft.term:
+    if kind in _LOCAL and 0 < term < raft.term:  # The message is stale. Term 0 means that it has no term.
         return None
     if kind == "campaign":
         raft.campaign()
@@ -63,7 +65,8 @@ def deliver(raft: Raft, value: Json) -> str | None:
 def flush(raft: Raft) -> None:
     """Treat pending state as durable: process self-addressed responses and release the others."""
     while raft.replies:
-        replies, raft.replies = raft.replies, []
+        replies = raft.replies
+        raft.replies = []
         for reply in replies:
             if reply.target == raft.member_id:
                 raft.step(reply)
@@ -74,7 +77,8 @@ def flush(raft: Raft) -> None:
 def drain_messages(raft: Raft) -> list[Message]:
     """Flush a member, then remove and return its outgoing messages."""
     flush(raft)
-    sent, raft.messages = raft.messages, []
+    sent = raft.messages
+    raft.messages = []
     return sent
 
 
@@ -84,12 +88,14 @@ class Recorder:
     def __init__(self, state: Json, config: Json) -> None:
         self.raft = decode_state(state, config)
         self.before = encode_state(self.raft)
+        # The numbers of messages and of replies at the last checkpoint.
         self._messages = 0
         self._replies = 0
 
     def take_changes(self) -> Json:
         """Return the changes since the last checkpoint in the format of the cases, and set a new checkpoint."""
-        raft, after = self.raft, encode_state(self.raft)
+        raft = self.raft
+        after = encode_state(self.raft)
         new = {
             "expect": changed_fields(self.before, after),
             "out": list(map(encode_message, raft.messages[self._messages :])),
@@ -101,7 +107,8 @@ class Recorder:
     def checkpoint(self) -> None:
         """Make the current state the baseline for later changes."""
         self.before = encode_state(self.raft)
-        self._messages, self._replies = len(self.raft.messages), len(self.raft.replies)
+        self._messages = len(self.raft.messages)
+        self._replies = len(self.raft.replies)
 
     def flush(self) -> None:
         """Treat pending state as durable: process self-addressed responses and release the others."""
@@ -150,7 +157,8 @@ def _run_node_step(recorder: Recorder, step: Json) -> Json:
     override_state(recorder.raft, step.get("force", {}))
     recorder.checkpoint()
     # Keep the timeout unless the step injects one, so that no case depends on this core's random draws.
-    timeout, extra = recorder.raft.election_timeout, dict[str, Any]()
+    timeout = recorder.raft.election_timeout
+    extra = dict[str, Any]()
     if step["op"] == "flush":
         recorder.flush()
     elif step["op"] == "collect":
@@ -162,13 +170,14 @@ def _run_node_step(recorder: Recorder, step: Json) -> Json:
     recorder.raft.election_timeout = step.get("inject_timeout", timeout)
     observed = recorder.take_changes()
     observed.get("expect", {}).pop("randomized_timeout", None)
-    if not observed.get("expect", True):
+    if not observed.get("expect", True):  # Only the timeout has changed.
         del observed["expect"]
     return {**observed, **{key: value for key, value in extra.items() if value not in (None, [])}}
 
 
 def _load_state(raft: Raft, state: Json) -> None:
-    raft.term, raft.vote = state["term"], name(state["vote"])
+    raft.term = state["term"]
+    raft.vote = name(state["vote"])
     raft.log.commit_to(state["commit"])
 
 
@@ -252,7 +261,7 @@ class FifoNetwork:
             self.cut |= {(arg[0], arg[1]), (arg[1], arg[0])}
         elif op == "isolate":
             self.cut |= {pair for other in range(1, 10) for pair in ((arg, other), (other, arg)) if other != arg}
-        elif op == "drop" and arg["p"] >= 1:
+        elif op == "drop" and arg["p"] >= 1:  # `p` is the probability of a drop. Only a certain drop is applied.
             self.cut.add((arg["from"], arg["to"]))
         elif op == "ignore_type":
             self.ignored.add(arg)

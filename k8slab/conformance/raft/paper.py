@@ -48,11 +48,12 @@ def build_member(given: Json, member: int = _SUBJECT_ID) -> Raft:
 def _take_role(raft: Raft, role: str) -> None:
     """Put the member in `role` without changing its term."""
     if role in ("candidate", "leader"):
-        raft.term -= 1
+        raft.term -= 1  # `become_candidate` increments the term.
         raft.become_candidate()
     if role == "leader":
         # Bypass `become_leader`, whose no-op entry would alter the given log.
-        raft.role, raft.leader = "leader", raft.member_id
+        raft.role = "leader"
+        raft.leader = raft.member_id
     elif role == "pre_candidate":
         raft.become_pre_candidate()
 
@@ -92,7 +93,8 @@ def _one_message(case: Case) -> Json:
     raft = build_member(case["given"])
     message = _request(raft, case["request"])
     if "handler called directly" in case["request"].get("note", ""):
-        (follower.handle_append if message.kind == "append" else follower.handle_heartbeat)(raft, message)
+        handle = follower.handle_append if message.kind == "append" else follower.handle_heartbeat
+        handle(raft, message)
     else:
         raft.step(message)
     responses = drain_messages(raft) if message.source else raft.replies
@@ -219,9 +221,11 @@ def _commit_rule(case: Case) -> Json:
 
 
 def _progress_update(case: Case) -> Json:
-    given, response = case["given"], case["response"]
-    raft = _new_leader({**given, "term": given["term"] - 1})
-    index, reject = response["index"], not response["success"]
+    given = case["given"]
+    response = case["response"]
+    raft = _new_leader({**given, "term": given["term"] - 1})  # The election increments the term.
+    index = response["index"]
+    reject = not response["success"]
     raft.step(
         Message("append_resp", name(response["from"]), raft.member_id, raft.term, index, reject=reject, hint=index)
     )
@@ -234,11 +238,14 @@ def _progress_update(case: Case) -> Json:
 
 
 def _repairs_log(case: Case) -> Json:
-    given, three = case["given"], {"voters": [1, 2, 3]}
-    leader, other = build_member({**given["leader"], **three}), build_member({**given["follower"], **three}, 2)
+    given = case["given"]
+    three_voters = {"voters": [1, 2, 3]}
+    leader = build_member({**given["leader"], **three_voters})
+    other = build_member({**given["follower"], **three_voters}, 2)
     cluster = InstantCluster({1: leader, 2: other})
     leader.campaign()
     cluster.settle()
+    # Member 3 takes no part except for this vote.
     leader.step(Message("vote_resp", name(3), leader.member_id, leader.term))
     cluster.settle()
     leader.propose(None)
@@ -268,7 +275,8 @@ def _compact(log: Log, index: int) -> None:
     """Discard entries even if they are uncommitted, which `Log.compact` does not allow."""
     if index:
         log.base_term = log.entries[index - 1].term
-        log.base_index, log.entries = index, log.entries[index:]
+        log.base_index = index
+        log.entries = log.entries[index:]
 
 
 def _proposal_needs_quorum(case: Case) -> Json:

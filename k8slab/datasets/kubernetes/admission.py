@@ -39,7 +39,12 @@ class _Rejected(Exception):
 
 
 class _Defaulted(NamedTuple):
-    """The `resources` of a pod's containers with the defaults of the LimitRanges, and the reasons to reject it."""
+    """The result of applying the LimitRanges to a pod.
+
+    containers      : the `resources` field of each container, with the defaults
+    init_containers : the same for each init container
+    problems        : the reasons to reject the pod
+    """
 
     containers: list[dict[str, Any]]
     init_containers: list[dict[str, Any]]
@@ -78,8 +83,9 @@ class Admission:
 
     def admit(self, pods: list[ApiObject]) -> Iterator[ApiObject]:
         """Yield the pods with their defaults and gang labels. Rejected pods are reported and left out."""
+        # The pods to which admission can add nothing.
         complete = set() if self._extended.has_classes else self._dump.summary("Pod", _complete_pods)
-        if self._priorities.get(""):
+        if self._priorities.get(""):  # The global default PriorityClass applies to the pods without a priority.
             complete = complete & self._dump.summary("Pod", _with_priority)
         for given in pods:
             if given in complete:
@@ -154,7 +160,9 @@ class Admission:
             self._dump.report.add("missing-class", f"RuntimeClass {name}", pod.count)
             return {}
         scheduling = runtime.root.inside("scheduling")
-        existing, added = pod.spec.pairs("nodeSelector") or {}, scheduling.pairs("nodeSelector") or {}
+        existing = pod.spec.pairs("nodeSelector") or {}
+        added = scheduling.pairs("nodeSelector") or {}
+        # The order of the union matters only if the two selectors give different values to one key.
         if existing | added != added | existing and not pod.is_live:
             raise _Rejected(f"its nodeSelector conflicts with RuntimeClass {name}")
         tolerations = [entry.content for entry in pod.spec.items("tolerations")]
@@ -172,7 +180,10 @@ class Admission:
         }
 
     def _defaulted(self, pod: ApiObject) -> _Defaulted | None:
-        """Return None if the namespace has no LimitRange. Raises _Rejected if the pod violates one."""
+        """Apply the LimitRanges of a pod's namespace, or return None if it has none.
+
+        Raises _Rejected if the pod violates a LimitRange.
+        """
         items = self._limits.get(pod.namespace)
         if not items:
             return None
@@ -231,11 +242,13 @@ def _total_limits(pod: ApiObject) -> tuple[tuple[str, int], ...]:
 
 
 def capped_resources(pod: ApiObject) -> tuple[str, ...]:
-    """Return which of CPU and memory have a limit for the whole pod: its own, or one in every running container."""
+    """Return which of CPU and memory have a pod-level limit, or a limit in every running container."""
     containers = [*pod.spec.items("containers"), *filter(is_sidecar, pod.spec.items("initContainers"))]
-    own = pod.spec.inside("resources").quantities("limits")
-    each = [container.inside("resources").quantities("limits") for container in containers]
-    return tuple(name for name in (CPU, MEMORY) if own.get(name) or all(limits.get(name) for limits in each))
+    pod_level = pod.spec.inside("resources").quantities("limits")
+    by_container = [container.inside("resources").quantities("limits") for container in containers]
+    return tuple(
+        name for name in (CPU, MEMORY) if pod_level.get(name) or all(limits.get(name) for limits in by_container)
+    )
 
 
 def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
@@ -243,7 +256,8 @@ def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
     classes: dict[str, dict[str, Any]] = {name: {"priority": value} for name, value in SYSTEM_CLASSES.items()}
     defaults = []
     for entry in dump.of("PriorityClass"):
-        value, policy = entry.root.integer("value", -(2**31), 2**31 - 1, 0), entry.root.text("preemptionPolicy")
+        value = entry.root.integer("value", -(2**31), 2**31 - 1, 0)
+        policy = entry.root.text("preemptionPolicy")
         classes[entry.name] = {"priority": value, **({"preemptionPolicy": policy} if policy else {})}
         if entry.root.get("globalDefault"):
             defaults.append(classes[entry.name])
@@ -254,7 +268,8 @@ def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
 
 def _limit_item(item: Fields) -> LimitRangeItem:
     """Read one LimitRange entry. `default` falls back to `max`, and `defaultRequest` to `default`, then `min`."""
-    minimum, maximum = item.quantities("min"), item.quantities("max")
+    minimum = item.quantities("min")
+    maximum = item.quantities("max")
     default = maximum | item.quantities("default")
     # A qualified type, such as openshift.io/Image, is valid but does not concern pods.
     if "/" in item.text("type"):

@@ -36,7 +36,7 @@ def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, lis
     index = dump.reused(PodIndex, pods)
     groups = [(_controller_of(dump, key, group[0], deployments), group) for key, group in index.by_owner.items()]
     groups += [(_adopter(pod, adopters[pod.namespace]), [pod]) for pod in index.ownerless]
-    merged = set()
+    merged = set()  # the controllers with pods from several groups, which must be put back into input order
     for controller, group in groups:
         if controller is not None and controller in owned:
             if owned[controller]:
@@ -54,14 +54,13 @@ def _adoption_selector(controller: ApiObject) -> Selector | None:
 
 @once_per_object
 def _selector(controller: ApiObject) -> Selector | None:
-    selector, where = controller.spec.get("selector"), controller.spec.where("selector")
+    selector = controller.spec.get("selector")
+    where = controller.spec.where("selector")
     if selector is None:
         return None
-    return (
-        parse_match_labels(selector, where)
-        if controller.kind == "ReplicationController"
-        else parse_selector(selector, where)
-    )
+    if controller.kind == "ReplicationController":
+        return parse_match_labels(selector, where)
+    return parse_selector(selector, where)
 
 
 def is_applied(controller: ApiObject, pods: list[ApiObject]) -> bool:

@@ -370,13 +370,15 @@ def tolerations_of(pod: ApiObject) -> Tolerations:
     """Return the tolerations of a pod."""
     return tuple(
         Toleration(
-            t.text("key"),
-            t.choice("operator", ("Equal", "Exists"), "Equal"),
-            t.text("value"),
-            t.choice("effect", EFFECTS, ""),
+            rule.text("key"),
+            rule.choice("operator", ("Equal", "Exists"), "Equal"),
+            rule.text("value"),
+            rule.choice("effect", EFFECTS, ""),
             # A negative value means 0.
-            None if t.get("tolerationSeconds") is None else max(0, t.integer("tolerationSeconds", -(2**63), 2**63 - 1)),
+            None
+            if rule.get("tolerationSeconds") is None
+            else max(0, rule.integer("tolerationSeconds", -(2**63), 2**63 - 1)),
         )
-        for t in pod.spec.items("tolerations")
-        if t.get("operator") not in ("Lt", "Gt")  # these alpha operators are not modeled and tolerate nothing
+        for rule in pod.spec.items("tolerations")
+        if rule.get("operator") not in ("Lt", "Gt")  # these alpha operators are not modeled and tolerate nothing
     )
