@@ -51,7 +51,9 @@ def join_clusters(parts: Sequence[Cluster]) -> Cluster:
     if len(parts) == 1:
         return parts[0]
     for part in parts:
-        for name in sorted(part.arrays.keys() ^ parts[0].arrays.keys()):
+        unshared = part.arrays.keys() ^ parts[0].arrays.keys()
+        if unshared:
+            name = min(unshared)
             raise InputError(f"the column array:{name} is missing from some cluster inputs. Give it for all nodes.")
     schema = reduce(ResourceSchema.union, (part.schema for part in parts))
     parts = [part.with_schema(schema).with_host_names() for part in parts]

@@ -382,8 +382,10 @@ class SchedulingController:
     def _backoff_window(self, queue: UnschedulablePods, now_ns: int) -> Ints:
         """Return the second, int64[n], in which each pod's backoff ends; -1 if it ended before this second."""
         window = (queue.since_ns + self._backoff_ns.take(queue.failures, mode="clip")) // WINDOW_NS
-        # If the backoff is turned off, every pod gets -1.
-        window[window < now_ns // WINDOW_NS if self._backoff.max_ns else slice(None)] = -1
+        if self._backoff.max_ns:
+            window[window < now_ns // WINDOW_NS] = -1
+        else:
+            window[:] = -1  # The backoff is turned off.
         return window
 
     def _leftover_ns(self) -> int:

@@ -82,7 +82,10 @@ class RestorableWorkloads(WorkloadController):
     def change(self, owner: int, spec: WorkloadSpec | None, replicas: int, now_ns: int) -> None:
         """Set the replica count, and the template and strategy of `spec`. None selects the previous template."""
         startup_ns = self._specs[owner].startup_ns  # It follows from the probes, which belong to no revision.
-        self.rollback(owner, now_ns) if spec is None else self.update(owner, spec, now_ns)
+        if spec is None:
+            self.rollback(owner, now_ns)
+        else:
+            self.update(owner, spec, now_ns)
         self.set_ready_after(owner, startup_ns)
         self.scale(owner, replicas)
 

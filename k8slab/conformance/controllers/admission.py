@@ -52,8 +52,8 @@ def _texts(amounts: ResourceList) -> dict[str, str]:
 def _text(name: str, amount: Fraction) -> str:
     """Format an amount in the largest unit that gives an integer, preferring binary units for bytes."""
     if amount.denominator != 1:
-        scale = next(power for power in (3, 6, 9) if (amount * 10**power).denominator == 1)
-        return f"{amount * 10**scale}{'m' if scale == 3 else 'u' if scale == 6 else 'n'}"
+        scale = next(power for power in _FRACTIONAL if (amount * 10**power).denominator == 1)
+        return f"{amount * 10**scale}{_FRACTIONAL[scale]}"
     integer = int(amount)
     is_bytes = any(part in name for part in ("memory", "storage", "hugepages"))
     units = [*_BINARY, *_DECIMAL] if is_bytes else _DECIMAL
@@ -63,6 +63,8 @@ def _text(name: str, amount: Fraction) -> str:
     return str(integer)
 
 
+# The suffix of each unit below 1, by its negative power of ten.
+_FRACTIONAL = {3: "m", 6: "u", 9: "n"}
 # The suffix and the size of each unit, from the largest unit to the smallest.
 _BINARY = [(f"{letter}i", 1024**power) for power, letter in zip(range(6, 0, -1), "EPTGMK", strict=True)]
 _DECIMAL = [(letter, 1000**power) for power, letter in zip(range(6, 0, -1), "EPTGMk", strict=True)]

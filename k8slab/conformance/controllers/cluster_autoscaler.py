@@ -179,9 +179,8 @@ _SIMPLE: dict[str, Callable[[Sequence[ExpansionOption]], list[ExpansionOption]]]
 
 
 def _pricing(case: Json) -> Pricing:
-    nodes, pods = (
-        {name: price for name, price in case[key].items() if price is not None} for key in ("node_price", "pod_price")
-    )
+    nodes = {name: price for name, price in case["node_price"].items() if price is not None}
+    pods = {name: price for name, price in case["pod_price"].items() if price is not None}
     return Pricing(nodes, pods, case["stabilization_pod_price"], case["preferred_node_cpu_milli"])
 
 

@@ -19,9 +19,8 @@ _SUBJECT_ID: Final = 1
 
 
 def check_paper(case: Case) -> CaseResult:
-    handler = (
-        next((handler for stimulus, handler in _STIMULI.items() if stimulus in case), None) or _RULES[case["rule"]]
-    )
+    stimuli = [stimulus for stimulus in _STIMULI if stimulus in case]
+    handler = _STIMULI[stimuli[0]] if stimuli else _RULES[case["rule"]]
     return compare_exactly("A", case["expect"], handler(case))
 
 

@@ -268,7 +268,9 @@ class _Expansion:
         """Reserve and return the first `number` unused names of the form NAME-0, NAME-1 and so on."""
         used = self._names_in(template.namespace)
         prefix = template.name
-        names = tuple(islice((name for index in count() if (name := f"{prefix}-{index}") not in used), number))
+        candidates = (f"{prefix}-{index}" for index in count())
+        unused = (name for name in candidates if name not in used)
+        names = tuple(islice(unused, number))
         used.update(names)
         return names
 

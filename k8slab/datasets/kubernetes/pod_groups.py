@@ -97,7 +97,10 @@ def _group_name(pod: ApiObject) -> str:
     labels = pod.labels
     if labels.keys().isdisjoint(_GROUP_KEYS) and annotations.content.keys().isdisjoint(_GROUP_KEYS):
         return ""
-    return next((name for key in _GROUP_KEYS if (name := labels.get(key) or annotations.text(key))), "")
+    for key in _GROUP_KEYS:
+        if name := labels.get(key) or annotations.text(key):
+            return name
+    return ""
 
 
 def _workload_labels(pod: ApiObject, reference: Fields, dump: Dump) -> dict[str, str]:

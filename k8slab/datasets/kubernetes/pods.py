@@ -234,9 +234,9 @@ def _spec_key(pod: ApiObject, is_new: bool, *containers: list[Fields]) -> tuple[
 def _spec(pod: ApiObject, adjustments: tuple[Adjustment, ...], node_name: str, *, is_new: bool = False) -> PodSpec:
     """Build a PodSpec. `is_new` means that no API server has merged the pod's label keys into its selectors."""
     affinity = pod.spec.inside("affinity")
-    node, pod_affinity, anti_affinity = (
-        affinity.inside(kind) for kind in ("nodeAffinity", "podAffinity", "podAntiAffinity")
-    )
+    node = affinity.inside("nodeAffinity")
+    pod_affinity = affinity.inside("podAffinity")
+    anti_affinity = affinity.inside("podAntiAffinity")
     return PodSpec(
         node_name=node_name,
         node_selector=tuple(sorted((pod.spec.pairs("nodeSelector") or {}).items())),

@@ -36,8 +36,14 @@ class ExtendedResources:
         # so that it replaces the others in `named`. A class without a timestamp counts as the newest.
         classes = sorted(dump.of("DeviceClass"), key=lambda item: item.name, reverse=True)
         classes.sort(key=lambda item: item.metadata.timestamp_ns("creationTimestamp") or 2**63)
-        named = {resource: item for item in classes if (resource := item.spec.text("extendedResourceName"))}
-        self.amounts = {resource: found for resource in named if (found := self._amounts(resource, named[resource]))}
+        named: dict[str, ApiObject] = {}
+        for device_class in classes:
+            if resource := device_class.spec.text("extendedResourceName"):
+                named[resource] = device_class
+        self.amounts: dict[str, dict[str, int]] = {}
+        for resource, device_class in named.items():
+            if by_node := self._amounts(resource, device_class):
+                self.amounts[resource] = by_node
         self._classes = {CLASS_PREFIX + item.name: item.name for item in classes}
         self._classes |= {resource: named[resource].name for resource in self.amounts}
 

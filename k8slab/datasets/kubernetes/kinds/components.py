@@ -92,7 +92,8 @@ def descheduler_config_map(body: Body) -> str | None:
 
 def _arguments(container: Body, program: str) -> list[str]:
     """Return the words after the program. A variable is replaced by its value if the container's `env` has one."""
-    command, args = (value if type(value := container.get(key)) is list else [] for key in ("command", "args"))
+    command = _list(container.get("command"))
+    args = _list(container.get("args"))
     words = [str(word) for word in (*command, *args)]
     if command and words[0].rpartition("/")[2] in _SHELLS:
         words = _program_in_script(words[-1], program)
@@ -123,6 +124,10 @@ def _inside(body: Body, *keys: str) -> Body:
     for key in keys:
         body = child if isinstance(child := body.get(key), _OBJECT) else {}
     return body
+
+
+def _list(value: Any) -> list[Any]:
+    return value if type(value) is list else []
 
 
 def _objects(value: Any) -> list[Body]:
