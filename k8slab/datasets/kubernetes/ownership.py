@@ -36,7 +36,7 @@ def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, lis
     index = dump.reused(PodIndex, pods)
     groups = [(_controller_of(dump, key, group[0], deployments), group) for key, group in index.by_owner.items()]
     groups += [(_adopter(pod, adopters[pod.namespace]), [pod]) for pod in index.ownerless]
-    merged = set()
+    merged = set()  # the controllers with pods from several groups, which must be put back into input order
     for controller, group in groups:
         if controller is not None and controller in owned:
             if owned[controller]:
@@ -54,14 +54,13 @@ def _adoption_selector(controller: ApiObject) -> Selector | None:
 
 @once_per_object
 def _selector(controller: ApiObject) -> Selector | None:
-    selector, where = controller.spec.get("selector"), controller.spec.where("selector")
+    selector = controller.spec.get("selector")
+    where = controller.spec.where("selector")
     if selector is None:
         return None
-    return (
-        parse_match_labels(selector, where)
-        if controller.kind == "ReplicationController"
-        else parse_selector(selector, where)
-    )
+    if controller.kind == "ReplicationController":
+        return parse_match_labels(selector, where)
+    return parse_selector(selector, where)
 
 
 def is_applied(controller: ApiObject, pods: list[ApiObject]) -> bool:
@@ -79,13 +78,15 @@ def deployments_by_replica_set(dump: Dump) -> Mapping[ApiObject, ApiObject]:
 def _match_deployments(replica_sets: list[ApiObject], deployments: list[ApiObject]) -> dict[ApiObject, ApiObject]:
     find = {obj.full_name: obj for obj in deployments}.get
     matched = {}
-    for item in replica_sets:
-        if (owner := owner_of(item)) is None:
-            deployment = _deployment_by_name(find, item.name, item)
+    for replica_set in replica_sets:
+        if (owner := owner_of(replica_set)) is None:
+            deployment = _deployment_by_name(find, replica_set.name, replica_set)
+        elif owner.kind == "Deployment":
+            deployment = find(f"{replica_set.namespace}/{owner.name}")
         else:
-            deployment = find(f"{item.namespace}/{owner.name}") if owner.kind == "Deployment" else None
+            deployment = None
         if deployment is not None:
-            matched[item] = deployment
+            matched[replica_set] = deployment
     return matched
 
 
@@ -94,13 +95,18 @@ def _controller_of(
 ) -> ApiObject | None:
     if controller := dump.get(owner.kind, f"{owner.namespace}/{owner.name}"):
         return deployments.get(controller, controller)
-    return _deployment_by_name(partial(dump.get, "Deployment"), owner.name, pod) if owner.kind == "ReplicaSet" else None
+    if owner.kind == "ReplicaSet":  # The dump lacks the ReplicaSet, but may have its Deployment.
+        return _deployment_by_name(partial(dump.get, "Deployment"), owner.name, pod)
+    return None
 
 
 def _deployment_by_name(
     find: Callable[[str], ApiObject | None], replica_set: str, member: ApiObject
 ) -> ApiObject | None:
-    """Find a Deployment from the name of its ReplicaSet, which is DEPLOYMENT-HASH, and a member's labels."""
+    """Find a Deployment from the name of its ReplicaSet, which is DEPLOYMENT-HASH.
+
+    `member` is the ReplicaSet or one of its pods. The Deployment must select the labels of `member`.
+    """
     for name in (replica_set.rpartition("-")[0], replica_set):
         deployment = find(f"{member.namespace}/{name}")
         if deployment and selects(_selector(deployment) or (), member.labels):
@@ -114,6 +120,7 @@ def _adopter(pod: ApiObject, candidates: list[tuple[ApiObject, Selector]]) -> Ap
     for controller, selector in candidates:
         if not selects(selector, labels):
             continue
+        # A StatefulSet adopts only pods that are named STATEFULSET-ORDINAL.
         if controller.kind == "StatefulSet" and pod.name.rpartition("-")[0] != controller.name:
             continue
         # A Deployment's ReplicaSets also select the template hash, which a bare pod lacks.
