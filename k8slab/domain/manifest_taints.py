@@ -26,7 +26,8 @@ _KEY_OR_VALUE: Final = re.compile(r"[\w./-]*", re.ASCII)
 def tolerations_as_text(given: Any, where: str, kind: type = tuple) -> Any:
     """Replace the dicts in a list of tolerations with strings. One dict counts as a list of one.
 
-    The result is a `kind`, but a value without dicts is returned as it is. Raises InputError for an invalid dict.
+    The result has the type `kind`, but a value without dicts is returned unchanged. Raises InputError for an invalid
+    dict.
     """
     return _converted(given, _toleration_text, f"{where}: tolerations,", TOLERATION_FORMS, kind)
 
@@ -52,15 +53,20 @@ def _converted(given: Any, convert: Callable[[Mapping[str, Any]], str], where: s
 def _toleration_text(given: Mapping[str, Any]) -> str:
     """Check a toleration as the API server does, and format it."""
     fields = _text_fields(given, ("key", "operator", "value", "effect"), _SECONDS)
-    key, value, effect = fields["key"], fields["value"], fields["effect"]
-    operator, seconds = fields["operator"] or "Equal", given.get(_SECONDS)
+    key = fields["key"]
+    value = fields["value"]
+    effect = fields["effect"]
+    operator = fields["operator"] or "Equal"
+    seconds = given.get(_SECONDS)
     if operator not in ("Equal", "Exists"):
         raise ValueError("the operator must be Equal or Exists.")
     if operator == "Exists" and value:
         raise ValueError("the operator Exists takes no value.")
     if operator == "Equal" and not key:
         raise ValueError("only the operator Exists needs no key.")
-    text = (key or "*") + (f"={value}" if operator == "Equal" else "") + (f":{effect}" if effect else "")
+    value_text = f"={value}" if operator == "Equal" else ""
+    effect_text = f":{effect}" if effect else ""
+    text = (key or "*") + value_text + effect_text
     if seconds is None:
         return text
     if not is_integer(seconds):
@@ -71,7 +77,8 @@ def _toleration_text(given: Mapping[str, Any]) -> str:
 
 
 def _taint_text(given: Mapping[str, Any]) -> str:
-    fields = _text_fields(given, ("key", "value", "effect"), "timeAdded")  # as in a dump; it has no effect
+    # A taint from a dump may have timeAdded, which is accepted and has no effect.
+    fields = _text_fields(given, ("key", "value", "effect"), "timeAdded")
     if not fields["key"] or not fields["effect"]:
         raise ValueError("the key or the effect is missing.")
     value = f"={fields['value']}" if fields["value"] else ""
@@ -79,7 +86,7 @@ def _taint_text(given: Mapping[str, Any]) -> str:
 
 
 def _text_fields(given: Mapping[str, Any], names: tuple[str, ...], *others: str) -> dict[str, str]:
-    """Return the fields `names`, with "" for a missing one. Only `others` may be given as well."""
+    """Return the fields `names`, with "" for a missing field. `others` are allowed, but are not returned."""
     for name, value in given.items():
         if name not in names and name not in others and value is not None:
             raise ValueError(f"the field {name!r} is unknown{suggestion(name, (*names, *others))}")

@@ -26,7 +26,7 @@ def parse_taint(text: str) -> Taint:
     return Taint(key, value, effect or "NoSchedule")
 
 
-@lru_cache(maxsize=1024)  # The workloads of a dump repeat few distinct ones.
+@lru_cache(maxsize=1024)  # The workloads of a dump repeat few distinct tolerations.
 def parse_toleration(text: str) -> Toleration:
     """Parse "key=value:Effect". Omitting the value or the effect matches any, and the key "*" matches any key.
 
@@ -40,7 +40,9 @@ def parse_toleration(text: str) -> Toleration:
     30
     """
     timed, _, seconds = text.rpartition("@")
-    duration_s = int(seconds) if seconds.isascii() and seconds.isdigit() and _split_effect(timed)[1] else None
+    # "@" starts a duration only after an effect. Elsewhere, it is part of the key or the value.
+    has_duration = seconds.isascii() and seconds.isdigit() and _split_effect(timed)[1]
+    duration_s = int(seconds) if has_duration else None
     pair, effect = _split_effect(text if duration_s is None else timed)
     key, equal, value = pair.partition("=")
     return Toleration("" if key == "*" else key, "Equal" if equal else "Exists", value, effect, duration_s)
@@ -55,7 +57,8 @@ def toleration_text(toleration: Toleration) -> str:
     """Format a toleration for `parse_toleration`."""
     value = "" if toleration.operator == "Exists" else f"={toleration.value}"
     effect = f":{toleration.effect}" if toleration.effect else ""
-    return f"{toleration.key or '*'}{value}{effect}{'' if toleration.seconds is None else f'@{toleration.seconds}'}"
+    duration = "" if toleration.seconds is None else f"@{toleration.seconds}"
+    return f"{toleration.key or '*'}{value}{effect}{duration}"
 
 
 def soft_taints(taints: Iterable[Taints]) -> set[Taint]:
@@ -65,15 +68,17 @@ def soft_taints(taints: Iterable[Taints]) -> set[Taint]:
 
 def any_untolerated(taints: Iterable[Taint], tolerations: Tolerations) -> bool:
     """Return whether any of the taints is not tolerated."""
-    return any(not any(item.tolerates(taint) for item in tolerations) for taint in taints)
+    return any(not any(toleration.tolerates(taint) for toleration in tolerations) for taint in taints)
 
 
 def soft_tainted_nodes(taints: Codes[Taints], tolerations: Tolerations) -> npt.NDArray[np.bool_]:
     """Return bool[N]: the nodes with a PreferNoSchedule taint that is not tolerated."""
     verdicts = [any_untolerated(soft_taints([node_taints]), tolerations) for node_taints in taints.values]
+    # The code -1 selects the appended False.
     return np.array([*verdicts, False], dtype=np.bool_)[taints.codes]
 
 
 def _split_effect(text: str) -> tuple[str, str]:
+    """Split "key=value:Effect" into the pair and the effect, which is "" if the text ends with no known effect."""
     pair, _, effect = text.rpartition(":")
     return (pair, effect) if effect in EFFECTS and pair else (text, "")

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from k8slab.datasets import Cluster, Workload
     from k8slab.policies import Policy
 
+# Makes a replacement from the manifest entry of a custom plugin.
 Substitute = Callable[[Mapping[str, Any]], Any] | None
 
 _PACKAGES: Final = ("numpy", "numba", "pandas", "scipy")
@@ -36,7 +37,12 @@ _SUITE_KEYS: Final = {"versions", "suite", "policies", "built_in", "seeds", "bas
 
 
 class _Repetition(NamedTuple):
-    """A kind of result, the call that repeats it, and the inputs of that call which a manifest does not hold."""
+    """How to repeat a result that is not a comparison.
+
+    result : the kind of result, as a message names it
+    call   : the call that repeats the result
+    needs  : the inputs of the call that a manifest does not hold
+    """
 
     result: str
     call: str
@@ -58,7 +64,7 @@ _REPETITIONS: Final = {
     "variants": _Repetition("variants of a placement", "k8slab.what_if(...)", "the original inputs and changes"),
     "reproduction": _Repetition("a reproduced study", "k8slab reproduce", "the study's data"),
 }
-# The key that identifies each manifest that names no kind, in the order of the tests.
+# A manifest that names no kind is identified by the first of these keys that it has.
 _KIND_BY_KEY: Final = {"study": "reproduction", "variants": "variants", "ties": "placement", "policy": "run"}
 _NOT_SETTINGS: Final = ("kind", "format", "versions", "notices", "result")
 
@@ -87,7 +93,8 @@ def check_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Worklo
     """Raise InputError if the cluster or the workload does not match the manifest."""
     current = inputs(cluster, workload)
     for kind, count in (("cluster", "nodes"), ("workload", "pods")):
-        expected, actual = manifest[kind], current[kind]
+        expected = manifest[kind]
+        actual = current[kind]
         if expected["sha256"] != actual["sha256"]:
             raise InputError(
                 f"the {kind} does not match the manifest: it has {actual[count]:,} {count} and the hash "
@@ -140,14 +147,14 @@ def _other_kind(manifest: Mapping[str, Any]) -> str | None:
 def policies(
     manifest: Mapping[str, Any], custom: Iterable[Policy] = (), substitute: Substitute = None
 ) -> tuple[Policy, ...]:
-    """Return the manifest's policies in order: those in `custom` by name, the others rebuilt from built-in plugins.
+    """Return the manifest's policies in order. Each is taken from `custom` by name, or rebuilt from built-in plugins.
 
-    `substitute` makes a replacement from the entry of a custom plugin. Without it, a policy with such a plugin must be
-    in `custom`. Raises InputError if it is missing there, or differs from the manifest.
+    `substitute` makes a replacement from the entry of a custom plugin. Without `substitute`, a policy with such a
+    plugin must be in `custom`. Raises InputError if the policy is missing there, or differs from the manifest.
     """
     entries = {entry["name"]: entry for entry in manifest["policies"]}
     custom_by_name = {
-        item.name: _at_recorded_release(item, entries[item.name]) for item in custom if item.name in entries
+        policy.name: _at_recorded_release(policy, entries[policy.name]) for policy in custom if policy.name in entries
     }
     return tuple(
         custom_by_name.get(entry["name"]) or _rebuild_policy(entry, substitute)
@@ -174,6 +181,7 @@ def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
             return plugin.name in plugins or not isinstance(plugin, NodeDeclaredFeatures | PreferredDevices)
 
         scores = [(_recorded_version(score, plugins), weight) for score, weight in profile.scores if is_recorded(score)]
+        # The recorded ImageLocality did not count image volumes.
         if "sums_volumes" not in plugins.get(ImageLocality.name, ()):
             scores = [(ImageLocality() if type(score) is ImageLocality else score, weight) for score, weight in scores]
         filters = tuple(filter(is_recorded, profile.filters))
@@ -183,16 +191,19 @@ def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
 
 
 def _check_custom_policies(entries: list[dict[str, Any]], custom_by_name: Mapping[str, Policy]) -> list[dict[str, Any]]:
+    """Return `entries`. Raises InputError if a caller's policy differs from the entry with its name."""
     for entry in entries:
         policy = custom_by_name.get(entry["name"])
         if policy is None:
             continue
-        actual, recorded = json_round_trip(policy.arguments()), _without(entry, "summary")
+        actual = json_round_trip(policy.arguments())
+        recorded = _without(entry, "summary")
         if recorded not in (actual, _with_merged_arguments(actual)):
             changed = _changed_code(actual, recorded)
-            detail = (
-                f"the code of its plugin {changed!r} has changed" if changed else f"got {actual}, expected {recorded}"
-            )
+            if changed:
+                detail = f"the code of its plugin {changed!r} has changed"
+            else:
+                detail = f"got {actual}, expected {recorded}"
             raise InputError(f"the policy {policy.name!r} does not match the manifest: {detail}")
     return entries
 
@@ -215,10 +226,11 @@ def _with_merged_arguments(entry: Mapping[str, Any]) -> dict[str, Any]:
 
 def _changed_code(actual: Mapping[str, Any], recorded: Mapping[str, Any]) -> str | None:
     """Return the first plugin whose code differs, or None if the policies differ in any other way."""
-    actual_plugins, recorded_plugins = _plugins(actual), _plugins(recorded)
-    if [_without(plugin, "code_sha256") for plugin in actual_plugins] != [
-        _without(plugin, "code_sha256") for plugin in recorded_plugins
-    ]:
+    actual_plugins = _plugins(actual)
+    recorded_plugins = _plugins(recorded)
+    actual_settings = [_without(plugin, "code_sha256") for plugin in actual_plugins]
+    recorded_settings = [_without(plugin, "code_sha256") for plugin in recorded_plugins]
+    if actual_settings != recorded_settings:
         return None
     differing = [
         str(first["name"]) for first, second in zip(actual_plugins, recorded_plugins, strict=True) if first != second
@@ -253,7 +265,8 @@ def _rebuild_policy(entry: Mapping[str, Any], substitute: Substitute) -> Policy:
             for profile in entry["profiles"]
         ]
         return replace(RoutedPolicy.of(profiles), summary=entry.get("summary", ""))
-    builtin, custom = _builtin_plugins(), custom_plugins(entry)
+    builtin = _builtin_plugins()
+    custom = custom_plugins(entry)
     if custom and substitute is None:
         raise InputError(
             f"the policy {entry['name']!r} in the manifest uses the custom plugin {custom[0]['name']!r}: "

@@ -43,6 +43,7 @@ _RENDER: Final = "Render it first: helm template CHART > rendered.yaml"
 _NODES_OR_PODS: Final = re.compile(r"(?<![a-z])(?:nodes|pods)(?![a-z])")
 # Other names of files and folders in support bundles.
 _FILE_KINDS: Final = {"pvs": "PersistentVolume", "pvcs": "PersistentVolumeClaim", "cronjobs": "CronJob"}
+# The paths in an OpenShift Insights archive, and the kind of the objects at each path.
 _INSIGHTS_KINDS: Final = {
     r"(?:^|/)config/node/[^/]+$": "Node",
     r"(?:^|/)config/pod/[^/]+/[^/]+$": "Pod",
@@ -60,7 +61,12 @@ class Item(NamedTuple):
 
 
 class _File(NamedTuple):
-    """A file of a folder or an archive: its name in messages, its path there, and the file on disk or its content."""
+    """A file of a folder or an archive.
+
+    origin : the name of the file in messages
+    path   : the path of the file on disk or in the archive
+    source : the file on disk, or the content of a file in an archive
+    """
 
     origin: str
     path: PurePath
@@ -116,7 +122,8 @@ def read_source(source: Any, report: Report, kinds: Collection[str]) -> Iterator
     if is_path and str(source) != STDIN and os.path.isdir(source):
         yield from _read_files(_folder_files(Path(source), report), report, kinds)
         return
-    origin, documents = name_of(source), [source]
+    origin = name_of(source)
+    documents = [source]
     if is_path or hasattr(source, "read"):
         with closing(read_chunks(source, "a dump")) as file:
             start, chunks = peek(file, STREAM_BYTES)
@@ -133,6 +140,7 @@ def read_source(source: Any, report: Report, kinds: Collection[str]) -> Iterator
 
 
 def _folder_files(folder: Path, report: Report) -> Iterator[_File]:
+    """Yield the files below a folder in sorted order, without hidden files and without following links to folders."""
     for parent, folders, names in os.walk(folder, onerror=_unreadable):
         if "Chart.yaml" in names and "templates" in folders:
             raise InputError(f"{parent} is a Helm chart. {_RENDER}")
@@ -202,18 +210,21 @@ def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insigh
 
     In an Insights archive, an object whose kind is neither stated nor implied by the path is reported and skipped.
     """
-    kind, origin = _kind_named_by(file.path, kinds), file.origin
+    kind = _kind_named_by(file.path, kinds)
+    origin = file.origin
     must_be_whole = kind in ("Node", "Pod")
     try:
         documents = _flatten(_parse(file))
         if must_be_whole and (file.is_empty or [*map(_kind_of, documents)] == ["Status"]):
             raise InputError(f"{origin} is empty or holds an API error; expected {kind}s. Collect the file again.")
         # Insights archives and older support bundles hold objects without their kind.
-        documents = [{**item, "kind": kind} if kind and _lacks_kind(item) else item for item in documents]
+        documents = [
+            {**document, "kind": kind} if kind and _lacks_kind(document) else document for document in documents
+        ]
         if is_insights and kind == "PodDisruptionBudget":
             documents = list(map(_as_current_budget, documents))
         if is_insights and not kind:
-            report.add("other-document", origin, sum(not _kind_of(item) for item in documents))
+            report.add("other-document", origin, sum(not _kind_of(document) for document in documents))
             documents = list(filter(_kind_of, documents))
         return list(_items(documents, origin, report))
     except InputError as error:
@@ -226,7 +237,9 @@ def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insigh
 def _as_current_budget(document: Any) -> Any:
     """Convert a budget of policy/v1beta1 to policy/v1, in which only an empty selector has another meaning."""
     spec = document.get("spec") if is_object(document) and document.get("apiVersion") == "policy/v1beta1" else None
-    return {**document, "apiVersion": "policy/v1"} if isinstance(spec, Mapping) and spec.get("selector") else document
+    if isinstance(spec, Mapping) and spec.get("selector"):
+        return {**document, "apiVersion": "policy/v1"}
+    return document
 
 
 def _kind_of(document: Any) -> Any:
@@ -252,12 +265,16 @@ def _may_hold(file: _File, kinds: Collection[str]) -> bool:
     chunks: list[bytes] = []
     with suppress(InputError):
         chunks.extend(read_chunks(file.open()))  # keeps the chunks before a failure
+    # Without NUL bytes and byte order marks, ASCII words can be found in every Unicode encoding.
     text = b"".join(chunks).translate(None, b"\0\xef\xbb\xbf\xfe\xff").decode("latin-1")
-    found, has_pods = outer_kinds(text), "containers" in text
+    found = outer_kinds(text)
+    has_pods = "containers" in text
+    # In these three kinds, the word "containers" does not indicate a pod template.
     if found - {"CustomResourceDefinition", "ConfigMap", "Event"} and has_pods:
         return True
     if found:
         return not found.isdisjoint(kinds)
+    # The text shows no kind, so the file's name or typical fields decide. An unreadable file may hold anything.
     is_named = _kind_named_by(path, kinds) or _NODES_OR_PODS.search(f"{path.parent.name}/{path.name}")
     return bool(is_named or has_pods or "allocatable" in text or not chunks)
 
@@ -299,7 +316,9 @@ def _without_logs(text: str) -> str:
     first, *sections = text.split("\n" + _LOG_START)
     kept = [first]
     for section in sections:
-        end = match.end() if (match := re.search(f"{_LOG_END}.*", section)) else len(section)
+        match = re.search(f"{_LOG_END}.*", section)
+        end = match.end() if match else len(section)
+        # The line breaks of the log are kept, so that later lines keep their numbers.
         kept.append("\n" * section.count("\n", 0, end) + section[end:])
     return "\n---".join(kept)
 
@@ -322,7 +341,7 @@ def _items(documents: list[Any], origin: str, report: Report) -> Iterator[Item]:
 
 
 def _snapshot_header(document: Mapping[str, Any], origin: str, report: Report) -> Iterator[Item]:
-    """Check the format of a list that `k8slab snapshot` wrote, and report the kinds that it could not read.
+    """Check the format of a list that `k8slab snapshot` wrote, and report the kinds that the command could not read.
 
     Yields the metadata of such a list as an item of the kind SNAPSHOT_FORMAT.
     """
@@ -342,7 +361,8 @@ def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str 
     if not is_object(content):
         raise InputError(f"{origin}: {where} is {type(content).__name__}; expected an object")
     if content.get("kind"):
-        kind, version = content["kind"], content.get("apiVersion") or ""
+        kind = content["kind"]
+        version = content.get("apiVersion") or ""
     if not kind or not isinstance(kind, str):
         reject_field(f"{origin}: {where}: kind", content.get("kind"), "a kind such as Deployment")
     if not isinstance(version, str):
@@ -351,11 +371,13 @@ def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str 
     if not kind.endswith("List") or ("items" not in content and ("." in version or kind.startswith("API"))):
         yield Item(kind, version, content)
         return
-    items, paging = content.get("items"), content.get("metadata")
+    items = content.get("items")
+    paging = content.get("metadata")
     if "items" not in content or not isinstance(items, list | None):
         raise InputError(f"{origin}: {kind}.items is {type(items).__name__}; expected a list")
     if is_object(paging) and paging.get("continue"):
-        more = count if isinstance(count := paging.get("remainingItemCount"), int) else "an unknown number of"
+        count = paging.get("remainingItemCount")
+        more = count if isinstance(count, int) else "an unknown number of"
         raise InputError(f"{origin}: {kind} is one page, {more} objects are on the next; expected the whole list")
     for number, item in enumerate(items or ()):
         yield from _unpack(item, origin, f"{kind}.items[{number}]", kind.removesuffix("List"), version)

@@ -25,14 +25,16 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
     """Return the valid quantity of each row; code -1 marks a cell without a value.
 
     `suffix` is the unit that the heading states, or None. Raises QuantityError with the row of an unreadable cell,
-    unless the column is an added one.
+    unless the column is in `Table.added`.
     """
     expected = 'a quantity of 0 or more, such as 2, "500m" or "1.5Gi"'
     skip_unreadable(table, column, lambda cell: _check_cell(table, cell, resource, suffix), expected)
     codes, cells = table.frame[column].factorize()
     heading = table.headings[column]
     quantities: list[Quantity] = []
-    numbering, unit_warnings = np.full(len(cells) + 1, -1, dtype=np.int32), {}
+    # The index in `quantities` of each distinct cell. The extra last entry serves the code -1 of empty cells.
+    numbering = np.full(len(cells) + 1, -1, dtype=np.int32)
+    unit_warnings = {}
     # An Index would widen float32, and its 0.1 would no longer be a tenth.
     for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):
         if isinstance(cell, str) and cell.strip().lower() in NO_VALUE:
@@ -47,6 +49,7 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
             where = table.locate(int(np.argmax(codes == code)))
             raise QuantityError(f"{table.origin}, {where}, column {heading}: {error}") from None
         written = str(quantity) if isinstance(cell, str) else f"{cell_text(cell)}{suffix or ''}"
+        # The suffix "" means that the heading states the base unit, so the unit is not in doubt.
         if suffix != "" and (warning := _unit_warning(table, resource, written, value)):
             unit_warnings[code] = f"{heading} {cell_text(cell)!r} means {warning}"
         numbering[code] = len(quantities)

@@ -64,27 +64,33 @@ class Table:
         try:
             data = frame if isinstance(frame, pd.DataFrame) else pd.DataFrame(frame)
         except (TypeError, ValueError) as error:
-            # The words of pandas do not help if the frame is a path.
+            # The message of pandas does not help if `frame` is a path.
             cause = loader_advice(frame) or f": {error}"
             raise InputError(f"{origin}: not a table of {layout.what}s{cause}") from error
         self.notices: list[Notice] = []
         if layout.what == "node" and is_cluster_spec(data):
             data, self.notices = expand_cluster_spec(data, origin)
         written = [str(heading) for heading in data.columns]
+        # Without a column of names, the index of the frame names the rows.
         if holds_names(data.index) and not _has_name_column(detect_layout(layout, written), written):
             data = data.reset_index(names=layout.key)
             written.insert(0, layout.key)
-        self.layout, self.origin, self.separator = detect_layout(layout, written), origin, separator
+        self.layout = detect_layout(layout, written)
+        self.origin = origin
+        self.separator = separator
         columns = self.layout.resolve(written, origin, saved=layout.is_saved(written))
-        self.headings = {column.name: written[at] for at, column in columns.items()}
+        self.headings = {column.name: written[position] for position, column in columns.items()}
         self.suffixes = {column.name: column.suffix for column in columns.values() if column.suffix is not None}
         self.frame = data.iloc[:, list(columns)].set_axis(list(self.headings), axis="columns")
-        if not separator:
+        if not separator:  # The index of a text file is kept, because it holds the line numbers.
             self.frame = self.frame.reset_index(drop=True)
+        # A stamp is no column, and a column with neither a heading nor content is not reported.
         self.unknown = [
-            heading or f"{at + 1} (no heading)"
-            for at, heading in enumerate(written)
-            if at not in columns and not Stamp.parse(heading) and (heading or data.iloc[:, at].notna().any())
+            heading or f"{position + 1} (no heading)"
+            for position, heading in enumerate(written)
+            if position not in columns
+            and not Stamp.parse(heading)
+            and (heading or data.iloc[:, position].notna().any())
         ]
         self.stamp: Stamp | None = None
         added = self.layout.added_headings(written)
@@ -116,7 +122,8 @@ class Table:
 
     def cells(self, column: str) -> Cells:
         """Return a column, with what is needed to report one of its cells."""
-        values, heading = self.frame[column], self.headings[column]
+        values = self.frame[column]
+        heading = self.headings[column]
         return Cells(values, heading, lambda row: f"{self.origin}, {self.locate(row)}", self.numbers)
 
     def report_skipped(self, kind: str, lines: Sequence[tuple[int, str]]) -> None:

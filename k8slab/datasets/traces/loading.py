@@ -56,6 +56,7 @@ _KNOWN_HEADINGS: Final = {
 }
 # A header comment, or a line of numbers between spaces.
 _SWF_START: Final = re.compile(r"\s*(?:;[^;\r\n]*(?:[\r\n]|\Z)|-?[0-9.]+(?:[ \t]+-?[0-9.]+){5})")
+# Gavel's tab-separated fields: two or three texts, a command-line option, 0 or 1, and two numbers.
 _GAVEL_START: Final = re.compile(r"(?:[^\t\n]*\t){2,3}-[^\t\n]*\t[01]\t[0-9]+\t[0-9.]+\t")
 # Gavel's fields, with a mode after the GPUs and a duration before the arrival.
 _SHOCKWAVE_START: Final = re.compile(
@@ -64,6 +65,8 @@ _SHOCKWAVE_START: Final = re.compile(
 _SLURM_JSON: Final = re.compile(r'"(?:[Ss]lurm"\s*:\s*\{|derived_exit_code")')
 _FILE_FORMATS: Final = ("swf", "batsim", "philly", "wfformat")
 _SNIFFED_BYTES: Final = 4096
+_MATCHED_HEADING_CHARS: Final = 200
+_MAX_TAR_MEMBERS: Final = 1000
 
 
 def load_trace(
@@ -149,7 +152,8 @@ def load_trace(
         raise UnknownName("trace format", format, TRACE_FORMATS)
     if (columns or units) and format not in (None, *FORMATS):
         raise InputError(f"the format {format!r} has fixed columns and units. To map them, use the format 'table'.")
-    headings, field_units = _checked_texts(columns, "columns"), _checked_texts(units, "units")
+    headings = _checked_texts(columns, "columns")
+    field_units = _checked_texts(units, "units")
     with advising_loader(source, Content.TRACE, Content.TABLE):
         trace = _Reader(format, headings, field_units, drop_negative_times, repair_dependencies).read(source)
     # The reader of workload tables has issued its own notices.
@@ -187,8 +191,12 @@ class _Reader:
         repair_dependencies: bool,
     ) -> None:
         self.repair_dependencies = repair_dependencies
-        self.format, self.columns, self.units, self.drop_negative_times = format, columns, units, drop_negative_times
-        self.file, self.sha256 = "a frame", ""
+        self.format = format
+        self.columns = columns
+        self.units = units
+        self.drop_negative_times = drop_negative_times
+        self.file = "a frame"
+        self.sha256 = ""
 
     def read(self, source: TextSource | pd.DataFrame) -> Trace:
         import pandas as pd
@@ -235,6 +243,7 @@ class _Reader:
         return found
 
     def from_file(self, source: TextSource) -> TraceTable | Trace:
+        """Read a file or a folder. Return its jobs as a trace, or as a table whose columns must still be mapped."""
         if isinstance(source, str | os.PathLike) and str(source) != STDIN and os.path.isdir(source):
             return self._from_folder(Path(source))
         file = self.file = source_name(source)
@@ -244,7 +253,8 @@ class _Reader:
         if self.format is None and not is_parquet and not is_workbook(content, file):
             self.format = _text_format(content, file, is_mapped=bool(self.columns or self.units))
         if self.format in ("swf", "batsim"):
-            return (read_swf if self.format == "swf" else read_batsim)(content, file, self.drop_negative_times)
+            read_format = read_swf if self.format == "swf" else read_batsim
+            return read_format(content, file, self.drop_negative_times)
         if self.format in ("philly", "wfformat"):
             as_table = philly_table if self.format == "philly" else workflow_table
             return as_table(parse_json(decode(content, file), file), file)
@@ -265,6 +275,7 @@ class _Reader:
             text, header, joined_lines = sacct_text.as_csv(text, header, file)
             notices += joined_lines
         elif format.is_unquoted and header.line == 0 and '"' in text:
+            # This format has no quoting, so the CSV reader must take its quotation marks as ordinary characters.
             lines = re.split(r"\r\n?|\n", text)
             text = "\n".join(quoted_line(line.split(header.separator), header.separator) for line in lines)
         table = TraceTable.parse(text, file, header, partial(format.is_text, columns=self.columns))
@@ -283,14 +294,15 @@ class _Reader:
     def _is_heading(self, heading: str) -> bool:
         return (
             heading.strip() in filter(None, self.columns.values())
-            or bool(match_heading(heading[:200]))
-            or (squash(heading[:200]) in _KNOWN_HEADINGS)
+            or bool(match_heading(heading[:_MATCHED_HEADING_CHARS]))
+            or (squash(heading[:_MATCHED_HEADING_CHARS]) in _KNOWN_HEADINGS)
         )
 
     def _published_header(self, text: str) -> Header | None:
         """Return the header of a file that is published without one, if its name or its first row identify it."""
         line = text[:_SNIFFED_BYTES].lstrip("\r\n").partition("\n")[0].partition("\r")[0]
         is_unquoted = self.format in FORMATS and FORMATS[self.format].is_unquoted and "\t" in line
+        # Unless the format fixes the separator, the most frequent candidate is taken.
         separator = "\t" if is_unquoted else max(",;\t|", key=line.count)
         written = line.split(separator) if is_unquoted else next(csv.reader([line], delimiter=separator), [])
         cells = [cell.strip() for cell in written]
@@ -300,17 +312,19 @@ class _Reader:
             if not headings or self.format not in (None, name) or format.matches(cells):
                 continue
             is_named = self.format == name or (format.file_name and re.search(format.file_name, self.file))
+            # `format.shape` is a pattern for a row with commas between the cells and points in the numbers.
             row = ",".join(cell.replace(",", ".") for cell in cells[: len(headings)])
             has_width = len(cells) >= len(headings) and not any(cells[len(headings) :])
             if has_width and (is_named or re.fullmatch(format.shape, row)):
                 if is_data:
                     self.format = name
                     return Header(headings, separator, 0, 0)
-                if self.format == name:  # someone added a header with other words
+                if self.format == name:  # The file has been given a header with other headings.
                     return replace(find_header(text, self.file, cells.__contains__), cells=headings)
         return None
 
     def _choose_format(self, headings: list[str]) -> str:
+        """Check the headings against `self.format`, or set the format from the headings. Return the format."""
         words = set(map(squash, headings))
         if self.format in FORMATS:
             format = FORMATS[self.format]
@@ -327,6 +341,7 @@ class _Reader:
             remedy = f"Add one such as job,submit,duration,cpu, or name a published format with --format: {names}"
             raise InputError(f"{self.file}: the table has no header row. {remedy}.")
         published = [name for name, format in FORMATS.items() if format.matches(headings)]
+        # A table that earlier releases could read as a plain table is not taken for a format that was added later.
         if self._has_times(headings):
             published = [name for name in published if not FORMATS[name].is_added]
         is_listed = _lists_pods(headings) and not self.columns and not self.units
@@ -343,7 +358,10 @@ class _Reader:
 
 
 def _lists_pods(headings: list[str]) -> bool:
-    """Whether rows are pods. With a count, they are jobs of that many pods if they have a job's name or no memory."""
+    """Whether the rows of a table are pods, and not jobs.
+
+    With a column "count", a row is a job of that many pods if the table has a column of job names or lacks memory.
+    """
     words = set(map(squash, headings))
     fields = {match[0] for match in map(match_heading, headings) if match}
     is_pod_count = "count" in words and "memory" in fields and not words & {"job", "jobid", "jobname"}
@@ -367,7 +385,7 @@ def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
             "gpus and duration, which is the steps divided by the throughput on the fastest GPU type. Pass the "
             "throughputs on the other types with --speed, as fractions of that one."
         )
-    if re.match(r"\s*\[\s*[{\]]", start):
+    if re.match(r"\s*\[\s*[{\]]", start):  # a JSON array of objects, or an empty array
         return "philly"
     if start.lstrip().startswith("{"):
         return _json_format(decode(content, file), file, is_mapped=is_mapped)
@@ -381,7 +399,7 @@ def _text_format(content: bytes, file: str, *, is_mapped: bool) -> str | None:
 
 
 def _json_format(text: str, file: str, *, is_mapped: bool) -> str | None:
-    if '"profiles"' not in text:
+    if '"profiles"' not in text:  # A Batsim workload has this key.
         if looks_like_topology(text[:_SNIFFED_BYTES]):
             raise InputError(f"{file} is an OpenDC topology, which lists nodes, not jobs. Use it as the cluster.")
         if '"workflow"' in text:
@@ -395,9 +413,9 @@ def _extract(content: bytes, file: str) -> bytes:
     """Return the trace in a zip or tar archive, and other content unchanged."""
     try:
         with io.BytesIO(content) as compressed:
-            if content[257:262] == b"ustar":
+            if content[257:262] == b"ustar":  # the signature of tar
                 with tarfile.open(fileobj=compressed, mode="r:") as tar:
-                    names = [member.name for member in islice(tar, 1000) if member.isfile()]
+                    names = [member.name for member in islice(tar, _MAX_TAR_MEMBERS) if member.isfile()]
                     return read_limited(tar.extractfile(_only_trace(names, file)) or io.BytesIO(), file, compressed)
             if is_workbook(content, file) or not (content.startswith(b"PK\x03\x04") or file.lower().endswith(".zip")):
                 return content
@@ -410,6 +428,7 @@ def _extract(content: bytes, file: str) -> bytes:
 
 
 def _only_trace(names: list[str], file: str) -> str:
+    """Return the first SWF log of an archive, or else its only file. The metadata files of macOS do not count."""
     names = [name for name in names if not re.search(r"^__MACOSX|(?:^|/)\._", name)]
     logs = [name for name in names if name.endswith(".swf")]
     if not logs and len(names) > 1:

@@ -37,8 +37,10 @@ _OTHER_COLUMNS: Final = "Such columns are kept as arrays and labels, for queues,
 
 def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, str], units: Mapping[str, str]) -> Trace:
     """Read a table. `columns` and `units` override what the format and the headings imply."""
-    fields, rows = Fields(table, format, columns, units), table.rows
+    fields = Fields(table, format, columns, units)
+    rows = table.rows
     is_sized = any(name in fields for name in ("pods", "processors", "min_count")) or format.per_pod
+    # Whether the requests are read as the totals of a job, and not as the amounts of each of its pods.
     has_totals = "processors" not in fields and (bool(fields.totals) or not is_sized or "nodes" in fields.mapped)
     jobs = _read_times(fields) | _read_requests(fields, format, has_totals)
     jobs |= {name: as_labels(fields.cells(name)) for name in TEXT_FIELDS if name in fields and name != "job"}
@@ -53,10 +55,13 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
         fields.cells("min_count").reject(too_many, "at most the number of pods", jobs["min_count"])
     if "priority" in fields:
         jobs["priority"] = np.nan_to_num(fields.whole_numbers("priority", minimum=1 - 2**31))
-    parents, deadlines = jobs.pop("depends_on", None), _read_deadlines(fields, jobs)
+    parents = jobs.pop("depends_on", None)
+    deadlines = _read_deadlines(fields, jobs)
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
+    # Give the topology columns their standard spelling, unless a column already has that spelling.
     for heading in list(others):
-        if (name := _TOPOLOGY_COLUMNS.get(squash(heading), heading)) not in others:
+        name = _TOPOLOGY_COLUMNS.get(squash(heading), heading)
+        if name not in others:
             others[name] = others.pop(heading)
     remedy = "" if format.citation else f" To use one, map it to a field: {', '.join(FIELDS)}."
     used = (
@@ -79,8 +84,9 @@ def _unit_option(name: str) -> str:
 
 
 def _read_instants(fields: Fields, columns: Mapping[str, Cells]) -> dict[str, Numbers]:
-    """Read fields of points in time. Those with the same unit settle each other's form."""
-    rows, seconds = fields.table.rows, dict[str, Numbers]()
+    """Read fields of points in time. Fields with the same unit are read together, to infer one form for all."""
+    rows = fields.table.rows
+    seconds = dict[str, Numbers]()
     # One unit of dates, or "s", applies to the fields without a unit of their own.
     shared = next((unit for name in INSTANTS if (unit := fields.units.get(name, "")) in (*DATE_FORMS, "s")), "")
     units = {name: fields.units[name] or shared for name in columns}
@@ -93,6 +99,7 @@ def _read_instants(fields: Fields, columns: Mapping[str, Cells]) -> dict[str, Nu
 
 
 def _read_times(fields: Fields) -> dict[str, Any]:
+    """Return the submit times, run times and estimates of the jobs, and drop the jobs that never ran."""
     rows = fields.table.rows
     arrival = "start" if "start" in fields and "submit" not in fields else "submit"
     fields.require(arrival, "submit times")
@@ -128,10 +135,12 @@ def _read_times(fields: Fields) -> dict[str, Any]:
 
 
 def _read_deadlines(fields: Fields, jobs: Mapping[str, Numbers]) -> dict[str, Numbers]:
-    """Return the column `DUE_IN_S`, if the table has deadlines. 0 or less is none."""
-    rows, names = fields.table.rows, [name for name in ("due_in", "deadline") if name in fields]
+    """Return the column `DUE_IN_S`, if the table has deadlines. A value of 0 or less means no deadline."""
+    rows = fields.table.rows
+    names = [name for name in ("due_in", "deadline") if name in fields]
     if not names:
         return {}
+    # A field that the user mapped takes precedence over a field that was found by its heading.
     name = next((name for name in names if name in fields.mapped), names[0])
     if len(names) > 1:
         if set(names) <= fields.mapped.keys():
@@ -149,6 +158,7 @@ def _read_deadlines(fields: Fields, jobs: Mapping[str, Numbers]) -> dict[str, Nu
         due_in = np.where(deadline > 0, deadline - jobs["submit_s"], np.nan).round(6)
         cells.reject(due_in < 0, f"a time that is not before the submission. {remedy}")
     except InputError as error:
+        # An unreadable column is an error only if the user mapped it.
         if name in fields.mapped:
             raise
         rows.notices.append(Notice("not-modeled", f"{error}. Deadline misses are not counted."))
@@ -161,9 +171,11 @@ def _read_deadlines(fields: Fields, jobs: Mapping[str, Numbers]) -> dict[str, Nu
 def _read_deadline_times(fields: Fields, cells: Cells) -> Numbers:
     """Read deadlines in their own unit, or else on the clock of the arrivals."""
     arrival = "submit" if "submit" in fields else "start"
-    unit, own = fields.units.get(arrival, ""), fields.units["deadline"]
-    shared = [fields.cells(arrival)] if arrival in fields.headings and own in ("", unit) else []
-    return read_times([*shared, cells], own or unit, _unit_option("deadline")).seconds[-1]
+    arrival_unit = fields.units.get(arrival, "")
+    deadline_unit = fields.units["deadline"]
+    shares_clock = arrival in fields.headings and deadline_unit in ("", arrival_unit)
+    shared = [fields.cells(arrival)] if shares_clock else []
+    return read_times([*shared, cells], deadline_unit or arrival_unit, _unit_option("deadline")).seconds[-1]
 
 
 def _read_span(fields: Fields, name: str) -> Numbers:
@@ -175,7 +187,8 @@ def _read_span(fields: Fields, name: str) -> Numbers:
 
 def _duration_includes_wait(fields: Fields) -> bool:
     """Whether the first rows show that the duration is the end minus the submit time, not minus the start."""
-    names, table = (*INSTANTS, "duration"), fields.table
+    names = (*INSTANTS, "duration")
+    table = fields.table
     if "duration" in fields.mapped or not set(names) <= fields.headings.keys():
         return False
     whole = [table.cells(fields.headings[name], keep=True) for name in names]
@@ -186,6 +199,7 @@ def _duration_includes_wait(fields: Fields) -> bool:
         duration = read_durations(durations, fields.units["duration"])
     except InputError:
         return False  # the start and the end are not needed otherwise
+    # Times may differ by one second, or by one unit of the duration if that unit is longer.
     tolerance = max(1.0, TIME_UNITS.get(fields.units["duration"], 1.0))
     if not (np.abs(end - start - duration) > tolerance).any() or (np.abs(end - submit - duration) > tolerance).any():
         return False

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
 NUMBER: Final = re.compile(r"-?[0-9]+(?:[.,][0-9]+)?")
+_NUMBER_FORMAT_ROWS: Final = 2000
 
 
 class TraceTable:
@@ -41,13 +42,16 @@ class TraceTable:
     """
 
     def __init__(self, frame: pd.DataFrame, rows: JobRows, separator: str = "") -> None:
-        self.frame, self.rows, self._separator = frame.reset_index(drop=True), rows, separator
+        self.frame = frame.reset_index(drop=True)
+        self.rows = rows
+        self._separator = separator
         self.headings = [str(heading) for heading in frame.columns]
         self.default_names = frame.index.to_numpy() if holds_names(frame.index) else rows.lines
-        for at in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
-            column = self.frame.iloc[:, at]
-            if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):  # as in Parquet
-                self.frame.isetitem(at, column.map(_list_text, na_action="ignore").to_numpy())
+        # A Parquet file can hold lists, which become texts with semicolons.
+        for position in np.flatnonzero(frame.dtypes.to_numpy() == np.dtype(object)).tolist():
+            column = self.frame.iloc[:, position]
+            if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):
+                self.frame.isetitem(position, column.map(_list_text, na_action="ignore").to_numpy())
         self._used: set[int] = set()
         self._cells: dict[int, Cells] = {}
         if not len(frame):
@@ -61,7 +65,7 @@ class TraceTable:
         def is_numeric(cell: str) -> bool:
             return header.separator in ",|" and not is_text(cell.strip())  # with other separators, "1.500" may be 1500
 
-        # Identifiers in the first column are read much faster as integers, if these are written in only one way.
+        # Identifiers in the first column are read much faster as integers, if the conversion loses no text.
         is_plain = not is_numeric(header.cells[0]) and _has_integer_keys(text, header)
         parsed = read_rows(text, file, header, lambda cell: is_numeric(cell) or (is_plain and cell == header.cells[0]))
         skipped = {"title": header.titles, **find_text_rows(parsed.frame, headings, parsed.frame.index)}
@@ -69,10 +73,13 @@ class TraceTable:
         labels = parsed.frame[0].tail(1).dropna()
         skipped["total"] = [(line, label) for line, label in labels.items() if is_total_label(str(label))]
         frame = parsed.frame
-        if extra := [line for kind, lines in skipped.items() for line, _ in lines if kind != "title"]:
+        # Titles are above the header, so the frame does not have them.
+        extra = [line for kind, lines in skipped.items() for line, _ in lines if kind != "title"]
+        if extra:
             frame = frame.drop(index=extra)
         check_extra_cells(frame, file, header)
-        needed = max((at + 1 for at, heading in enumerate(headings) if heading), default=0)
+        # Each row must reach the last column that has a heading.
+        needed = max((position + 1 for position, heading in enumerate(headings) if heading), default=0)
         short = parsed.widths[parsed.widths < needed]
         short = short[short.index.isin(frame.index)]
         if len(short):
@@ -92,16 +99,17 @@ class TraceTable:
 
     def cells(self, heading: str, *, keep: bool = False) -> Cells:
         """Return a column. Unless `keep` is set, it is no longer one of the `other_columns`."""
-        found = [at for at, written in enumerate(self.headings) if written == heading]
-        found = found or [at for at, written in enumerate(self.headings) if squash(written) == squash(heading)]
+        found = [index for index, written in enumerate(self.headings) if written == heading]
+        found = found or [index for index, written in enumerate(self.headings) if squash(written) == squash(heading)]
         if not found:
             raise InputError(f"{self.rows.file}: {UnknownName('column', heading, self.headings)}")
         if len(found) > 1:
             raise InputError(f"{self.rows.file}: column {heading!r} appears twice. Remove or rename one of them.")
         self._used.update(() if keep else found)
-        if (at := found[0]) not in self._cells:  # a column finds its distinct cells only once
-            self._cells[at] = self.as_cells(self.frame.iloc[:, at], self.headings[at])
-        return self._cells[at]
+        index = found[0]
+        if index not in self._cells:  # Cached, so that a column finds its distinct cells only once.
+            self._cells[index] = self.as_cells(self.frame.iloc[:, index], self.headings[index])
+        return self._cells[index]
 
     def as_cells(self, values: Any, heading: str) -> Cells:
         """Wrap one value per row as a column. Invalid cells in dropped rows are no error."""
@@ -130,17 +138,23 @@ class TraceTable:
     def other_columns(self, is_text: Callable[[str], bool]) -> dict[str, Any]:
         """Return the columns that have content and were not used: as numbers if all cells are, else as strings."""
         others: dict[str, Any] = {}
-        for at, heading in enumerate(self.headings):
-            column = self.frame.iloc[:, at]
-            if at in self._used or not column.notna().any():
+        for position, heading in enumerate(self.headings):
+            column = self.frame.iloc[:, position]
+            if position in self._used or not column.notna().any():
                 continue
-            cells, name = self.as_cells(column, heading), heading or f"column_{at + 1}"
+            cells = self.as_cells(column, heading)
+            name = heading or f"column_{position + 1}"
             while name in others:
                 name += "_"
             try:
-                is_number = not is_text(heading) and self.holds_numbers(at)
+                is_number = not is_text(heading) and self.holds_numbers(position)
                 is_typed = isinstance(column.dtype, np.dtype) and column.dtype.kind in "ifb" and not is_text(heading)
-                others[name] = column if is_typed else cells.numbers() if is_number else as_labels(cells)
+                if is_typed:
+                    others[name] = column
+                elif is_number:
+                    others[name] = cells.numbers()
+                else:
+                    others[name] = as_labels(cells)
             except InputError:
                 others[name] = column.astype(str).where(column.notna())
         return others
@@ -148,7 +162,7 @@ class TraceTable:
     @cached_property
     def number_format(self) -> NumberFormat:
         """The way this table writes numbers, inferred from its first rows."""
-        cells = self.frame.head(2000).to_numpy(dtype=object).ravel().tolist()
+        cells = self.frame.head(_NUMBER_FORMAT_ROWS).to_numpy(dtype=object).ravel().tolist()
         numeric = (cell for cell in cells if isinstance(cell, str) and cell[:1].isdigit() and ":" not in cell)
         return NumberFormat.infer(numeric, self._separator)
 
@@ -159,6 +173,7 @@ def _list_text(cell: Any) -> str | None:
 
 def _has_integer_keys(text: str, header: Header) -> bool:
     """Whether each row starts with an integer that has no sign and no leading zero."""
+    # Matches a line that starts in another way. An integer of at most 18 digits fits in int64.
     other_start = re.compile(rf"\n(?!(?:[1-9][0-9]{{0,17}}|0){re.escape(header.separator)}|\Z)")
     return header.end > 0 and text[header.end - 1] == "\n" and not other_start.search(text, header.end - 1)
 
@@ -172,6 +187,7 @@ def as_texts(cells: Cells) -> pd.Series[str]:
     if isinstance(cells.values.dtype, pd.StringDtype) or pd.api.types.infer_dtype(cells.values) == "string":
         return cells.values
     codes, values = cells.distinct()
+    # An empty cell has the code -1, which selects the appended None.
     return pd.Series(np.array([*map(cell_text, values.tolist()), None], dtype=object)[codes])
 
 

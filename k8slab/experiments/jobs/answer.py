@@ -43,7 +43,10 @@ def answer(result: QueueComparison) -> str:
     rows = rows.sort_values(["_unranked", "jct_mean"], kind="stable")
     if not rows["jobs_completed"].any():
         return f"None of the {counted(int(rows['jobs_submitted'].max()), 'job')} completed."
-    ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples] if trials.blocks else []
+    if trials.blocks:  # Only samples of the trace give a ranking.
+        ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples]
+    else:
+        ranks = []
     text = _completion_times(result, result.summary[:1] if ranks else rows)
     if set(overcommit.METRICS) <= set(result.frame):
         text += overcommit.summary(result.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")
@@ -82,11 +85,15 @@ def _order_doubts(ranks: list[Rank]) -> str:
             clauses.append(f"for {joined(queues)} ({reason})")
     if clauses:
         return f"The ranking is in doubt {joined(clauses)}."
-    return "The trace itself gives the same order." if ranks and not any(rank.doubt for rank in ranks) else ""
+    if ranks and not any(rank.doubt for rank in ranks):
+        return "The trace itself gives the same order."
+    return ""
 
 
 def _completion_times(result: QueueComparison, rows: pd.DataFrame) -> str:
-    means, seeds = _by_queue(rows, "jct_mean"), len(result.trials.seeds)
+    """Give the mean JCT of the queues in `rows`, and the number of jobs that the means leave out."""
+    means = _by_queue(rows, "jct_mean")
+    seeds = len(result.trials.seeds)
     total = counted(int(rows["jobs_submitted"].max()), "job")
     if result.trials.blocks:
         is_ranked = len(rows) < len(result.metrics)  # the ranking has given the number of samples
@@ -94,7 +101,8 @@ def _completion_times(result: QueueComparison, rows: pd.DataFrame) -> str:
         total = f"about {total}"
     elif seeds > 1:
         means += f", over {seeds:,} seeds"
-    fewest, most = int(result.frame["jobs_unfinished"].min()), int(result.frame["jobs_unfinished"].max())
+    fewest = int(result.frame["jobs_unfinished"].min())
+    most = int(result.frame["jobs_unfinished"].max())
     if not most:
         return f"The mean job completion time of {total} was {means}."
     unfinished = f"{most:,}" if fewest == most else f"{fewest:,} to {most:,}"
@@ -108,9 +116,9 @@ def _trace_itself(result: QueueComparison) -> str:
     for metric, label in ("jct_mean", "completion time"), (mean_wait(result.frame), "wait"):
         disagrees = result.summary["queue"].map(result.doubts(metric)) == Doubt.DISAGREEMENT
         if disagrees.any():
-            own = _by_queue(result.own_summary[disagrees][:1], metric)
+            on_trace = _by_queue(result.own_summary[disagrees][:1], metric)
             sampled = format_metric(result.summary.loc[disagrees, metric].iloc[0], "s")
-            return f"On the trace itself, the mean {label} was {own}, not {sampled}."
+            return f"On the trace itself, the mean {label} was {on_trace}, not {sampled}."
     return ""
 
 
@@ -123,7 +131,7 @@ def _uncertain_size(result: QueueComparison) -> str:
         if doubts := result.doubts(metric):
             scope = f" under {joined(doubts)}" if len(doubts) < len(result.metrics) else ""
             first, *others = dict.fromkeys(doubts.values())
-            # One reason is enough, and `_trace_itself` gives it if the samples disagree with the trace.
+            # One reason is enough, and `_trace_itself` gives the reason if the samples disagree with the trace.
             reason = "" if others or _trace_itself(result) else f": {first.text}"
             return f"The size of the {subject} is uncertain{scope}{reason}."
     return ""

@@ -59,13 +59,14 @@ class Repeat(NamedTuple):
 
 
 def replay_metrics(run: Run, warmup: str | float) -> Metrics:
-    """Return the job metrics, and those of overcommit and custom reporters, which cover the whole run."""
+    """Return the job metrics after the warm-up, and the overcommit and custom metrics of the whole run."""
     custom = run.custom_metrics if run.simulation.reporters else []
     consequences = overcommit.OvercommitReporter().metrics(run)
     return MetricDict(run.job_metrics(warmup) | consequences | {name: run.metrics[name] for name in custom})
 
 
 def _stacked(frames: Mapping[str, pd.DataFrame]) -> pd.DataFrame:
+    """Concatenate the frames of several queues, with the name of the queue as the first column."""
     return pd.concat(frames, names=["queue", None]).reset_index(level="queue").reset_index(drop=True)
 
 
@@ -108,17 +109,19 @@ class QueueComparison(TrialResult):
         self.runs = dict(runs)
         self.warmup_ns = duration_ns(warmup, "warmup")
         self.metrics: dict[str, Metrics] = {name: replay_metrics(run, warmup) for name, run in self.runs.items()}
-        every = [(name, run.simulation.seed, self.metrics[name], run.notices) for name, run in self.runs.items()]
-        every += repeats or ()
+        # The first seed's runs come first, with the same four parts as a `Repeat`.
+        all_runs = [(name, run.simulation.seed, self.metrics[name], run.notices) for name, run in self.runs.items()]
+        all_runs += repeats or ()
         frame = pd.DataFrame(
             [
                 {"queue": queue, "seed": seed, **{name: value for name, (value, _) in metrics.items()}}
-                for queue, seed, metrics, _ in every
+                for queue, seed, metrics, _ in all_runs
             ]
         )
+        # Keep the seeds that all queues finished, and always the first seed.
         complete = frame.groupby("seed")["queue"].transform("size") == len(self.runs)
         self.frame = frame[complete | (frame.index < len(self.runs))].reset_index(drop=True)
-        self.notices = tuple(dict.fromkeys(notice for *_, notices in every for notice in notices))
+        self.notices = tuple(dict.fromkeys(notice for *_, notices in all_runs for notice in notices))
         if resampling is not None:
             self._resampling = resampling
             self.notices += resampling.notices
@@ -133,7 +136,7 @@ class QueueComparison(TrialResult):
 
     @property
     def main_metrics(self) -> list[str]:
-        """The metrics that tables and plots show by default. The number of unfinished jobs is one unless it is 0."""
+        """The metrics that tables and plots show by default. They include `jobs_unfinished` unless it is always 0."""
         unfinished = ["jobs_unfinished"] if self.frame["jobs_unfinished"].any() else []
         used = [name for name in self.frame.filter(regex="(^cpu|^gpu|/gpu)_utilization$") if self.frame[name].count()]
         custom = self._about.get("custom_metrics", ())
@@ -185,13 +188,14 @@ class QueueComparison(TrialResult):
         """With `resample`, the `summary` of the runs on the trace itself. Otherwise None."""
         if not self._own_runs:
             return None
-        rows = [{"queue": queue, **own.metrics} for queue, own in self._own_runs.items()]
+        rows = [{"queue": queue, **run.metrics} for queue, run in self._own_runs.items()]
         return pd.DataFrame(rows, columns=["queue", *self.trials.metrics])
 
     @cached_property
     def _own_runs(self) -> dict[str, OwnRun]:
+        """With `resample`, the run of each queue on the trace itself."""
         saved = self._about.get("own", {})
-        return {queue: OwnRun(own["metrics"], list(map(Doubt, own["doubts"]))) for queue, own in saved.items()}
+        return {queue: OwnRun(run["metrics"], list(map(Doubt, run["doubts"]))) for queue, run in saved.items()}
 
     def doubts(self, metric: str) -> dict[str, Doubt]:
         """Return the queues whose interval from samples is unreliable.
@@ -220,11 +224,11 @@ class QueueComparison(TrialResult):
         """
         rows = self.trials.intervals(metric)[["mean", "low", "high"]].to_numpy()
         intervals = {queue: statistics.Interval(*row) for queue, row in zip(self.runs, rows, strict=True)}
-        found = {queue: doubt_about(metric, intervals[queue], own) for queue, own in self._own_runs.items()}
+        found = {queue: doubt_about(metric, intervals[queue], run) for queue, run in self._own_runs.items()}
         return {queue: doubt for queue, doubt in found.items() if doubt is not None}
 
     def caution(self, metrics: Sequence[str] = WARNED_METRICS, queues: Sequence[str] | None = None) -> str:
-        """Put `doubts` into one sentence. A second recommends the median wait if it tells the queues apart.
+        """Put `doubts` into one sentence. Recommend the median wait as well, if the medians tell the queues apart.
 
         Parameters
         ----------
@@ -312,11 +316,11 @@ class QueueComparison(TrialResult):
         frame = super().differences(baseline, metric)
         if not self._own_runs:
             return frame
-        number = list(self.metrics).index
+        position_of = list(self.metrics).index
         doubts = cache(self.doubts)
         unreliable = []
         for queue, other, name in frame[["queue", "baseline", "metric"]].to_numpy():
-            found = doubts(deciding_metric(self.trials, name, number(queue), number(other)))
+            found = doubts(deciding_metric(self.trials, name, position_of(queue), position_of(other)))
             unreliable.append(queue in found or other in found)
         return frame.assign(unreliable=np.array(unreliable, dtype=np.bool_))
 
@@ -526,10 +530,12 @@ class QueueComparison(TrialResult):
         totals = zip(simulation.cluster.schema.names, simulation.cluster.totals().tolist(), strict=True)
         sections = [
             {**section, "title": f"{section['title']} under {name}"}
-            for name, item in self.runs.items()
-            for section in item.custom_sections
+            for name, queue_run in self.runs.items()
+            for section in queue_run.custom_sections
         ]
-        assumptions = list(dict.fromkeys(sentence for item in self.runs.values() for sentence in item.assumptions))
+        assumptions = list(
+            dict.fromkeys(sentence for queue_run in self.runs.values() for sentence in queue_run.assumptions)
+        )
         if run.simulation.usage is not None:
             assumptions[:0] = run.usage_sentences
         return {
@@ -543,7 +549,7 @@ class QueueComparison(TrialResult):
             "policy": f"{simulation.policy.name}: {simulation.policy.summary}",
             "sources": run.input_summary.sources,
             "input_sentences": replay_sentences(self.runs),
-            "inputs": input_rows([item.simulation for item in self.runs.values()]),
+            "inputs": input_rows([queue_run.simulation for queue_run in self.runs.values()]),
         }
 
     def report(self, remedies: Remedies | None = None) -> str:

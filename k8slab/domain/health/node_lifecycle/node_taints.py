@@ -32,7 +32,11 @@ def no_schedule_taints(
     >>> no_schedule_taints({"Ready": "Unknown"}, [])
     [Taint(key='node.kubernetes.io/unreachable', value='', effect='NoSchedule')]
     """
-    condition_keys = [keys[conditions[kind]] for kind, keys in CONDITION_TAINTS.items() if conditions.get(kind) in keys]
+    condition_keys = [
+        key_by_status[conditions[kind]]
+        for kind, key_by_status in CONDITION_TAINTS.items()
+        if conditions.get(kind) in key_by_status
+    ]
     desired_keys = [*condition_keys, *([UNSCHEDULABLE] if unschedulable else [])]
     kept = [taint for taint in taints if not (taint.effect == "NoSchedule" and taint.key in _MANAGED)]
     return [*kept, *(Taint(key, "", "NoSchedule") for key in desired_keys)]
@@ -41,12 +45,13 @@ def no_schedule_taints(
 def no_execute_taints(ready: str, taints: Iterable[Taint]) -> list[Taint]:
     """Return `taints` with the NoExecute taint that matches `ready`; a ready node has none.
 
-    The controller removes or swaps this taint immediately. It adds the first one through the zone's rate-limited
-    queue (see `eviction_queue`).
+    The controller removes or swaps this taint immediately. A node without such a taint gets it through the zone's
+    rate-limited queue (see `eviction_queue`).
     """
     desired_key = CONDITION_TAINTS["Ready"].get(ready)
     kept = [taint for taint in taints if not (taint.effect == "NoExecute" and taint.key in (NOT_READY, UNREACHABLE))]
-    return [*kept, *([Taint(desired_key, "", "NoExecute")] if desired_key is not None else [])]
+    added = [Taint(desired_key, "", "NoExecute")] if desired_key is not None else []
+    return [*kept, *added]
 
 
 def excluded_from_disruption(labels: Mapping[str, str]) -> bool:

@@ -30,8 +30,10 @@ _MIN_FRACTION: Final = 0.2
 class Example(NamedTuple):
     """A waiting pod at one time. The masks cover the N nodes with which the run started.
 
-    matching     : bool[N]  the nodes that its selectors and tolerations allow
-    large_enough : bool[N]  the nodes that could hold it if they were empty
+    row          : the row of the pod in the run
+    pod          : the columns of this one pod
+    matching     : bool[N]  the nodes that the pod's selectors and tolerations allow
+    large_enough : bool[N]  the nodes that could hold the pod if they were empty
     is_at_limit  : whether the node autoscaler had reached one of its limits
     is_overtaken : whether a pod that arrived later had started
     """
@@ -56,19 +58,22 @@ class Evidence:
 
     def frequent(self, column: str) -> list[str]:
         """Return the values of `subject` or `setting` that account for much of the cause, largest first."""
-        own = self._moments[self._moments["cause"] == self._cause.value]
-        wait_ns = own.groupby(column)["weight_ns"].sum().sort_values(ascending=False, kind="stable")
+        of_cause = self._moments[self._moments["cause"] == self._cause.value]
+        wait_ns = of_cause.groupby(column)["weight_ns"].sum().sort_values(ascending=False, kind="stable")
         return [str(value) for value in wait_ns.index[wait_ns >= _MIN_FRACTION * wait_ns.sum()] if value]
 
     @cached_property
     def examples(self) -> list[Example]:
         """Moments that each stand for an equal part of the wait, in order of time."""
-        passed = self._moments["weight_ns"].cumsum().to_numpy()
-        chosen = passed.searchsorted((np.arange(_EXAMPLES) + 0.5) * passed[-1] / _EXAMPLES)
+        cumulative_ns = self._moments["weight_ns"].cumsum().to_numpy()
+        # Cut the total wait into equal parts, and take the moment in the middle of each part.
+        midpoints_ns = (np.arange(_EXAMPLES) + 0.5) * cumulative_ns[-1] / _EXAMPLES
+        chosen = cumulative_ns.searchsorted(midpoints_ns)
         return [self._example(*moment) for moment in self._moments[["pod", "at_ns"]].to_numpy()[chosen].tolist()]
 
     def _example(self, row: int, at_ns: int) -> Example:
-        state, count = self._diagnosis.state, len(self.simulation.cluster)
+        state = self._diagnosis.state
+        count = len(self.simulation.cluster)
         state.seek(at_ns)
         rows = np.array([row])
         pod = state.pod_columns(rows)
@@ -82,12 +87,13 @@ class Evidence:
 
     @cached_property
     def scarce_nodes(self) -> list[Ints]:
-        """The sets of nodes that the waiting pods could use, apart from those of an autoscaler."""
+        """The sets of nodes that the waiting pods could use, without the nodes of an autoscaler."""
         is_fixed = np.ones(len(self.simulation.cluster), dtype=np.bool_)
         if (cloud := self.run.world.parts.cloud) is not None:
             is_fixed[[lease.node_row for lease in cloud.leases if 0 <= lease.node_row < len(is_fixed)]] = False
-        usable = (np.flatnonzero(item.matching & item.large_enough & is_fixed) for item in self.examples)
+        usable = (np.flatnonzero(example.matching & example.large_enough & is_fixed) for example in self.examples)
         counts = Counter(tuple(rows.tolist()) for rows in usable if len(rows))
+        # The most frequent set is returned however rare it is.
         ranked = enumerate(counts.most_common())
         return [np.array(rows) for rank, (rows, count) in ranked if not rank or count >= _MIN_FRACTION * _EXAMPLES]
 
@@ -104,15 +110,16 @@ class Evidence:
             return {}
         launched_ns = np.sort([lease.launched_ns for lease in leases])
         ended_ns = np.sort([lease.ended_ns for lease in leases])
+        # The number of nodes just after each launch: all launches so far, minus the leases that have ended.
         sizes = np.arange(1, len(leases) + 1) - ended_ns.searchsorted(launched_ns, side="right")
         peak_ns = launched_ns[sizes.argmax()]
         return Counter(names[lease.group] for lease in leases if lease.launched_ns <= peak_ns < lease.ended_ns)
 
     @property
     def workloads(self) -> list[str]:
-        """The workloads of the waiting pods, or none if one of them is a bare pod."""
+        """The workloads of the waiting pods, or none if any of the pods is bare or belongs to a DaemonSet."""
         world = self.run.world
-        owners = np.unique(world.state.pod_owner[[item.row for item in self.examples]]).tolist()
+        owners = np.unique(world.state.pod_owner[[example.row for example in self.examples]]).tolist()
         if owners[0] < 0 or any(world.workloads.spec(owner).kind == "DaemonSet" for owner in owners):
             return []
         return [world.workloads.names[owner] for owner in owners]
@@ -120,14 +127,14 @@ class Evidence:
     @property
     def is_about_jobs(self) -> bool:
         """Whether the waiting pods are jobs, which a queue policy can schedule: gangs, or the pods of a trace."""
-        rows = [item.row for item in self.examples]
+        rows = [example.row for example in self.examples]
         traces = (bare.rows for bare in self.run.world.jobs.bare if bare.is_trace)
         return self.run.waiting_kind == "job" or any(np.isin(rows, trace).any() for trace in traces)
 
     @property
     def gpu_resources(self) -> list[str]:
         """The kinds of GPU that the waiting pods request."""
-        requested = np.any([item.pod.requests[0] for item in self.examples], axis=0)
+        requested = np.any([example.pod.requests[0] for example in self.examples], axis=0)
         return [
             name
             for name, used in zip(self.run.world.state.schema.names, requested, strict=True)
@@ -140,24 +147,25 @@ class Evidence:
         world = self.run.world
         groups = [] if world.parts.cloud is None else world.parts.cloud.groups
         amounts = np.column_stack([world.state.allocatable, *(group.template.capacity for group in groups)])
-        return all(item.pod.requests[0][~amounts.any(axis=1)].any() for item in self.examples)
+        return all(example.pod.requests[0][~amounts.any(axis=1)].any() for example in self.examples)
 
     @property
     def untolerated_taints(self) -> list[str]:
         """The keys of the taints that keep the waiting pods off nodes or node groups, most frequent first."""
-        column, cloud = self.simulation.cluster.taints, self.run.world.parts.cloud
+        column = self.simulation.cluster.taints
+        cloud = self.run.world.parts.cloud
         of_groups = [] if cloud is None else [group.node_taints() for group in cloud.node_groups]
         keys: Counter[str] = Counter()
-        for item in self.examples:
-            of_nodes = [column.values[code] for code in column.codes[item.large_enough].tolist()]
+        for example in self.examples:
+            of_nodes = [column.values[code] for code in column.codes[example.large_enough].tolist()]
             for taints, nodes in Counter([*of_nodes, *of_groups]).items():
                 for taint in taints:
-                    if taint.hard and any_untolerated([taint], item.pod.tolerations[0] or ()):
+                    if taint.hard and any_untolerated([taint], example.pod.tolerations[0] or ()):
                         keys[taint.key] += nodes
         return [key for key, _ in keys.most_common() if key not in STATE_TAINTS]
 
     def has(self, constraint: Constraint) -> bool:
         """Return whether one of the waiting pods has a constraint."""
         if constraint is Constraint.GANG_TOPOLOGY:
-            return any(item.pod.labels_of(0).get(TOPOLOGY_KEY) for item in self.examples)
-        return any(relaxed_spec(item.pod.spec(0), constraint) != item.pod.spec(0) for item in self.examples)
+            return any(example.pod.labels_of(0).get(TOPOLOGY_KEY) for example in self.examples)
+        return any(relaxed_spec(example.pod.spec(0), constraint) != example.pod.spec(0) for example in self.examples)
