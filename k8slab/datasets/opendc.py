@@ -18,7 +18,7 @@ _SNIFFED_BYTES: Final = 4096
 _SIZE: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]*)?(?:[eE][0-9]{1,2})?)\s*(?:([KMGTkmgt])(i?)\s*)?(?:B|[Bb]ytes?)\s*")
 _HEADINGS: Final = ("node", "cpu (cores)", "memory (bytes)", "gpu", "label:gpu-model", "label:opendc-cluster")
 _MIB: Final = 2**20  # OpenDC's unit of a size that has none
-# Many of OpenDC's examples give bytes without a unit. As MiB, a number from this one on is 8 PiB or more.
+# Many of OpenDC's examples give bytes without a unit. Read as MiB, a number this large would be 8 PiB or more.
 _MIN_BARE_BYTES: Final = 2**33
 
 
@@ -43,8 +43,8 @@ def read_topology(source: Any) -> tuple[dict[str, list[Any]], list[Notice]]:
     file = source_name(source)
     notices = [Notice("not-modeled", f"{file}: the clock speeds and the power models of the hosts are not modeled")]
     rows: list[dict[str, Any]] = []
-    for at, cluster in enumerate(_objects(parse_json(read_text(source, "a cluster"), file), "clusters", file)):
-        where = f"{file}: clusters[{at}]"
+    for index, cluster in enumerate(_objects(parse_json(read_text(source, "a cluster"), file), "clusters", file)):
+        where = f"{file}: clusters[{index}]"
         for number, host in enumerate(_objects(cluster, "hosts", where)):
             host_where = f"{where}.hosts[{number}]"
             count = _count(cluster, "count", where) * _count(host, "count", host_where)
@@ -97,5 +97,6 @@ def _size_bytes(size: Any, where: str, notices: list[Notice]) -> int:
     match = _SIZE.fullmatch(size) if isinstance(size, str) else None
     if match is None:
         raise InputError(f'{where}: the size is {size!r}; expected a number of MiB, or a text such as "128 GiB"')
+    # The position of the prefix is its power. An "i" after the prefix makes it binary.
     power = " kmgt".index((match[2] or " ").lower())
     return round(float(match[1]) * int((1024 if match[3] else 1000) ** power))

@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 Parser: TypeAlias = Callable[[str, NumberFormat], float]
 
 _TIME_HEADING: Final = re.compile(r"(?:date|time|timestamp|datetime|ts)(?:utc|(s|ms|us|ns|seconds|min|minutes))?")
+# The search for the header looks at this many lines, and at this many cells of each line.
+_SEARCHED_LINES: Final = 100
+_SEARCHED_CELLS: Final = 200
 _NAME_HEADINGS: Final = ("series", "metric")
 _NO_SAMPLE: Final = r"(?i)undefined|no data|[+-]?inf(?:inity)?"
 # A value as Grafana formats it: a number, a scale and a unit, such as "1.25K req/s".
@@ -40,7 +43,7 @@ _EXPECTED: Final = "a number, such as 1.5, 250m or 1.2K req/s. In Grafana, turn 
 
 
 def cores_per_unit(heading: str) -> float:
-    """Return the cores that 1 stands for under a heading. That is 1 unless it names a smaller unit.
+    """Return the cores that 1 stands for under a heading. This is 1 unless the heading names a smaller unit.
 
     >>> [cores_per_unit(heading) for heading in ("cpu_milli", "CPU usage (m)", "web (millicores)", "cpu")]
     [0.001, 0.001, 0.001, 1.0]
@@ -53,7 +56,7 @@ def cores_per_unit(heading: str) -> float:
 
 
 def other_unit(heading: str) -> str:
-    """Return what a heading says that its series holds, if that is no amount of CPU, or ""."""
+    """Return "memory" or "percentages" if a heading says that its series holds these instead of CPU, or else ""."""
     column = USAGE.match(heading)
     word = squash(heading.partition("{")[0])
     if word.endswith("bytes") or (column is not None and column.name in (MEMORY, column_of(MEMORY))):
@@ -79,7 +82,7 @@ def read_all_series(
     """Like `read_series`, but return every series, as columns with a common index.
 
     parse    : converts a cell with a unit, or raises ValueError. The default reads the units of a load
-    expected : what the error for such a cell says that it should be
+    expected : the description of a valid cell, for the error message
     """
     import pandas as pd
 
@@ -116,7 +119,15 @@ def read_labeled_samples(
 
 
 class _Table(NamedTuple):
-    """The cells of a table, indexed by line. `separator` is "" unless it is text."""
+    """The cells of a table, indexed by line.
+
+    name      : the name of the input, for messages
+    times     : the time column
+    values    : the other columns
+    separator : the separator of a text file, or else ""
+    time_unit : the unit of the times, if the caller gave one
+    notices   : what was skipped or is doubtful so far
+    """
 
     name: str
     times: pd.Series[Any]
@@ -130,7 +141,7 @@ class _Table(NamedTuple):
         if time_unit and time_unit not in (*TIME_UNITS, *DATE_FORMS):
             raise UnknownName("time unit", time_unit, (*TIME_UNITS, *DATE_FORMS))
         frame, separator, notices = _read_frame(content, name)
-        timed = [at for at, heading in enumerate(frame.columns) if _is_time_heading(heading)]
+        timed = [position for position, heading in enumerate(frame.columns) if _is_time_heading(heading)]
         if len(timed) != 1 or not len(frame):
             found = f"{counted(len(timed), 'time column')} and {counted(len(frame), 'row')}"
             raise InputError(f"{name}: it has {found}; expected one column named Time, and a row for each sample")
@@ -148,16 +159,19 @@ class _Table(NamedTuple):
         def cells(series: pd.Series[Any]) -> Cells:
             return Cells(series, str(series.name), lambda row: f"{self.name}, {where} {series.index[row]}", numbers)
 
-        read = read_times([cells(times)], self.time_unit or _unit_of(times), "time_unit={!r}")
-        cells(times).reject(~(np.abs(read.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit")
+        instants = read_times([cells(times)], self.time_unit or _unit_of(times), "time_unit={!r}")
+        # The negated comparison also rejects NaN, which stands for an empty cell.
+        cells(times).reject(
+            ~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a time. Give the unit of numbers as time_unit"
+        )
         given = cells(values.mask(values.astype(str).str.fullmatch(_NO_SAMPLE)))
         if parse is None:
             samples = _read_values(given, self.notices)
         else:
             samples = given.numbers(lambda text: parse(text, numbers), expected)
         cells(values).reject(samples < 0, "0 or more")
-        self.notices.extend(read.notices)
-        return pd.Series(samples, index=read.seconds[0], name=values.name)
+        self.notices.extend(instants.notices)
+        return pd.Series(samples, index=instants.seconds[0], name=values.name)
 
 
 def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Notice]]:
@@ -167,10 +181,12 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
         return frame.reset_index(drop=frame.index.name is None).rename(columns=str), "", []
     text, skipped = table_text(content, name, _is_time_heading, ("load", "series"))
     # The other headings are arbitrary, so the search for the header starts at the first line with a time heading.
-    lines = re.split(r"\r\n?|\n", text, maxsplit=100)
-    is_header = [any(map(_is_time_heading, re.split("[,;\t|]", line)[:200])) for line in lines[:100]]
+    lines = re.split(r"\r\n?|\n", text, maxsplit=_SEARCHED_LINES)
+    is_header = [
+        any(map(_is_time_heading, re.split("[,;\t|]", line)[:_SEARCHED_CELLS])) for line in lines[:_SEARCHED_LINES]
+    ]
     start = is_header.index(True) if any(is_header) else 0
-    text = "\n" * start + "\n".join(lines[start:])
+    text = "\n" * start + "\n".join(lines[start:])  # Blank lines replace the titles, so that line numbers stay right.
     header = find_header(text, name, lambda heading: False)
     rows = read_rows(text, name, header, lambda heading: False).frame
     headings = [cell.strip() for cell in header.cells]
@@ -182,13 +198,14 @@ def _read_frame(content: bytes, name: str) -> tuple[pd.DataFrame, str, list[Noti
     frame = rows.iloc[:, : len(headings)].set_axis(headings, axis="columns")
     if titles := [line for line in lines[:start] if line.strip(',;\t" ') and "sep=" not in line]:
         notices.append(Notice("skipped-rows", f"{name}: skipped {counted(len(titles), 'title row')}", len(titles)))
+    # Drop the columns that have neither a heading nor content.
     return frame.loc[:, (frame.columns != "") | frame.notna().any().to_numpy()], header.separator, notices
 
 
 def _rows_without_data(rows: pd.DataFrame, headings: list[str]) -> dict[str, list[tuple[int, str]]]:
     """Return the line and the first cell of comments, rules, repeated headers and a last row of totals, by kind."""
     found = find_text_rows(rows, headings, rows.index)
-    found.pop("footnote", None)  # A time without a value looks like one, but is a missing sample.
+    found.pop("footnote", None)  # A time without a value looks like a footnote, but is a missing sample.
     if len(rows) and is_total_label(label := str(rows.iloc[-1, 0])):
         found["total"] = [(rows.index[-1], label)]
     return found
@@ -227,7 +244,9 @@ def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[No
         raise InputError(f"{name}: {UnknownName('series', column, names)}")
     if names.count(column) > 1:
         raise InputError(f"{name}: column {column!r} appears twice. Remove or rename one of them.")
-    return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column) if is_long else frame[column]
+    if is_long:
+        return frame.iloc[:, 1][frame.iloc[:, 0].astype(str) == column].rename(column)
+    return frame[column]
 
 
 def _unit_of(times: pd.Series[Any]) -> str:
@@ -246,7 +265,7 @@ def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
             return float(text)
         units.add(match[3])
         value = float(cells.number_format.number(match[1])) * _SCALES[match[2]] / (100 if match[3] == "%" else 1)
-        # A cell's own unit of CPU takes precedence over that of the heading.
+        # A cell's own unit of CPU takes precedence over the unit of the heading.
         is_in_cores = _SCALES[match[2]] < 1 or (match[3] or "").lstrip("v").startswith(("cpu", "core"))
         return value / heading_cores if is_in_cores else value
 

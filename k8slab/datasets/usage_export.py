@@ -16,6 +16,7 @@ from k8slab.errors import InputError
 if TYPE_CHECKING:
     import pandas as pd
 
+# A value as Grafana formats it: a number and a unit.
 _FORMATTED: Final = re.compile(r"([-+]?[0-9][0-9.,]*(?:[eE][-+]?[0-9]+)?)\s?([^\d\s]*(?: cores?)?)")
 _BINARY: Final = {f"{prefix}i{end}": 1024.0 ** (power + 1) for power, prefix in enumerate("KMGT") for end in ("B", "")}
 _DECIMAL: Final = {"B": 1.0, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12}
@@ -47,7 +48,12 @@ _NOT_USAGE: Final = re.compile(r"(?i)(?:quota - |max )?(?:requests?|limits?|capa
 
 
 class ExportedSeries(NamedTuple):
-    """The labels that the heading of a column stands for, and the times and values of its cells that are not empty."""
+    """One series of an export, without its empty cells.
+
+    labels  : the labels that the heading of the column stands for
+    seconds : the time of each sample
+    values  : the value of each sample, in cores, bytes or GPUs
+    """
 
     labels: dict[str, str]
     seconds: Numbers
@@ -76,7 +82,8 @@ def read_export(content: bytes, name: str, resource: str) -> tuple[list[Exported
         samples = frame[heading].dropna()
         labels = _labels(heading, "pod" if names_pods else "workload", name)
         if resource == GPU and b"%" in content:
-            labels.pop("__name__", None)  # The cells have been converted from percent, as this name would be again.
+            # The cells are already converted from percent. The metric's name would cause a second conversion.
+            labels.pop("__name__", None)
         series.append(ExportedSeries(labels, samples.index.to_numpy(dtype=float), samples.to_numpy(dtype=float)))
     return series, unused_columns(f"{name}:", skipped, "They are not the usage of a pod.")
 
@@ -99,6 +106,7 @@ def _amount(text: str, numbers: NumberFormat, resource: str) -> float:
 
 
 def _labels(heading: str, subject: str, file: str) -> dict[str, str]:
+    """Return the labels of a heading. `subject` is the label for the name in a legend: "pod" or "workload"."""
     if label_set := _LABEL_SET.fullmatch(heading):
         metric = {"__name__": label_set[1]} if label_set[1] else {}
         return metric | dict(_LABEL.findall(label_set[2]))
@@ -108,6 +116,7 @@ def _labels(heading: str, subject: str, file: str) -> dict[str, str]:
             f"{file}: the column {heading[:200]!r} names no pod. In Grafana, set the legend to "
             "{{namespace}}/{{pod}}/{{container}}"
         )
+    # Two words are NAMESPACE/POD, unless only the first word looks like the name of a pod.
     ends_with_container = len(words) == 2 and _POD_NAME.fullmatch(words[0]) and not _POD_NAME.fullmatch(words[1])
     keys = (subject, "container") if len(words) == 1 or ends_with_container else ("namespace", subject, "container")
     return dict(zip(keys, words, strict=False))

@@ -85,11 +85,12 @@ def pod_total(
             request = _container_request(container, statuses, infeasible, defaults)
             _add(total, request)
             _add(sidecars, request)
-            level = sidecars
+            while_starting = sidecars
         else:
-            level = _container_request(container, {}, False, defaults)
-            _add(level, sidecars)
-        _update_max(peak, level)
+            # An ordinary init container runs alongside the sidecars that started before it.
+            while_starting = _container_request(container, {}, False, defaults)
+            _add(while_starting, sidecars)
+        _update_max(peak, while_starting)
     _update_max(total, peak)
     if pod_level:
         requests = _pod_level(pod, total)
@@ -140,6 +141,7 @@ def resize_is_infeasible(pod: ApiObject) -> bool:
 def _container_request(
     container: Fields, statuses: Mapping[str, Fields], infeasible: bool, defaults: ExactAmounts | None
 ) -> ExactAmounts:
+    """Return a container's request: the maximum of its spec and its status, or only the status if `infeasible`."""
     requests = effective_requests(container.inside("resources"))
     status = statuses.get(container.text("name"))
     if status is not None:
@@ -158,12 +160,15 @@ def _reported(pod: ApiObject) -> dict[str, Fields]:
 
 
 def effective_requests(resources: Fields, excluded: Container[str] = ()) -> ExactAmounts:
-    """Return the requests, defaulting missing ones to their limits as the API server does.
+    """Return the requests, defaulting a missing request to its limit as the API server does.
 
     excluded : the resources whose limits are not used as defaults
     """
-    requests, limits = resources.quantities("requests"), resources.inside("limits")
-    requests |= {r: limits.quantity(r) for r in limits.content if r not in requests and r not in excluded}
+    requests = resources.quantities("requests")
+    limits = resources.inside("limits")
+    requests |= {
+        name: limits.quantity(name) for name in limits.content if name not in requests and name not in excluded
+    }
     return as_stored(resources.owner, requests)
 
 
@@ -171,17 +176,22 @@ def as_stored(pod: ApiObject, amounts: ExactAmounts) -> ExactAmounts:
     """Round each quantity up to a thousandth, unless an API server has already stored the pod."""
     if pod.has_uid:
         return amounts
-    return {r: Fraction(math.ceil(v * 1000), 1000) if 1000 % v.denominator else v for r, v in amounts.items()}
+    # A fraction is a whole number of thousandths if its denominator divides 1000.
+    return {
+        name: Fraction(math.ceil(value * 1000), 1000) if 1000 % value.denominator else value
+        for name, value in amounts.items()
+    }
 
 
 def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> ExactAmounts:
     """Return the pod-level requests. The pod's limit is no default for cpu or memory that `containers` lists."""
-    requests = effective_requests(pod.spec.inside("resources"), {r for r in (CPU, MEMORY) if r in containers})
+    requests = effective_requests(pod.spec.inside("resources"), {name for name in (CPU, MEMORY) if name in containers})
     return _for_pod_level(requests)
 
 
 def _for_pod_level(requests: ExactAmounts) -> ExactAmounts:
-    return {r: value for r, value in requests.items() if r in (CPU, MEMORY) or r.startswith("hugepages-")}
+    """Keep only the resources that can be set at the pod level."""
+    return {name: value for name, value in requests.items() if name in (CPU, MEMORY) or name.startswith("hugepages-")}
 
 
 def _rounded(pod: ApiObject, exact: ExactAmounts) -> Amounts:

@@ -38,7 +38,7 @@ class UsageRow(NamedTuple):
     """One measurement.
 
     where     : the file and the line, for messages
-    name      : that of a workload or a pod, after "NAMESPACE/" if the table gives one
+    name      : the name of a workload or a pod, after "NAMESPACE/" if the table gives one
     container : "" for a whole pod
     amounts   : in cores and bytes, without the resources whose cells are empty
     """
@@ -50,7 +50,12 @@ class UsageRow(NamedTuple):
 
 
 class Usage(NamedTuple):
-    """The rows of a usage table, whether they name pods instead of workloads, and what was skipped or is doubtful."""
+    """A usage table.
+
+    rows       : the measurements
+    names_pods : whether the rows name pods instead of workloads
+    notices    : what was skipped or is doubtful
+    """
 
     rows: list[UsageRow]
     names_pods: bool
@@ -110,8 +115,9 @@ def frame_table(frame: pd.DataFrame, layout: Layout) -> Table:
     levels = [name for name in frame.index.names if name is not None and name not in frame.columns]
     frame = frame.reset_index(levels) if levels else frame
     frame = frame.copy(deep=False)
-    for at in np.flatnonzero([dtype.kind == "O" for dtype in frame.dtypes]).tolist():
-        frame.isetitem(at, frame.iloc[:, at].mask(frame.iloc[:, at].isin([""])))
+    # An empty string counts as a missing cell.
+    for position in np.flatnonzero([dtype.kind == "O" for dtype in frame.dtypes]).tolist():
+        frame.isetitem(position, frame.iloc[:, position].mask(frame.iloc[:, position].isin([""])))
     return Table(frame, layout, WHAT)
 
 
@@ -129,6 +135,7 @@ def _texts(table: Table, column: str) -> list[str]:
 def _amounts(table: Table, column: str, resource: str) -> list[Fraction | None]:
     found = read_quantities(table, column, resource, _suffix(table, column))
     values = [parse_quantity(quantity) for quantity in found.values]
+    # An empty cell has the code -1, which selects the appended NaN.
     amounts = np.array([*map(float, values), np.nan])[found.codes]
     codes = found.codes
     if column in table.added:
@@ -142,7 +149,8 @@ def _amounts(table: Table, column: str, resource: str) -> list[Fraction | None]:
 
 def read_amounts(table: Table, column: str, resource: str) -> Numbers:
     """Return a column in cores, bytes or GPUs, with NaN for empty cells. Raises InputError for an invalid cell."""
-    suffix, amounts = _suffix(table, column), _plain_numbers(table, column)
+    suffix = _suffix(table, column)
+    amounts = _plain_numbers(table, column)
     is_plain = amounts is not None
     if amounts is None:
         found = read_quantities(table, column, resource, suffix)
@@ -154,10 +162,11 @@ def read_amounts(table: Table, column: str, resource: str) -> Numbers:
             remedy = "Name the column 'cpu (m)' for millicores, or else 'cpu (cores)'."
             message = f"{table.origin}, {table.locate(row)}: read {amounts[row]:,g} as cores. {remedy}"
             table.notices.append(Notice("doubtful-unit", message))
-    # A container that sleeps or starts uses less than 1Mi. Plain numbers share a unit, which the highest one shows.
+    # A container that sleeps or starts uses less than 1Mi. Plain numbers share a unit, so the largest decides.
     is_credible = amounts >= _MIN_WORKING_SET_BYTES
     if is_plain and not suffix:
         is_credible = (amounts > 0) & (amounts >= _MIN_MEMORY_BYTES).any()
+    # NaN passes the check, so only the amounts that are not credible are checked.
     _check_amounts(table, column, resource, np.where(is_credible, np.nan, amounts))
     return amounts
 
@@ -167,7 +176,10 @@ def _suffix(table: Table, column: str) -> str | None:
 
 
 def _plain_numbers(table: Table, column: str) -> Numbers | None:
-    """Return a column of finite numbers without units, which is too slow to parse cell by cell, or else None."""
+    """Return a column as floats if it holds only finite numbers without units, or else None.
+
+    This is a fast path: parsing such a column cell by cell is too slow.
+    """
     cells = table.frame[column]
     # With another separator than the comma, "1.500" may mean 1500.
     if cells.dtype.kind not in "iuf" and (cells.dtype.kind != "O" or table.separator not in ("", ",")):

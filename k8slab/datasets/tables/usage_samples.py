@@ -37,6 +37,8 @@ _LAYOUT: Final = replace(
         **{f"{resource}_fraction": "" for resource in RESOURCES},
     },
 )
+# No run starts its samples after 30 years, so times of at least this many seconds are Unix times.
+_MIN_UNIX_SECONDS: Final = 1e9
 _EXPECTED: Final = (
     "expected rows with pod, job or workload, with cpu, memory or gpu, and optionally with time or age. For a column "
     "per pod, or one of values, name the resource, as in RecordedUsage({'cpu': FILE}) or --usage cpu=FILE"
@@ -65,6 +67,8 @@ class UsageSamples:
         The resources whose amounts are instead fractions of the request.
     parts : int64[n], optional
         The container of each sample, as a position in `containers`. The containers of a name are added up.
+    notices : list of Notice
+        What was skipped or is doubtful.
     containers : tuple of str
         The distinct names of containers. "" stands for a whole pod.
     """
@@ -110,8 +114,16 @@ def read_usage_table(source: TextSource | pd.DataFrame) -> UsageSamples:
     codes, names = _names(table, key)
     seconds, clock = _times(table, timed)
     if key == "job" and timed == "time":
-        seconds, clock = since_first(seconds, codes), "age"
-    subject: Subject = "job" if key == "job" else "workload" if key == "workload" else "pod"
+        # The times of a job count from its first sample.
+        seconds = since_first(seconds, codes)
+        clock = "age"
+    subject: Subject
+    if key == "job":
+        subject = "job"
+    elif key == "workload":
+        subject = "workload"
+    else:
+        subject = "pod"
     samples = UsageSamples(
         table.origin, subject, names, codes, seconds, clock, amounts, fractions, notices=table.notices
     )
@@ -127,12 +139,13 @@ def _codes_and_texts(table: Table, column: str) -> tuple[Ints, list[str]]:
 
     codes, cells = table.frame[column].factorize(use_na_sentinel=False)
     texts = ["" if pd.isna(cell) else str(cell).strip() for cell in cells]
+    # Cells that differ only in surrounding spaces get the same code.
     merged, distinct = pd.factorize(np.array(texts, dtype=object))
     return merged[codes], distinct.tolist()
 
 
 def since_first(seconds: Numbers, codes: Ints) -> Numbers:
-    """Return each time as the seconds since the first one with the same code."""
+    """Return each time as the seconds since the earliest time with the same code."""
     first = np.full(codes.max(initial=0) + 1, np.inf)
     np.minimum.at(first, codes, seconds)
     return np.asarray(seconds - first[codes])
@@ -151,13 +164,15 @@ def distinct_names(cells: Cells) -> tuple[Ints, list[str]]:
 
 
 def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
+    """Return the code of each row and the distinct names, as "NAMESPACE/NAME" if the row has a namespace."""
     import pandas as pd
 
     codes, names = distinct_names(table.cells(key))
     if "namespace" not in table.headings:
         return codes, names
-    spaces, namespaces = _codes_and_texts(table, "namespace")
-    codes, pairs = pd.factorize(spaces * len(names) + codes)
+    namespace_codes, namespaces = _codes_and_texts(table, "namespace")
+    # Encode each pair of namespace and name as one integer, to find the distinct pairs.
+    codes, pairs = pd.factorize(namespace_codes * len(names) + codes)
     pairs_of_names = ((namespaces[pair // len(names)], names[pair % len(names)]) for pair in pairs.tolist())
     full = [f"{space}/{name}" if space and "/" not in name else name for space, name in pairs_of_names]
     merged, distinct = pd.factorize(np.array(full, dtype=object))
@@ -172,12 +187,12 @@ def _times(table: Table, column: str) -> tuple[Numbers, Literal["run", "date", "
         seconds = read_durations(cells, option="a unit in the cell")
         cells.reject(np.isnan(seconds), "a duration")
         return check_seconds(cells, seconds), "age"
-    read = read_times([cells], "ms" if squash(cells.heading).endswith("ms") else "", option="a date")
-    (seconds,) = read.seconds
+    times = read_times([cells], "ms" if squash(cells.heading).endswith("ms") else "", option="a date")
+    (seconds,) = times.seconds
+    # The negated comparison also rejects NaN, which stands for an empty cell.
     cells.reject(~(np.abs(seconds) < MAX_SECONDS), "a date or seconds. Name a column of milliseconds time_ms")
-    table.notices += read.notices
-    # No run starts its samples after 30 years, so these are Unix times.
-    return seconds, "date" if read.are_dates or seconds.min() >= 1e9 else "run"
+    table.notices += times.notices
+    return seconds, "date" if times.are_dates or seconds.min() >= _MIN_UNIX_SECONDS else "run"
 
 
 def _fractions(table: Table, column: str) -> Numbers:

@@ -29,6 +29,7 @@ _PER_POD: Final = "per(?:pod|node|worker|instance|replica)"
 
 
 def _amount(words: str) -> tuple[str, ...]:
+    """Return the patterns for the headings of a resource: plain, marked as a total, and marked as per pod."""
     plain = _COUNT.format(words)
     return plain, f"total{plain}|{plain}total", plain + _PER_POD
 
@@ -87,7 +88,7 @@ class TraceFormat:
     marker : str
         Instead, a regular expression to search for in the headings, each between "|".
     columns, units : mapping of str to str
-        The heading and the unit of each field. "a|b" is the first that the table has, and "" is no column.
+        The heading and the unit of each field. "a|b" is the first heading that the table has, and "" is no column.
     usual_headings : bool
         Whether the other fields are found by their usual headings.
     derive : callable, optional
@@ -103,7 +104,8 @@ class TraceFormat:
     is_unquoted : bool
         Whether such a file is split at each separator, so that a quotation mark is an ordinary character.
     is_added : bool
-        Whether an earlier release read such a file as a plain table, given the columns of its times. It still is then.
+        Whether the format is newer than the reader of plain tables. For compatibility, such a file is still read as a
+        plain table if its usual or mapped headings give the times of the jobs.
     """
 
     title: str
@@ -162,10 +164,16 @@ class Fields:
 
     Attributes
     ----------
+    headings, units : dict of str to str
+        The heading and the unit of each field. The unit is "" if nothing states it.
+    mapped : dict of str to str
+        The headings that the user has mapped to fields.
     derived : dict
         The values of the fields that the format computes.
-    per_pod, totals : set of str
-        The resources whose heading or mapping says that they are per pod, and those that are the job's total.
+    per_pod : set of str
+        The resources whose heading or mapping says that they are per pod.
+    totals : set of str
+        The resources whose heading says that they are the job's total.
     """
 
     def __init__(
@@ -237,8 +245,9 @@ class Fields:
         return values
 
     def quantities(self, resource: str) -> Numbers:
-        """Return cores, bytes or GPUs. A cell's own unit takes precedence over that of its column."""
-        cells, unit = self.cells(resource), "" if resource in self.derived else self.units[resource]
+        """Return cores, bytes or GPUs. A cell's own unit takes precedence over the unit of its column."""
+        cells = self.cells(resource)
+        unit = "" if resource in self.derived else self.units[resource]
         scale = _UNITS[resource].get(unit) or float(parse_quantity(unit or 1))
 
         def parse(text: str) -> float:
@@ -249,6 +258,7 @@ class Fields:
         values = cells.numbers(parse, 'a quantity such as 2, "500m" or "1.5Gi"')
         cells.reject(values < 0, "0 or more", values)
         cells.reject(values > 2**63 / scale, "less; check its unit", values)
+        # Dropped rows were not checked, so their values are replaced with 0.
         return np.where(self.table.rows.kept, values, 0) * scale
 
 
@@ -275,12 +285,13 @@ def _check_unit(name: str, unit: str) -> str:
 
 
 def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, str]:
-    """Find the fields that are not stated, among the columns that are not."""
+    """Find the fields that `stated` lacks by their usual headings, among the columns that `stated` does not use."""
     taken = set(map(squash, stated.values()))
     candidates: dict[str, list[tuple[int, str]]] = {}
-    for at, heading in enumerate(table.headings):
+    for position, heading in enumerate(table.headings):
         match = None if squash(heading) in taken else match_heading(heading)
-        if match and match[0] not in stated and (match[0] != "nodes" or table.holds_numbers(at)):  # or node names
+        # A column "nodes" that does not hold numbers lists the names of nodes.
+        if match and match[0] not in stated and (match[0] != "nodes" or table.holds_numbers(position)):
             candidates.setdefault(match[0], []).append((match[1], heading))
     chosen = {}
     for name, found in candidates.items():
@@ -289,7 +300,7 @@ def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, s
             both = f"{chosen[name]!r} and {others[0][1]!r}"
             raise InputError(f"{table.rows.file}: both {both} could be {name}. Choose {HOW_TO_MAP.format(name)}.")
     if squash(chosen.get("submit", "")).startswith("timestamp") and "start" in {*chosen, *stated}:
-        del chosen["submit"]  # it may be the time at which the row was logged
+        del chosen["submit"]  # The timestamp may be the time at which the row was logged.
     return chosen
 
 

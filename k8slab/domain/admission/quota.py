@@ -75,7 +75,7 @@ class AdmissionRequest:
 
 @dataclass(frozen=True)
 class ExceededQuota:
-    """The name of a quota, and the resources of which a request needs more than it has left."""
+    """The name of a quota, and the resources of which a request needs more than the quota has left."""
 
     name: str
     resources: tuple[str, ...]
@@ -85,10 +85,10 @@ class ExceededQuota:
 class QuotaResult:
     """The outcome of quota admission.
 
-    quotas  : the quotas after the request
-    message : the reason for a rejection
-    detail  : the requested, used and hard amounts of each exceeded resource
-    exceeded : the quota that rejects the request, if it does so for lack of room
+    quotas   : the quotas after the request
+    message  : the reason for a rejection
+    detail   : the requested, used and hard amounts of each exceeded resource
+    exceeded : the quota that the request would exceed, if that is the reason for the rejection
     """
 
     admitted: bool
@@ -126,7 +126,9 @@ def handles(operation: str, subresource: str = "", deadline_toggled: bool = Fals
         return not subresource
     if operation != "Update":
         return False
-    return deadline_toggled if not subresource else subresource == "resize" and resize
+    if not subresource:
+        return deadline_toggled
+    return subresource == "resize" and resize
 
 
 def admit(
@@ -160,6 +162,7 @@ def _charge(
     matching: Sequence[ResourceQuota],
     delta: ResourceList,
 ) -> QuotaResult:
+    """Add `delta` to the usage of each matching quota, or reject the request at the first quota that it exceeds."""
     charged: dict[str, ResourceQuota] = {}
     for quota in matching:
         requested = mask(delta, quota.hard.keys())
@@ -180,16 +183,19 @@ def _charge(
 
 
 def _describe_excess(name: str, requested: Amount, quota: ResourceQuota) -> str:
-    used, hard = format_amount(quota.used.get(name, 0)), format_amount(quota.hard[name])
+    used = format_amount(quota.used.get(name, 0))
+    hard = format_amount(quota.hard[name])
     return f"{name}: requested {format_amount(requested)}, used {used} of {hard}"
 
 
 def _is_handled(request: AdmissionRequest) -> bool:
-    new, old = request.object, request.old_object
+    new = request.object
+    old = request.old_object
     if not isinstance(new, AdmittedPod):
         return request.operation in ("Create", "Update") and not request.subresource
     had_deadline = isinstance(old, AdmittedPod) and old.active_deadline_seconds is not None
-    return handles(request.operation, request.subresource, had_deadline != (new.active_deadline_seconds is not None))
+    has_deadline = new.active_deadline_seconds is not None
+    return handles(request.operation, request.subresource, had_deadline != has_deadline)
 
 
 def _matches(quota: ResourceQuota, item: QuotaObject) -> bool:

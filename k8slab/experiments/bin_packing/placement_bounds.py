@@ -74,6 +74,7 @@ class Bound(SuggestsNames):
         float
             The difference, which is 0 or more for every placement.
         """
+        # Adding 0.0 turns -0.0 into 0.0.
         return round(float(achieved - self.value if self.sense == "lower" else self.value - achieved), 6) + 0.0
 
     def gap(self, achieved: float) -> float:
@@ -90,7 +91,9 @@ class Bound(SuggestsNames):
             The gap, which is 0 if the result is provably optimal, and NaN if only the bound is 0.
         """
         distance = self.distance(achieved)
-        return round(100 * distance / self.value, 6) if self.value else math.nan if distance else 0.0
+        if self.value:
+            return round(100 * distance / self.value, 6)
+        return math.nan if distance else 0.0
 
 
 def placement_bound(
@@ -139,7 +142,8 @@ def bound_for_runs(
 ) -> Bound:
     """Like `placement_bound`, but allow for departures, and for policies that preempt or do not check a resource."""
     schema = cluster.schema.union(workload.schema)
-    cluster, workload = cluster.with_schema(schema), workload.with_schema(schema)
+    cluster = cluster.with_schema(schema)
+    workload = workload.with_schema(schema)
     totals = dict(zip(schema.names, cluster.totals().tolist(), strict=True))
     allocations = {percent_column(name, "allocated"): name for name in totals if totals[name] and name != PODS}
     known = [*_NODE_COUNTS, "placed", "placed_percent", *allocations]
@@ -162,11 +166,14 @@ class _Relaxation:
     """Pods and nodes, reduced to resources. Running pods that a policy might preempt are optional."""
 
     def __init__(self, cluster: Cluster, workload: Workload, profiles: Sequence[Policy]) -> None:
-        self._workload, self._checked = workload, _checked_resources(cluster.schema, profiles)
+        self._workload = workload
+        self._checked = _checked_resources(cluster.schema, profiles)
         self._bound = cluster.bound or workload.take([])
         preempts = len(workload) and any(profile.post_filter is not None for profile in profiles)
+        # A running pod is fixed if no pod of the workload can preempt it.
         self._fixed = self._bound.priority >= (workload.priority.max() if preempts else -np.inf)
-        self._fixed_nodes, self._optional_nodes = cluster.bound_node[self._fixed], cluster.bound_node[~self._fixed]
+        self._fixed_nodes = cluster.bound_node[self._fixed]
+        self._optional_nodes = cluster.bound_node[~self._fixed]
         self._used = cluster.foreign.T.copy()
         np.add.at(self._used, self._fixed_nodes, _held(self._bound)[self._fixed])
         self._free = np.maximum(cluster.allocatable.T - self._used, 0)[:, self._checked]
@@ -175,7 +182,7 @@ class _Relaxation:
         self._sizes = np.minimum(self._held, workload.requests)[:, self._checked]
 
     def most_placed(self, staying: Mask) -> int:
-        """Pods that depart count as placed, whatever their size."""
+        """Return the most pods that can be placed. Pods that depart count as placed, whatever their size."""
         return int((~staying).sum()) + self._most_value(self._sizes[staying], np.ones(staying.sum(), dtype=np.int64))
 
     def most_allocated(self, staying: Mask, resource: int) -> int:
@@ -189,17 +196,22 @@ class _Relaxation:
         return int(self._used[:, resource].sum()) + self._most_value(sizes, values, overcommitted)
 
     def _most_value(self, sizes: Ints, values: Ints, least_free: Ints | int = 0) -> int:
+        """Bound the total value of the pods that fit. Each node counts as having at least `least_free` free."""
         distinct, group = distinct_rows(np.column_stack([values, sizes])[values > 0])
         if not len(distinct) or not len(self._free):
             return 0
         groups = shape_lp.group_nodes(np.maximum(self._free, least_free), np.ones(len(self._free), dtype=np.bool_))
-        counts, unit = np.bincount(group), int(np.gcd.reduce(distinct[:, 0]))
+        counts = np.bincount(group)
+        # Every total is a multiple of the values' greatest common divisor, so the bound is rounded down to a multiple.
+        unit = int(np.gcd.reduce(distinct[:, 0]))
         most = shape_lp.most_value(groups, distinct[:, 1:], counts, distinct[:, 0] / unit)
         return min(math.floor(most * (1 + _TOLERANCE)) * unit, int(values.sum()))
 
     def fewest_nodes(self, staying: Mask, placed: int, *, count_per_node_pods: bool) -> int:
         """Return the fewest nodes that hold a pod at the end, if `placed` pods of the workload get a node."""
-        counting, in_use = staying, np.zeros(len(self._free), dtype=np.bool_)
+        # `counting` marks the pods that make their node count, and `in_use` the nodes that count already.
+        counting = staying
+        in_use = np.zeros(len(self._free), dtype=np.bool_)
         if count_per_node_pods:
             in_use[self._fixed_nodes] = True
         else:
@@ -210,11 +222,14 @@ class _Relaxation:
             return int(in_use.sum())
         sizes, group = distinct_rows(self._sizes[counting])
         groups = shape_lp.group_nodes(self._free, in_use)
+        # The row of zeros keeps the shape of the result if there are no groups.
         fitting = np.any([np.zeros(len(sizes), dtype=np.bool_), *(nodes.fits(sizes) for nodes in groups)], axis=0)
-        sizes, counts = sizes[fitting], np.bincount(group)[fitting]
+        sizes = sizes[fitting]
+        counts = np.bincount(group)[fitting]
         nodes = math.inf
         if counts.sum() >= required:
             by_lp = shape_lp.fewest_nodes(groups, sizes, counts, required)
+            # Without the small margin, a rounding error of the LP could add a whole node.
             nodes = max(1, by_lp - 1e-6, self._fewest_by_volume(sizes, counts, required, in_use))
         if nodes > len(in_use):
             raise InputError(
@@ -242,7 +257,7 @@ def _held(pods: Workload) -> Ints:
 
 def _checked_resources(schema: ResourceSchema, profiles: Sequence[Policy]) -> Mask:
     """Return the resources whose capacity every profile respects."""
-    if not all(any(isinstance(item, NodeResourcesFit) for item in profile.filters) for profile in profiles):
+    if not all(any(isinstance(plugin, NodeResourcesFit) for plugin in profile.filters) for profile in profiles):
         return np.zeros(len(schema), dtype=np.bool_)
     ignores_some = any(profile.may_overfill for profile in profiles)
     return np.array([not (ignores_some and is_extended(name)) for name in schema.names])

@@ -31,8 +31,9 @@ _DRAIN_STEPS: Final = {
 def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExplanation:
     """Explain a node's launch, and its removal or why it was still there at a time; by default at the end."""
     run = diagnosis.run
-    name, cloud = run.world.state.node_name(node), run.world.parts.cloud
-    lease = None if cloud is None else next((item for item in cloud.leases if item.node_row == node), None)
+    name = run.world.state.node_name(node)
+    cloud = run.world.parts.cloud
+    lease = None if cloud is None else next((other for other in cloud.leases if other.node_row == node), None)
     joined_ns, removed_ns = (times.item(node) for times in run.history.node_lifetimes())
     when_ns = run.until_ns if at_ns is None else at_ns
     origin, details = _origin(diagnosis, node, lease)
@@ -46,7 +47,8 @@ def explain_node(diagnosis: Diagnosis, node: int, at_ns: int | None) -> RunExpla
         fate = " ".join(filter(None, [f"At {when}, {_load(diagnosis, node, when_ns)}", *reasons]))
     stays = diagnosis.spans.take(diagnosis.spans.node == node)
     details.append(f"Over the run, it had {counted(len(stays.pod), 'binding')}.")
-    events = [*_events(diagnosis, name), *([] if removed_ns == NEVER else [(removed_ns, "left the cluster")])]
+    removal = [] if removed_ns == NEVER else [(removed_ns, "left the cluster")]
+    events = [*_events(diagnosis, name), *removal]
     return RunExplanation("node", name, f"Node {name} {origin} {fate}", tuple(details), history_frame(events))
 
 
@@ -55,7 +57,8 @@ def _origin(diagnosis: Diagnosis, node: int, lease: Lease | None) -> tuple[str, 
     world = diagnosis.run.world
     if lease is None or world.parts.cloud is None or node < len(world.cluster):
         return "was in the cluster from the start.", []
-    group, actions = world.parts.cloud.groups[lease.group].name, diagnosis.run.frames.node_scaling
+    group = world.parts.cloud.groups[lease.group].name
+    actions = diagnosis.run.frames.node_scaling
     launches = actions[(actions["time_ns"] == lease.launched_ns) & (actions["action"] == "scale-up")]
     launches = launches[launches["group"] == group]
     reasons = " or ".join(dict.fromkeys(filter(None, launches["reason"]))) or "no reason was recorded"
@@ -70,10 +73,12 @@ def _origin(diagnosis: Diagnosis, node: int, lease: Lease | None) -> tuple[str, 
 
 
 def _removal(diagnosis: Diagnosis, node: int, removed_ns: int) -> str:
+    """Return a sentence that says when, by which autoscaler and why a node was removed."""
     name = diagnosis.state.node_name(node)
     actions = diagnosis.run.frames.node_scaling
     actions = actions[(actions["node"] == name) & actions["action"].isin(["scale-down", "scale-down-empty", "removed"])]
-    # The decision has the fuller reason, unless it failed and something else removed the node.
+    # The last two rows are the decision and the removal. The decision has the fuller reason, but it does not count if
+    # it failed and something else removed the node.
     actions = actions[actions["autoscaler"] == actions["autoscaler"].iloc[-1]].tail(2) if len(actions) else actions
     if not len(actions):
         return f"It was removed at {format_duration(removed_ns)}; the cause is unknown."
@@ -85,6 +90,7 @@ def _removal(diagnosis: Diagnosis, node: int, removed_ns: int) -> str:
 
 
 def _load(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
+    """Describe the state, the pods, the requests and the taints of a node at a time."""
     state = diagnosis.state
     state.seek(at_ns)
     shares = [
@@ -117,8 +123,9 @@ def _events(diagnosis: Diagnosis, name: str) -> Iterator[Event]:
     frames = diagnosis.run.frames
 
     def rows(frame: pd.DataFrame) -> list[dict[Any, Any]]:
-        own = frame[(frame["node"] == name) & (frame["pod"].isna() if "pod" in frame else True)]
-        return list(own.to_dict("records"))
+        """Return the rows about the node itself, without the rows about its pods."""
+        of_node = frame[(frame["node"] == name) & (frame["pod"].isna() if "pod" in frame else True)]
+        return list(of_node.to_dict("records"))
 
     for row in rows(frames.node_intervals):
         yield round(row["launched_s"] * SECOND_NS), f"billing began in group {row['group']}"

@@ -30,7 +30,7 @@ def condition_changes(diagnosis: Diagnosis, owner: int) -> list[ConditionChange]
 class Troubles:
     """The troubles of one workload at a time.
 
-    desired : its replicas at that time, or None if its kind has no such number
+    desired : the workload's desired replicas at `at_ns`, or None if its kind has no such number
     """
 
     def __init__(self, diagnosis: Diagnosis, owner: int, at_ns: int, desired: int | None) -> None:
@@ -60,7 +60,8 @@ class Troubles:
         return [text for text in found if text]
 
     def _job_failure(self) -> str:
-        workloads, owner = self._run.world.workloads, self._owner
+        workloads = self._run.world.workloads
+        owner = self._owner
         spec = workloads.spec(owner)
         failure = workloads.jobs.failure(owner) if spec.kind == "Job" else ""
         if not failure:
@@ -81,7 +82,8 @@ class Troubles:
         (rows,) = ((pods >= 0) & (healing["time_ns"] <= self._at_ns) & healing["success"]).nonzero()
         rows = rows[world.state.pod_owner[pods[rows]] == self._owner]
         reasons = healing["reason"][rows]
-        is_oom_kill, is_eviction = reasons == OOM_KILLED, reasons == LOW_ON_MEMORY
+        is_oom_kill = reasons == OOM_KILLED
+        is_eviction = reasons == LOW_ON_MEMORY
         is_other_restart = (healing["action"][rows] == "restart") & ~is_oom_kill
         counts = []
         if is_oom_kill.any():
@@ -97,6 +99,7 @@ class Troubles:
         return f"had {joined(counts)} so far, most recently at {format_duration(last_ns)}"
 
     def _in_force(self, condition: Condition, ended_by: Condition) -> ConditionChange | None:
+        """Return the latest change to `condition`, or None if there is none or `ended_by` has followed it."""
         changes = [change for change in self._changes if change.condition in (condition, ended_by)]
         return changes[-1] if changes and changes[-1].condition is condition else None
 
@@ -109,9 +112,12 @@ class Troubles:
         return f"could not create pods, because admission rejected them: {rejection.detail.rstrip('.')}"
 
     def _unfinished_rollout(self) -> dict[Any, Any] | None:
-        rollouts, at_s = self._run.frames.rollouts, self._at_ns / SECOND_NS
+        """Return the row of the workload's latest rollout, or None if it has none that is still in progress."""
+        rollouts = self._run.frames.rollouts
+        at_s = self._at_ns / SECOND_NS
         name = self._run.world.workloads.names[self._owner]
         begun = rollouts[(rollouts["workload"] == name) & (rollouts["start_s"] <= at_s)].tail(1)
+        # A rollout that never ended has the end NaN, which the negated comparison includes.
         return next((row for row in begun.to_dict("records") if not row["end_s"] <= at_s), None)
 
     def _rollout(self, row: dict[Any, Any] | None) -> str:
@@ -130,9 +136,10 @@ class Troubles:
     def _unready(self) -> str:
         if not len(self._bound):
             return ""
-        world, at_ns = self._run.world, self._at_ns
+        world = self._run.world
+        at_ns = self._at_ns
         serving = serving_intervals(world, ready_intervals(world))
-        # Intervals are cut at the end of the run, so its last moment stands for it.
+        # Intervals are cut at the end of the run, so the last nanosecond stands for the end.
         moment_ns = min(at_ns, self._run.until_ns - 1)
         pods = np.setdiff1d(
             self._bound, serving.pod_rows[(serving.start_ns <= moment_ns) & (moment_ns < serving.end_ns)]
@@ -153,8 +160,10 @@ class Troubles:
 
     def _why_unready(self, pod: int, down: Ints) -> str:
         """Return a phrase for a bound pod that did not serve, or "" if it becomes ready at the very end of the run."""
-        state, at_ns = self._state, self._at_ns
-        node, runs_ns = state.pod_node.item(pod), state.pod_runs_ns.item(pod)
+        state = self._state
+        at_ns = self._at_ns
+        node = state.pod_node.item(pod)
+        runs_ns = state.pod_runs_ns.item(pod)
         if node in down:
             return "on a node that was down"
         if NODE_STATES[state.node_state[node]] in (NodeState.NOT_READY, NodeState.UNKNOWN):
@@ -169,7 +178,8 @@ class Troubles:
     def _waiting(self) -> str:
         if not len(self._pending):
             return ""
-        pod, waits = self._pending.item(0), pod_waits(self._diagnosis)
+        pod = self._pending.item(0)
+        waits = pod_waits(self._diagnosis)
         end_ns = int(waits.end_ns[(waits.pod == pod) & (waits.end_ns > self._at_ns)].min(initial=self._run.until_ns))
         cause = self._diagnosis.find(pod, self._at_ns, end_ns).cause
         name = self._state.pod_name(pod)

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 SEEDS: Final = tuple(range(42, 52))
 JOURNAL: Final = "runs.jsonl"
+# A finished run: its summary under "row", each of the `CURVES`, and the failed pods by shape under "failed".
 Finished = dict[str, Any]
 
 
@@ -130,7 +131,8 @@ def _run_all(
     by_arrivals: dict[tuple[str, int], list[Key]] = {}
     for key in keys:
         by_arrivals.setdefault((key.trace, key.seed), []).append(key)
-    groups, run_group = list(by_arrivals.values()), partial(_run_group, loaded, policies)
+    groups = list(by_arrivals.values())
+    run_group = partial(_run_group, loaded, policies)
     if client is None:
         workers = thread_count(workers, policies.values())
     for index, runs in execute(run_group, groups, workers, bar.tick, client=client, local="threads"):
@@ -167,7 +169,7 @@ class Journal:
         self._log = AppendLog(self._path, "".join(self._load_valid_lines()))
 
     def append(self, key: Key, finished: Finished) -> None:
-        """Record a finished run. Only those of the study's policies go to the file."""
+        """Record a finished run. Only the runs of the study's policies go to the file."""
         if key.policy in POLICIES:
             self._log.append(json.dumps({"inputs": self._inputs[key.trace], **finished}) + "\n")
         self.finished[key] = finished
@@ -183,6 +185,7 @@ class Journal:
                 inputs = record.pop("inputs")
             except (ValueError, KeyError, TypeError):
                 continue
+            # The default of `get` keeps the lines of traces that this call does not use.
             if line.endswith("\n") and self._inputs.get(key.trace, inputs) == inputs:
                 kept.append(line)
                 self.finished[key] = record
@@ -202,15 +205,17 @@ def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
 
 def _policies(given: Iterable[PolicyLike] | None) -> dict[str, str | Policy]:
     """Return the arguments of `run_fgd` by name: the study's policies in the published order, and then the others."""
-    published_names = {name: label for label, own in POLICIES.items() for name in (label, own)}
-    chosen, others = set(), dict[str, Policy]()
-    for item in dict.fromkeys(given or POLICIES):
-        if isinstance(item, str) and item in published_names:
-            chosen.add(published_names[item])
+    published_names = {name: label for label, k8slab_name in POLICIES.items() for name in (label, k8slab_name)}
+    chosen = set()
+    others = dict[str, Policy]()
+    for requested in dict.fromkeys(given or POLICIES):
+        if isinstance(requested, str) and requested in published_names:
+            chosen.add(published_names[requested])
             continue
-        if isinstance(item, str) and re.fullmatch(r"\d+-\w+", item):
-            raise UnknownName("FGD study policy", item, published_names)
-        policy = load_policy(item) if isinstance(item, str) else as_policy(item)
+        # A name of the form "06-FGD" is meant to be a published name.
+        if isinstance(requested, str) and re.fullmatch(r"\d+-\w+", requested):
+            raise UnknownName("FGD study policy", requested, published_names)
+        policy = load_policy(requested) if isinstance(requested, str) else as_policy(requested)
         if policy.name in POLICIES or others.setdefault(policy.name, policy) is not policy:
             raise InputError(f"two policies are named {policy.name!r}; give yours another name with renamed()")
         if policy.may_overfill:

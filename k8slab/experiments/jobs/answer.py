@@ -43,10 +43,8 @@ def answer(result: QueueComparison) -> str:
     rows = rows.sort_values(["_unranked", "jct_mean"], kind="stable")
     if not rows["jobs_completed"].any():
         return f"None of the {counted(int(rows['jobs_submitted'].max()), 'job')} completed."
-    if trials.blocks:  # Only samples of the trace give a ranking.
-        ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples]
-    else:
-        ranks = []
+    # Only samples of the trace give a ranking.
+    ranks = [Rank(*row) for row in result.ranking().itertuples(index=False) if row.samples] if trials.blocks else []
     text = _completion_times(result, result.summary[:1] if ranks else rows)
     if set(overcommit.METRICS) <= set(result.frame):
         text += overcommit.summary(result.frame[list(overcommit.METRICS)].max().to_dict(), "up to ")

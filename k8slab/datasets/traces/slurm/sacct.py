@@ -30,8 +30,10 @@ _NOT_CUT: Final = "a cell that is not cut off. Run sacct with --parsable2"
 
 def job_records(table: TraceTable) -> dict[str, Any]:
     """Drop steps and jobs that did not run to an end, and return the run times, the limits and the totals."""
-    rows, fields = table.rows, {}
+    rows = table.rows
+    fields = {}
     if heading := table.find("JobID", "JobIDRaw"):
+        # The ID of a step has a dot, as in "123.batch". sacct ends a cell with "+" if it cuts the cell off.
         rows.drop(_matches(table, heading, r"[^.]*\."), "of job steps, which are parts of jobs", "row")
         table.cells(heading).reject(_matches(table, heading, r"[^\[]*\+$"), _NOT_CUT)
     elif heading := table.find("Partition", "User"):
@@ -52,7 +54,8 @@ def job_records(table: TraceTable) -> dict[str, Any]:
         table.cells(heading).reject(_matches(table, heading, r".*\+$"), _NOT_CUT)
     nodes = _first_known(table, "node", "NNodes", "AllocNodes", "ReqNodes")
     cores = _first_known(table, "cpu", "AllocCPUS", "NCPUS", "ReqCPUS")
-    memory, gpus = _first_known(table, "mem"), _first_known(table, "gres/gpu")
+    memory = _first_known(table, "mem")
+    gpus = _first_known(table, "gres/gpu")
     if table.find("ReqMem"):
         per_core, per_node = (_matches(table, "ReqMem", f".*{suffix}$") for suffix in "cn")
         requested = table.cells("ReqMem").numbers(_mebibytes, "memory such as 4G, 4Gn or 500Mc") * 2**20
@@ -60,6 +63,7 @@ def job_records(table: TraceTable) -> dict[str, Any]:
         memory = np.where(np.isnan(memory) & (requested > 0), requested, memory)  # 0 asks for a node's whole memory
     if heading := table.find("AllocGRES", "ReqGRES"):
         counts = table.cells(heading).numbers(gres_gpus, "resources such as gpu:2")
+        # ReqGRES counts per node, and AllocGRES counts for the whole job.
         gpus = np.where(np.isnan(gpus), counts * (np.fmax(nodes, 1) if heading == "ReqGRES" else 1), gpus)
     if not table.find("AllocTRES", "ReqTRES", "AllocGRES", "ReqGRES", "GPU", "GPUs"):
         rows.note(rows.kept, "it states no GPUs. If jobs use them, add AllocTRES to the --format of sacct")
@@ -76,15 +80,18 @@ def sacct_usage(table: TraceTable) -> pd.DataFrame:
     """
     import pandas as pd
 
-    key, elapsed = table.find("JobID", "JobIDRaw"), table.find("Elapsed", "ElapsedRaw")
+    key = table.find("JobID", "JobIDRaw")
+    elapsed = table.find("Elapsed", "ElapsedRaw")
     if not (key and elapsed and table.find("TotalCPU", "MaxRSS")):
         remedy = "Add JobID,Elapsed,TotalCPU,MaxRSS,NTasks to the --format of sacct, and leave out -X"
         raise InputError(f"{table.rows.file} has no usage. {remedy}")
     table.cells(key).reject(_is_missing(table, key), "the ID of a job or step")
-    jobs, is_step = table.texts(key).str.partition(".")[0], _matches(table, key, r"[^.]*\.")
+    jobs = table.texts(key).str.partition(".")[0]
+    is_step = _matches(table, key, r"[^.]*\.")
     cores, memory = np.full((2, len(jobs)), np.nan)
     if table.find("TotalCPU"):
-        cpu_s, elapsed_s = _seconds(table, "TotalCPU", "s"), _seconds(table, elapsed, "s")
+        cpu_s = _seconds(table, "TotalCPU", "s")
+        elapsed_s = _seconds(table, elapsed, "s")
         # The CPU time is 0 if it was not gathered, as with sacct -X.
         np.divide(cpu_s, elapsed_s, out=cores, where=(cpu_s > 0) & (elapsed_s > 0))
     if table.find("MaxRSS"):
@@ -119,13 +126,15 @@ def _matches(table: TraceTable, heading: str, pattern: str) -> Mask:
     cells = table.cells(heading, keep=True) if table.find(heading) else None
     if cells is None or cells.values.dtype.kind in "iu":
         return np.zeros(len(table.rows), dtype=np.bool_)
-    if heading.startswith("JobID"):  # all cells differ
+    if heading.startswith("JobID"):  # All IDs differ, so matching only the distinct cells would save nothing.
         return np.asarray(cells.values.astype(str).str.match(pattern, na=False), dtype=np.bool_)
     codes, texts = cells.distinct()
+    # An empty cell has the code -1, which selects the appended False.
     return np.append(np.asarray(texts.astype(str).str.match(pattern), dtype=np.bool_), False)[codes]
 
 
 def _is_missing(table: TraceTable, heading: str, *words: str) -> Mask:
+    """Return the rows whose cell is empty or one of `words`. Without the column, no row counts as missing."""
     if not table.find(heading):
         return np.zeros(len(table.rows), dtype=np.bool_)
     values = table.cells(heading, keep=True).values
@@ -165,7 +174,7 @@ def _mebibytes(text: str) -> float:
 
 def _tres(resource: str, text: str) -> float:
     """Return an amount from a list such as "cpu=4,gres/gpu:a100=1,mem=8G". GPUs may be listed by model only."""
-    amounts = dict(item.split("=") for item in text.split(","))
+    amounts = dict(pair.split("=") for pair in text.split(","))
     if resource in amounts:
         return _mebibytes(amounts[resource]) * 2**20 if resource == "mem" else _count(amounts[resource])
     return sum(_count(amount) for name, amount in amounts.items() if name.startswith(f"{resource}:"))
@@ -173,5 +182,8 @@ def _tres(resource: str, text: str) -> float:
 
 def gres_gpus(text: str) -> float:
     """Return the GPUs in a list such as "gpu:v100:2", as Slurm wrote it before 20.11."""
-    items = [item.split("(")[0].removeprefix("PER_NODE:").split(":") for item in text.split(",")]
-    return sum(float(item[-1]) if item[-1].isdecimal() else 1.0 for item in items if item[0] in ("gpu", "7696487"))
+    entries = [entry.split("(")[0].removeprefix("PER_NODE:").split(":") for entry in text.split(",")]
+    # 7696487 is Slurm's numeric ID of "gpu". An entry without a count stands for one GPU.
+    return sum(
+        float(parts[-1]) if parts[-1].isdecimal() else 1.0 for parts in entries if parts[0] in ("gpu", "7696487")
+    )

@@ -1,4 +1,4 @@
-"""The remedies. Each function returns those of one kind that apply to a run, which can be none."""
+"""The remedies. Each function returns the remedies of one kind that apply to a run. The list can be empty."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _CONSOLIDATION_DELAYS: Final = ("15m", "1h", "4h")
 _UNNEEDED_TIME: Final = "1h"
 # The nodes that are kept running, as a multiple of the most that the run had.
 _PEAK_FACTORS: Final = (0.5, 1, 1.5)
-# A label counts the kinds of nodes or the groups if there are more, and the code names them.
+# A label names at most this many kinds of nodes or groups, and otherwise counts them. The code names all of them.
 _MAX_NAMED: Final = 3
 
 # -- Capacity ---------------------------------------------------------------------------
@@ -67,7 +67,7 @@ def more_capacity(evidence: Evidence) -> list[Steps]:
             )
         ]
     if not evidence.scarce_nodes:
-        return higher_maximum(evidence) if any(item.is_at_limit for item in evidence.examples) else []
+        return higher_maximum(evidence) if any(example.is_at_limit for example in evidence.examples) else []
     return [_more_nodes(cluster, rows) for rows in evidence.scarce_nodes]
 
 
@@ -87,7 +87,7 @@ def _nodes_label(cluster: Cluster, count: int, like: list[str]) -> str:
     """Name the nodes that `more_nodes` adds."""
     label = counted(count, "more node")
     features = _features(cluster)
-    if (features == features[:, :1]).all():
+    if (features == features[:, :1]).all():  # All nodes are alike.
         return label
     copies = Counter(like[number % len(like)] for number in range(count))
     if len(copies) == 1:
@@ -104,9 +104,10 @@ def _features(cluster: Cluster) -> Ints:
 
 
 def _models(cluster: Cluster, rows: Ints, count: int) -> list[int]:
-    """Choose a few of some nodes that have about their mix of sizes, taints and labels."""
+    """Choose a few of the nodes in `rows`, with about the same mix of sizes, taints and labels as all of `rows`."""
     _, first, kinds = np.unique(_features(cluster)[:, rows], axis=1, return_index=True, return_inverse=True)
     size = min(count, _MAX_MODELS)
+    # Sort the nodes by kind, cut them into `size` equal parts, and take the kind in the middle of each part.
     chosen = np.sort(kinds.ravel())[(2 * np.arange(size) + 1) * len(rows) // (2 * size)]
     models: list[int] = rows[first[chosen]].tolist()
     return models[:1] if len(set(models)) == 1 else models
@@ -114,7 +115,7 @@ def _models(cluster: Cluster, rows: Ints, count: int) -> list[int]:
 
 def larger_nodes(evidence: Evidence) -> list[Steps]:
     """Enlarge the nodes, if a waiting pod is too large for each of them."""
-    fits_a_node = all((item.matching & item.large_enough).any() for item in evidence.examples)
+    fits_a_node = all((example.matching & example.large_enough).any() for example in evidence.examples)
     if fits_a_node or _is_pool(evidence.simulation.cluster) or evidence.needs_missing_resource:
         return []
     return [tuple(Change(f"nodes {n} times as large", changes.larger_nodes, (n,)) for n in _LIMIT_FACTORS)]
@@ -125,6 +126,7 @@ def higher_memory_requests(evidence: Evidence) -> list[Steps]:
     memory = evidence.run.world.memory
     if memory is None or memory.highest_overuse <= 1 or has_initial_pods(evidence.simulation):
         return []
+    # Round up to a tenth, but ignore floating-point error.
     factors = [math.ceil(round(10 * memory.highest_overuse * margin, 6)) / 10 for margin in _REQUEST_MARGINS]
     return [
         tuple(
@@ -135,17 +137,19 @@ def higher_memory_requests(evidence: Evidence) -> list[Steps]:
 
 
 def more_nodes_for_memory(evidence: Evidence) -> list[Steps]:
-    """Add nodes like those that ran short of memory, or let the autoscaler add more."""
-    memory, cluster = evidence.run.world.memory, evidence.simulation.cluster
-    rows = np.unique([item.node for item in memory.pressures if item.node < len(cluster)] if memory else [])
+    """Add nodes like the nodes that ran short of memory, or let the autoscaler add more."""
+    memory = evidence.run.world.memory
+    cluster = evidence.simulation.cluster
+    rows = np.unique([pressure.node for pressure in memory.pressures if pressure.node < len(cluster)] if memory else [])
     if evidence.run.world.parts.cloud is not None:
-        return higher_maximum(evidence) if any(item.is_at_limit for item in evidence.examples) else []
+        return higher_maximum(evidence) if any(example.is_at_limit for example in evidence.examples) else []
     return [_more_nodes(cluster, rows)] if len(rows) else []
 
 
 def packing(evidence: Evidence) -> list[Steps]:
     """Score nodes like a packing policy, by GPUs if the waiting pods request any."""
-    simulation, gpus = evidence.simulation, evidence.gpu_resources
+    simulation = evidence.simulation
+    gpus = evidence.gpu_resources
     if evidence.run.world.state.node_count < 2:
         return []
     keywords = {"resources": gpus} if gpus else {}
@@ -170,13 +174,13 @@ def more_eligible_nodes(evidence: Evidence) -> list[Steps]:
 def fewer_constraints(evidence: Evidence) -> list[Steps]:
     """Drop one of the constraints between pods."""
     kinds = Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY, Constraint.SPREAD, Constraint.HOST_PORTS
-    own = _without(evidence, *kinds)
+    for_waiting_pods = _without(evidence, *kinds)
     # The anti-affinity of a running pod also rejects pods that have none.
     specs = evidence.run.world.state.pod_columns(np.arange(evidence.run.world.state.pod_count)).specs.values
     if evidence.has(Constraint.POD_ANTI_AFFINITY) or not any(spec.anti_affinity for spec in specs):
-        return own
+        return for_waiting_pods
     kind = Constraint.POD_ANTI_AFFINITY.value
-    return [*own, (Change(f"no {kind}", changes.without_constraint, (kind,)),)]
+    return [*for_waiting_pods, (Change(f"no {kind}", changes.without_constraint, (kind,)),)]
 
 
 def no_topology(evidence: Evidence) -> list[Steps]:
@@ -190,11 +194,13 @@ def no_gates(evidence: Evidence) -> list[Steps]:
 
 
 def _without(evidence: Evidence, *kinds: Constraint) -> list[Steps]:
+    """Return one remedy for each of these constraints that a waiting pod has, which drops the constraint."""
     present = filter(evidence.has, kinds)
     return [(_for_workloads(evidence, f"no {kind}", changes.without_constraint, kind.value),) for kind in present]
 
 
 def _for_workloads(evidence: Evidence, label: str, function: Any, argument: str) -> Change:
+    """Return a change for the workloads of the waiting pods, or for all pods if `Evidence.workloads` is empty."""
     if names := evidence.workloads:
         return Change(f"{label} for {listed(names)}", function, (argument,), {"workloads": names})
     return Change(label, function, (argument,))
@@ -264,7 +270,7 @@ def reliable_launches(evidence: Evidence) -> list[Steps]:
     """Let no launch fail, or give slow nodes more time."""
     autoscalers = node_autoscalers(evidence.simulation)
     found: list[Steps] = []
-    if any(group.instance_type.launch_failure for item in autoscalers for group in groups_of(item)):
+    if any(group.instance_type.launch_failure for autoscaler in autoscalers for group in groups_of(autoscaler)):
         found.append((_instance_evidence("no failed launches", launch_failure=0),))
     for name in evidence.frequent("setting"):
         if name in _TIMEOUTS:
@@ -295,6 +301,7 @@ def later_scale_down(evidence: Evidence) -> list[Steps]:
 
 
 def _later_consolidation(karpenter: Karpenter) -> Steps:
+    """Return one step for each longer delay, which applies to the NodePools that consolidate sooner."""
     pools = [pool for pool in pools_of(karpenter) if pool.replicas is None and pool.consolidate_after != "Never"]
     steps = []
     for delay in _CONSOLIDATION_DELAYS:
@@ -384,7 +391,8 @@ def _higher_quota(evidence: Evidence, along_with: str, **keywords: Any) -> Steps
 
 def capacity_with_quota(evidence: Evidence) -> list[Steps]:
     """Raise the quota and the capacity together. If the quota equals the capacity, neither helps alone."""
-    cluster, config = evidence.simulation.cluster, _kueue_config(evidence)
+    cluster = evidence.simulation.cluster
+    config = _kueue_config(evidence)
     if cluster.source == QUOTA_POOL_SOURCE:
         return []
     if _is_pool(cluster):
@@ -424,7 +432,7 @@ def strict_fifo(evidence: Evidence) -> list[Steps]:
     """Keep later jobs from taking the quota that a large job waits for."""
     queues = _kueue_config(evidence).cluster_queues
     is_strict = all(queues[name].is_strict for name in evidence.frequent("subject") or queues)
-    if is_strict or not any(item.is_overtaken for item in evidence.examples):
+    if is_strict or not any(example.is_overtaken for example in evidence.examples):
         return []
     return [(Change("StrictFIFO", changes.strict_fifo),)]
 
@@ -433,7 +441,11 @@ def backfilling(evidence: Evidence) -> list[Steps]:
     """Reserve nodes for the first waiting job, if the queue lets later jobs take whatever becomes free."""
     queue = evidence.simulation.queue
     starts_any_job = queue.when_blocked == "skip" and queue.allocate is None
-    if not starts_any_job or not evidence.is_about_jobs or not any(item.is_overtaken for item in evidence.examples):
+    if (
+        not starts_any_job
+        or not evidence.is_about_jobs
+        or not any(example.is_overtaken for example in evidence.examples)
+    ):
         return []
     return _queues(evidence, "easy")
 
@@ -473,6 +485,7 @@ def arrival_order(evidence: Evidence) -> list[Steps]:
 def _queues(evidence: Evidence, *names: str) -> list[Steps]:
     queue = evidence.simulation.queue
     others = [name for name in names if name != queue.name]
+    # A queue that has a topology keeps it, and only its order changes.
     if queue.topology is None:
         return [(Change(f"the queue {name}", keywords={"queue": name}),) for name in others]
     return [(Change(f"the queue {name}", changes.queue_order, (name,)),) for name in others]

@@ -36,22 +36,22 @@ class Remedies(pd.DataFrame, FrameResult):
     Selecting rows or columns gives a plain frame. For a replay, the first column is `queue`. The other columns are:
 
     - `remedy`: the change.
-    - `wait_removed_percent`: the share of the total wait that it removes. It is negative if the wait grows.
+    - `wait_removed_percent`: the share of the total wait that the remedy removes. It is negative if the wait grows.
     - `cost_change_percent`: the change in the cost of autoscaled nodes. If nodes without a price were added or
-      enlarged, it is the change in capacity, and `cost_change` is missing.
+      enlarged, this is the change in capacity, and `cost_change` is missing.
     - `cost_change`: the change in money, if the run has prices.
-    - `waiting_longer`, `who_waits_longer`: the number of pods or jobs that wait at least a second longer, and the one
-      that loses most.
+    - `waiting_longer`, `who_waits_longer`: the number of pods or jobs that wait at least a second longer, and the pod
+      or job that loses most.
     - `wait_s`, `still_waiting`: the total wait with the remedy, and the pods or jobs that wait when that run ends.
-    - `cause`: the cause for which it was chosen.
+    - `cause`: the cause for which the remedy was chosen.
     - `code`: a Python expression for its `Counterfactual`, in terms of `k8slab` and `run`, or for a replay, `result`.
     - `applicable`: False for a change that no operator can make, such as "no faults". It is evidence of a cause, comes
       last and is never recommended.
     - `seed_check`: "confirmed", "may be chance", "same result", "too few seeds" or "not comparable" if the remedy was
       repeated with further seeds, and otherwise "".
     - `further_seeds`, `further_removed_percent`, `further_low_percent`, `further_high_percent`: the number of further
-      seeds with a wait, the share of their total wait that it removes, and the least and the most on one seed.
-    - `recommended`: whether `text` names it as the best remedy.
+      seeds with a wait, the share of their total wait that the remedy removes, and the least and the most on one seed.
+    - `recommended`: whether `text` names the remedy as the best.
     """
 
     _metadata: ClassVar[list[str]] = ["_runs"]
@@ -80,12 +80,12 @@ class Remedies(pd.DataFrame, FrameResult):
         except AttributeError as error:
             if name.startswith("_") or hasattr(type(self), name):
                 raise
-            own = [other for other in ("to_frame", *vars(Remedies)) if not other.startswith("_")]
-            raise AttributeError(f"{error}{suggestion(name, [*own, *map(str, self.columns)])}") from None
+            attributes = [other for other in ("to_frame", *vars(Remedies)) if not other.startswith("_")]
+            raise AttributeError(f"{error}{suggestion(name, [*attributes, *map(str, self.columns)])}") from None
 
     @property
     def notices(self) -> list[str]:
-        """The remedies that were not tested, the causes that have none, and what limits a comparison."""
+        """The remedies that were not tested, the causes without a remedy, and what limits a comparison."""
         return [_under(run, notice) for run in self._runs for notice in run.notices]
 
     @property
@@ -153,10 +153,12 @@ class Remedies(pd.DataFrame, FrameResult):
 
 
 def _under(run: RunRemedies, notice: str) -> str:
+    """Prefix a notice with the name of the queue, if the run is part of a replay."""
     return notice if run.queue is None else f"Under {run.queue}: {notice}"
 
 
 def _caveats(run: RunRemedies) -> list[str]:
+    """Return the notices that are shown with the answer."""
     return [notice for notice in run.notices if notice not in run.minor]
 
 
