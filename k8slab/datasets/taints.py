@@ -36,7 +36,7 @@ def parse_taints(text: str) -> Taints:
     return tuple(parse_taint(item) for item in _items(text))
 
 
-@lru_cache(maxsize=1024)  # The workloads of a dump repeat few distinct ones.
+@lru_cache(maxsize=1024)  # The workloads of a dump repeat few distinct tolerations.
 def parse_tolerations(text: str) -> Tolerations:
     """Parse a cell of tolerations. Raises ValueError for a missing key or an unknown effect.
 
@@ -47,8 +47,10 @@ def parse_tolerations(text: str) -> Tolerations:
 
 
 def _items(text: str, *, timed: bool = False) -> list[str]:
+    """Split a cell at its commas, and check each part. With `timed`, a part may end in "@SECONDS"."""
     items = [item for item in map(str.strip, text.split(",")) if item]
-    for item in (re.sub(_SECONDS, "", item) for item in items) if timed else items:
+    without_seconds = (re.sub(_SECONDS, "", item) for item in items) if timed else items
+    for item in without_seconds:
         pair, _, effect = item.rpartition(":")
         # Cells may contain typos, so an unknown effect is an error here. Entities treat it as part of the key.
         if (":" in item and (effect not in EFFECTS or ":" in pair)) or item[0] in ":=":

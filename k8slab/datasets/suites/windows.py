@@ -153,9 +153,12 @@ def _file_stem(log: Log) -> str:
 class SourceLog:
     """A log before it is cut.
 
+    name    : the name of the log, with which the names of its windows start
+    trace   : the jobs
+    cluster : the nodes, or None to use the pool of the log
     options : further arguments of `replay`. The warm-up applies to each window
-    part    : the part of all its windows, or None to divide them
-    notices : what reading its files has warned of
+    part    : the part to which all windows belong, or None to divide them between tuning and reporting
+    notices : the warnings from reading the files of the log
     """
 
     name: str
@@ -218,10 +221,11 @@ class Windowing:
         return inputs
 
     def _windows(self, log: SourceLog, capacity: Mapping[str, float]) -> tuple[dict[int, Trace], list[int]]:
-        """Return the windows by number, and the numbers of those that are left out."""
+        """Return the windows by number, and the numbers of the windows that are left out."""
         warmup_s = _warmup_ns(log) / SECOND_NS
         submit_s = log.trace.jobs["submit_s"].to_numpy()
-        windows, left_out = {}, []
+        windows = {}
+        left_out = []
         for number, (start_s, end_s) in enumerate(pairwise(self._edges_s(log)), start=1):
             window = None
             if np.searchsorted(submit_s, start_s) < np.searchsorted(submit_s, end_s):
@@ -230,7 +234,7 @@ class Windowing:
                 left_out.append(number)
             else:
                 windows[number] = window
-        needed = 1 if log.part else 2
+        needed = 1 if log.part else 2  # Tuning and reporting need one window each.
         if len(windows) < needed:
             remedy = "a longer window" if len(left_out) > 1 else "a shorter window or warm-up"
             raise InputError(
@@ -245,6 +249,7 @@ class Windowing:
         first_ns = int(submit_s.min() * SECOND_NS) + _warmup_ns(log)
         # A log that is itself a window starts with jobs that must not be measured.
         first_ns = max(first_ns, int(log.trace.warmup_s * SECOND_NS))
+        # The last window counts if the log covers at least `_COMPLETE_SHARE` of it.
         count = int((submit_s.max() * SECOND_NS - first_ns) / self.length_ns + 1 - _COMPLETE_SHARE)
         if count > _MAX_WINDOWS:
             raise InputError(
@@ -296,7 +301,8 @@ def _warmup_ns(log: SourceLog) -> int:
 
 def _capacity(log: SourceLog) -> dict[str, float]:
     """Return the processors and GPUs that limit the jobs of a log."""
-    processors, gpus = log.options.get("processors"), log.options.get("gpus")
+    processors = log.options.get("processors")
+    gpus = log.options.get("gpus")
     if log.cluster is not None and (processors, gpus) != (None, None):
         raise InputError("the numbers of processors and GPUs are the size of a pool. Give either them or a cluster")
     machine = log.trace.pool(processors, gpus)[0] if log.cluster is None else log.cluster
@@ -310,6 +316,7 @@ def _capacity(log: SourceLog) -> dict[str, float]:
 
 def _without_oversized_jobs(log: SourceLog, capacity: Mapping[str, float]) -> SourceLog:
     """Leave out the jobs that exceed the machine. They never run, so their work must not count toward the load."""
+    # With a duration of one second, the work of a job equals its size.
     sizes = work_seconds(replace(log.trace, jobs=log.trace.jobs.assign(duration_s=1.0)))
     fits = np.ones(len(log.trace), dtype=np.bool_)
     for name, size in capacity.items():

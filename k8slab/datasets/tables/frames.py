@@ -62,9 +62,11 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         amounts[GPU] = openb_columns.read_gpu_requests(reader)
     arrival, duration = _read_times(reader)
     requests = np.empty((len(names), len(schema)), dtype=np.int64)
-    for r, resource in enumerate(schema.names):
-        requests[:, r] = amounts.get(resource, 1)
-    namespaces, tolerations, priority = None, None, None
+    for index, resource in enumerate(schema.names):
+        requests[:, index] = amounts.get(resource, 1)  # Only "pods" has no amounts, and each pod counts as 1.
+    namespaces = None
+    tolerations = None
+    priority = None
     if "namespace" in reader:
         namespaces = reader.parsed("namespace", lambda text: text or "default", "a namespace")
     if "tolerations" in reader:
@@ -72,7 +74,9 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         tolerations = reader.parsed("tolerations", parse_tolerations, TOLERATIONS_EXPECTED)
     if "priority" in reader:
         priority = reader.integers("priority", -(2**31), 2**31 - 1)
-    specs, leaving, started = None, None, None
+    specs = None
+    leaving = None
+    started = None
     if "spec" in reader:
         specs = reader.json_values("spec", PodSpec, SPEC_EXPECTED, PLAIN)
     for resource, heading in LIMIT_COLUMNS.items():
@@ -109,7 +113,7 @@ def _read_arrays(reader: FrameReader) -> dict[str, Any]:
 
 
 def _with_limits(reader: FrameReader, specs: Codes[PodSpec] | None, resource: str, requests: Ints) -> Codes[PodSpec]:
-    """Return the specs with the limits in the column of a resource. An empty cell or 0 adds none."""
+    """Return the specs with the limits in the column of a resource. An empty cell or 0 adds no limit."""
     column = LIMIT_COLUMNS[resource]
     limits = reader.quantities(resource, 0, column)
     is_too_low = (limits > 0) & (limits < requests)
@@ -118,6 +122,7 @@ def _with_limits(reader: FrameReader, specs: Codes[PodSpec] | None, resource: st
         skip_cells(reader.table, column, is_too_low, f"at least the request of {request}")
         limits = np.where(is_too_low, 0, limits)
     specs = Codes.of([None] * len(limits)) if specs is None else specs
+    # Build one spec for each distinct pair of spec and limit.
     pairs, pair_of_row = np.unique(np.column_stack([specs.codes, limits]), axis=0, return_inverse=True)
     values = []
     for code, limit in pairs.tolist():
@@ -137,7 +142,9 @@ def _read_times(reader: FrameReader) -> tuple[Ints | None, Ints | None]:
 def _read_time(reader: FrameReader, name: str) -> Ints | None:
     if f"{name}_ns" in reader:
         return reader.durations(f"{name}_ns")
-    return job_cells.nanoseconds(job_cells.read_seconds(reader, f"{name}_s")) if f"{name}_s" in reader else None
+    if f"{name}_s" in reader:
+        return job_cells.nanoseconds(job_cells.read_seconds(reader, f"{name}_s"))
+    return None
 
 
 def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
@@ -152,7 +159,8 @@ def read_cluster(cluster_type: type[Cluster], reader: FrameReader) -> Cluster:
     labels = reader.labels()
     if "zone" in reader:
         labels[ZONE] = reader.texts("zone")
-    states, taints = None, None
+    states = None
+    taints = None
     if "state" in reader:
         column = reader.parsed("state", _state_code, f"one of {', '.join(STATES)}")
         states = np.array(column.values, dtype=np.int8)[column.codes]
@@ -197,9 +205,9 @@ def workload_frame(workload: Workload) -> pd.DataFrame:
 
     schema = workload.schema
     columns: dict[str, Any] = {"pod": _name_column(workload.names)}
-    for r, resource in enumerate(schema.names):
+    for index, resource in enumerate(schema.names):
         if resource != PODS:
-            columns[schema.columns[r]] = workload.requests[:, r]
+            columns[schema.columns[index]] = workload.requests[:, index]
     columns["namespace"] = _category(workload.namespaces)
     columns["priority"] = workload.priority.astype(np.int64)
     columns["tolerations"] = _category(_parts.format_values(workload.tolerations, tolerations_text), missing="")
@@ -207,6 +215,7 @@ def workload_frame(workload: Workload) -> pd.DataFrame:
     if (specs.codes >= 0).any():
         columns["spec"] = _category(specs)
     if workload.leaving.any():
+        # A pod that is not terminating has the value 0, which becomes the code -1 of an empty cell.
         columns["leaving"] = _category(Codes(workload.leaving.astype(np.int32) - 1, LEAVING[1:]))
     if (workload.started_ns != NOT_STARTED).any():
         columns["started_ns"] = workload.started_ns
@@ -252,7 +261,9 @@ def _category(column: Codes[str], missing: str | None = None) -> pd.Categorical:
     """Convert a column to a categorical, with `missing` for rows that have no value."""
     import pandas as pd
 
-    codes, values = column.codes, list(column.values)
+    codes = column.codes
+    values = list(column.values)
     if missing is not None and (codes < 0).any():
-        codes, values = np.where(codes < 0, len(values), codes), [*values, missing]
+        codes = np.where(codes < 0, len(values), codes)
+        values = [*values, missing]
     return pd.Categorical.from_codes(codes, categories=pd.Index(values, dtype="str"))

@@ -46,7 +46,9 @@ class FrameReader:
     """
 
     def __init__(self, table: Table) -> None:
-        self.table, self.what, self.origin = table, table.layout.what, table.origin
+        self.table = table
+        self.what = table.layout.what
+        self.origin = table.origin
         self.columns = list(table.headings)
         self._used: set[str] = set()
         self._names: list[str] = []
@@ -63,6 +65,7 @@ class FrameReader:
     def _read_names(self) -> None:
         key = self.table.layout.key
         if key not in self and COUNT in self:
+            # A table with counts needs no names: `_repeat_rows` numbers the rows.
             self._names = [self.what] * len(self.table.frame)
             return
         cells = self._column(key).to_numpy(dtype=object).tolist()
@@ -83,12 +86,14 @@ class FrameReader:
                     )
 
     def _repeat_rows(self) -> None:
-        table, counts = self.table, self.amounts(COUNT, 1)
+        table = self.table
+        counts = self.amounts(COUNT, 1)
         limit = limits.NODES if self.what == "node" else limits.REPLICAS
         totals = np.cumsum(counts, dtype=np.float64)
         for row in np.flatnonzero(totals > limit.maximum)[:1].tolist():
             limit.check(totals[row], f"{self.origin}, {table.locate(row)}, column {table.headings[COUNT]}")
-        if len(zeros := np.flatnonzero(counts == 0)):
+        zeros = np.flatnonzero(counts == 0)
+        if len(zeros):
             if len(zeros) == len(counts):
                 self.fail(0, COUNT, 0, "1 or more in at least one row")
             skipped = f"{counted(len(zeros), 'row')} with {table.headings[COUNT]} 0, first in {table.locate(zeros[0])}"
@@ -109,8 +114,8 @@ class FrameReader:
         for column in sorted(self.columns, key=lambda column: column != GPU):
             resource = quantity_resource(column) or resource_named_by(column)
             if resource and ":" not in column and (resource != PODS or max_pods is not None):
-                read = self.quantities if quantity_resource(column) else self.amounts
-                amounts[resource] = read(column, defaults.get(resource, 0))
+                read_column = self.quantities if quantity_resource(column) else self.amounts
+                amounts[resource] = read_column(column, defaults.get(resource, 0))
         return ResourceSchema.of(amounts), amounts
 
     def amounts(self, column: str, default: int | None = None) -> Ints:
@@ -131,6 +136,7 @@ class FrameReader:
             if not 0 <= value < LIMIT:
                 row = int(np.argmax(found.codes == code))
                 self.fail(row, column, cells.iloc[row], f"0 or more and below 2^53 {_unit_name(resource)}")
+        # An empty cell has the code -1, which selects the appended default.
         by_row: Ints = np.array([*exact, default or 0], dtype=np.int64)[found.codes]
         return by_row
 
@@ -140,11 +146,13 @@ class FrameReader:
 
         codes, values = pd.factorize(self._column(column))
         written = Codes(codes.astype(np.int32), tuple(cell_text(value) or "" for value in values))
+        # Distinct cells, such as 1 and "1", can have the same text. Their codes are then merged.
         return Codes.of(written.to_array()) if len(set(written.values)) < len(written.values) else written
 
     def cells(self, column: str) -> Cells:
         """Return a column for the readers of numbers and times."""
-        values, heading = self._column(column), self.table.headings[column]
+        values = self._column(column)
+        heading = self.table.headings[column]
         return Cells(values, heading, lambda row: f"{self.origin}, {self.table.locate(row)}", self.table.numbers)
 
     def join_lists(self, column: str, as_text: Callable[[Any, str], Any]) -> None:
@@ -168,6 +176,7 @@ class FrameReader:
                 values.append(parse(text))
             except ValueError:
                 self.fail(int(np.argmax(texts.codes == code)), column, text, expected)
+        # Texts that parse to equal values share a code. The appended value serves the code -1 of missing cells.
         index = {value: code for code, value in enumerate(dict.fromkeys([*values, parse("")]))}
         renumbered = np.array([index[value] for value in [*values, parse("")]], dtype=np.int32)
         return Codes(renumbered[texts.codes], tuple(index))
@@ -176,8 +185,8 @@ class FrameReader:
         """Parse a column of JSON as type `kind`. Missing cells and values equal to `default` get code -1."""
         found = self.parsed(column, lambda text: from_json(kind, text) if text else default, expected)
         index: dict[Any, int] = {}
-        number = [-1 if value == default else index.setdefault(value, len(index)) for value in found.values]
-        return Codes(np.array([*number, -1], dtype=np.int32)[found.codes], tuple(index))
+        new_codes = [-1 if value == default else index.setdefault(value, len(index)) for value in found.values]
+        return Codes(np.array([*new_codes, -1], dtype=np.int32)[found.codes], tuple(index))
 
     def timestamps(self, column: str) -> Ints:
         """Return int64[rows] of epoch nanoseconds, parsed without float rounding. Missing cells are NOT_STARTED."""
@@ -188,6 +197,7 @@ class FrameReader:
         known = []
         for code, text in enumerate(written.values):
             text = text if text.isdigit() else self._plain_integer(column, text).removesuffix(".0")
+            # NOT_STARTED is the largest int64.
             if not _INT64.fullmatch(text) or not -NOT_STARTED <= int(text) <= NOT_STARTED:
                 self.fail(int(np.argmax(written.codes == code)), column, text, "whole nanoseconds since 1970")
             known.append(int(text))
@@ -205,6 +215,7 @@ class FrameReader:
     def durations_from_seconds(self, column: str) -> Ints:
         """Convert a column of whole seconds to int64[rows] of nanoseconds. Missing cells are NEVER."""
         missing = self._column(column).isna().to_numpy()
+        # 2**33 seconds still fit in an int64 of nanoseconds.
         return np.where(missing, NEVER, self.integers(column, 0, 2**33) * SECOND_NS)
 
     def integers(self, column: str, minimum: int, maximum: int) -> Ints:
@@ -228,9 +239,9 @@ class FrameReader:
         else:
             codes, cells = series.factorize()
             numbers = np.array([*map(parse, cells.tolist()), missing], dtype=np.float64)[codes]
-        good = (numbers >= minimum) & (numbers <= maximum) & (numbers == np.floor(numbers))
-        if not good.all():
-            row = int(np.argmin(good))
+        is_valid = (numbers >= minimum) & (numbers <= maximum) & (numbers == np.floor(numbers))
+        if not is_valid.all():
+            row = int(np.argmin(is_valid))
             self.fail(row, column, series.iloc[row], expected)
         whole: Ints = numbers.astype(np.int64)
         return whole
@@ -245,6 +256,7 @@ class FrameReader:
     def values(self, column: str) -> npt.NDArray[Any]:
         """Return a column as an array, converting strings if all are booleans or all are numbers."""
         values: npt.NDArray[Any] = self._column(column).to_numpy()
+        # `value != value` is true only for NaN, which stands for an empty cell.
         if not all(isinstance(value, str) or value != value for value in values.tolist()):
             return values
         if set(values.tolist()) <= {"True", "False", "TRUE", "FALSE"}:  # spreadsheets write capitals
@@ -277,7 +289,10 @@ class FrameReader:
     def fail(self, row: int, column: str, found: object, expected: str) -> Never:
         """Raise InputError for an invalid cell."""
         text = cell_text(found)
-        shown = "is missing" if text is None else f"is {text if not isinstance(found, str) else repr(text[:80])}"
+        if text is None:
+            shown = "is missing"
+        else:
+            shown = f"is {text if not isinstance(found, str) else repr(text[:80])}"
         named = f" ({self.what} {self._names[row]!r})" if row < len(self._names) else ""
         where = f"{self.origin}, {self.table.locate(row)}{named}"
         raise InputError(f"{where}: {self.table.headings[column]} {shown}; expected {expected}")

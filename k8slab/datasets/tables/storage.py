@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
 _PARTS: Final = {"bound": "running pods", "nominated": "nominated pods", "objects": "API objects"}
 # The format of the storage and device objects within the API objects.
-_CLAIMS_VERSION_KEY, _CLAIMS_VERSION = "claims_version", 1
+_CLAIMS_VERSION_KEY = "claims_version"
+_CLAIMS_VERSION = 1
 
 
 def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
@@ -47,7 +48,7 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
             frame = workload_frame(pods)
             frame.insert(1, "node", cluster.names.to_array()[rows])
             parts[part] = encode_table(frame, file.name, Stamp(len(frame), identifier))
-    # A file with the legacy name may belong to another cluster, so it stays, and an empty part overrides it.
+    # A file with the legacy name may belong to another cluster, so it is kept and overridden by an empty part.
     if cluster.objects != NOTHING or cluster.objects.kubernetes_version or _legacy_objects_file(file).exists():
         document = {STAMP_KEY: identifier, **json.loads(to_json(cluster.objects))}
         if cluster.objects.claims:
@@ -116,6 +117,7 @@ def _load_pods(
         return no_pods
     reader = FrameReader(table)
     names = reader.texts("node")
+    # An empty cell has the code -1, which selects the appended -1.
     rows = np.array([cluster.names.row(name) for name in names.values] + [-1], dtype=np.int64)[names.codes]
     if (rows < 0).any():
         row = int(np.argmin(rows))
@@ -138,7 +140,7 @@ def _load_objects(nodes: Table, file: Path) -> ApiObjects:
 
 
 def _check_identifier(nodes: Table, part: str, file: Path, identifier: str) -> None:
-    """Reject a part of another cluster. A part without a stamp, such as a hand-written one, is accepted."""
+    """Reject a part of another cluster. A part without a stamp, such as a hand-written file, is accepted."""
     if nodes.stamp is None:
         return
     if identifier and identifier != nodes.stamp.id:
@@ -157,6 +159,7 @@ def side_files(file: Path) -> list[Path]:
 
 
 def _find_parts(file: Path) -> dict[str, Path]:
+    """Return the existing file of each part. A file with the current name overrides a file with the legacy name."""
     candidates = [("objects", _legacy_objects_file(file)), *((part, _part_file(file, part)) for part in _PARTS)]
     return {part: path for part, path in candidates if path.exists()}
 

@@ -22,6 +22,7 @@ from k8slab.units import counted, format_bytes
 # Overlapping `catch_warnings` blocks of two threads would restore the wrong filters.
 _FILTERS_LOCK: Final = threading.RLock()
 _SUFFIXES: Final = (".xlsx", ".xlsm", ".xls", ".ods", ".numbers")
+# The first bytes of a zip archive (.xlsx, .ods) and of a compound file (.xls, or an encrypted .xlsx).
 _MAGIC: Final = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 _MAX_CELLS: Final = 20_000_000
 _HEADER_SEARCH_ROWS: Final = 100
@@ -36,7 +37,13 @@ class TableText(NamedTuple):
 
 
 class _Sheet(NamedTuple):
-    """The values of a sheet by row and column, from 1, the positions of its formulas, and its merged ranges."""
+    """The content of a sheet. Rows and columns count from 1.
+
+    title    : the name of the sheet
+    rows     : the values by row and then by column
+    formulas : the row and the column of each formula
+    merged   : the merged ranges, as openpyxl's `CellRange`
+    """
 
     title: str
     rows: dict[int, dict[int, Any]]
@@ -53,8 +60,8 @@ def is_workbook(content: bytes, name: str) -> bool:
 def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], titles: Collection[str]) -> TableText:
     """Decode a text file, or convert a sheet of an .xlsx workbook. Line numbers are the sheet's row numbers.
 
-    Of several sheets, the one is read whose title contains one of the lowercase words `titles`, or else the one with
-    the most headings that `is_heading` knows. Raises InputError if that leaves several.
+    Of several sheets, a sheet whose title contains one of the lowercase words `titles` is preferred, and then the sheet
+    with the most headings that `is_heading` knows. Raises InputError if several sheets tie.
     """
     if not is_workbook(content, name) and not content.startswith(_MAGIC):
         return TableText(decode(content, name))
@@ -144,10 +151,11 @@ def _merged_ranges(source: Any) -> list[Any]:
 
 
 def _rank(sheet: _Sheet, is_heading: Callable[[str], bool], titles: Collection[str]) -> tuple[bool, int]:
+    """Return whether a sheet has a fitting title and any known heading, and the most known headings in one row."""
     rows = (
         {value for value in row.values() if isinstance(value, str)}
-        for at, row in sheet.rows.items()
-        if at <= _HEADER_SEARCH_ROWS
+        for number, row in sheet.rows.items()
+        if number <= _HEADER_SEARCH_ROWS
     )
     headings = max((sum(map(is_heading, texts)) for texts in rows), default=0)
     return headings > 0 and any(word in sheet.title.lower() for word in titles), headings
@@ -169,7 +177,8 @@ def _with_results(sheet: _Sheet, content: bytes, name: str) -> _Sheet:
 
 def _apply_merged_cells(sheet: _Sheet, name: str) -> None:
     """Give the value of a merged range to its first cell in each row that has content, and clear its other cells."""
-    numbers, visited = sorted(sheet.rows), 0
+    numbers = sorted(sheet.rows)
+    visited = 0
     for merged in sheet.merged:
         value = sheet.rows.get(merged.min_row, {}).get(merged.min_col)
         for number in numbers[bisect_left(numbers, merged.min_row) : bisect_right(numbers, merged.max_row)]:
@@ -187,10 +196,11 @@ def _csv_text(sheet: _Sheet, name: str) -> str:
     used = {column for row in sheet.rows.values() for column, value in row.items() if _cell_text(value)} or {1}
     columns = range(min(used), max(used) + 1)
     _check_size(len(sheet.rows) * len(columns), sheet.title, name)
-    text, previous = io.StringIO(), 0
+    text = io.StringIO()
+    previous = 0
     writer = csv.writer(text, lineterminator="\n")
     for number, row in sorted(sheet.rows.items()):
-        text.write("\n" * (number - previous - 1))
+        text.write("\n" * (number - previous - 1))  # Blank lines keep the line numbers equal to the row numbers.
         writer.writerow([_cell_text(row.get(column)) for column in columns])
         previous = number
     return text.getvalue()

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 REQUESTS: Final = ("cpu_milli", "memory_bytes", "gpu_milli")
 POOL_SOURCE: Final = "one pool of"
 _APP: Final = "app"
-# Labels that affect scheduling. A file's other columns must not.
+# Labels that affect scheduling. A file's other columns with these names are renamed, so that they have no effect.
 _RESERVED: Final = (GANG, TENANT, TOPOLOGY_KEY, GPU_SPEC, INDEX_LABEL)
 _MANY_DOMAINS: Final = 2**31 - 1
 # No pod requests memory in a pool, but scores divide by the capacity.
@@ -50,7 +50,8 @@ class ListedPods:
         """Return each pod as a task, with its CPU and GPU requests."""
         import pandas as pd
 
-        schema, requests = self.workload.schema, self.workload.requests
+        schema = self.workload.schema
+        requests = self.workload.requests
         amounts = {"cpu_milli": requests[:, schema.index(CPU)], "gpu_milli": requests @ milli_units(schema.names)}
         return pd.DataFrame({"line": self.lines, "pods": 1, **amounts})
 
@@ -58,6 +59,7 @@ class ListedPods:
         """Return the pods of some jobs, with all their constraints. No pod runs longer than its job."""
         import pandas as pd
 
+        # The position in `jobs` of each pod's job, or -1 if the job is not selected.
         job = pd.Index(jobs["line"]).get_indexer(pd.Index(self.lines))
         rows = np.flatnonzero(job >= 0)
         rows = rows[np.argsort(job[rows], kind="stable")]
@@ -71,27 +73,34 @@ class ListedPods:
 
 def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | None, bytes_per_core: int) -> Workload:
     """Return the pods of each job. See `Trace.workload`."""
-    jobs, notices = trace.jobs, []
+    jobs = trace.jobs
+    notices = []
     groups, job = pod_groups(trace)
     cpu, memory, gpu = (groups[name].to_numpy() for name in REQUESTS)
     nodes = None if cluster is None else NodeSizes.of(cluster)
+    # Each group is divided into `units` equal parts, and a pod takes up to `width` of the parts.
     if trace.has_totals:
         known = np.stack([cpu * trace.states_cpu, np.nan_to_num(memory), gpu], axis=1).astype(np.int64)
         units, width = split_totals(known, jobs["nodes"].to_numpy(), nodes, gpus)
     else:
-        units, width = groups["pods"].to_numpy(), np.full(len(groups), cores if trace.counts_processors else 1)
-    counts = -(-units // width)
+        units = groups["pods"].to_numpy()
+        width = np.full(len(groups), cores if trace.counts_processors else 1)
+    counts = -(-units // width)  # The number of pods of each group, rounded up.
     limits.PODS.check(counts.sum(dtype=np.float64), trace.card.file)
+    # The group of each pod, and the pod's position within that group.
     group = np.repeat(np.arange(len(groups)), counts)
     nth = np.arange(len(group)) - np.repeat(np.cumsum(counts) - counts, counts)
 
     def share(amounts: Ints) -> Ints:
+        """Return each pod's share, given each group's amount: a total with `has_totals`, and otherwise per unit."""
         if not trace.has_totals:
             return np.asarray(amounts[group] * np.minimum(width[group], units[group] - nth * width[group]))
+        # A full pod gets ceil(amounts * width / units). Dividing first keeps the products small.
         full = (amounts // units * width - (-(amounts % units) * width // units))[group]
         return np.asarray(np.clip(amounts[group] - nth * full, 0, full))
 
-    pod_gpu, pod_cpu = share(gpu), share(cpu) if trace.states_cpu else cpu[group]
+    pod_gpu = share(gpu)
+    pod_cpu = share(cpu) if trace.states_cpu else cpu[group]
     if nodes is not None:  # an assumed request must not be what keeps a pod from a node
         bytes_per_core = min(bytes_per_core, nodes.bytes_per_core)
         if not trace.states_cpu:
@@ -118,9 +127,10 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     if gpus is not None and trace.has_totals:
         changes += (f"gave each pod at most {counted(gpus, 'GPU')}",)
     card = replace(trace.card, notices=(*trace.card.notices, *notices), changes=trace.card.changes + changes)
-    identifiers, parts = jobs["job"].tolist(), np.arange(len(job)) - (np.cumsum(sizes) - sizes)[job]
+    identifiers = jobs["job"].tolist()
+    parts = np.arange(len(job)) - (np.cumsum(sizes) - sizes)[job]  # The position of each pod within its job.
     names = Names([f"job-{identifiers[row]}-{part}" for row, part in zip(job.tolist(), parts.tolist(), strict=True)])
-    pod_gpu = -(-pod_gpu // MILLI_PER_UNIT[gpu_resource])
+    pod_gpu = -(-pod_gpu // MILLI_PER_UNIT[gpu_resource])  # Rounded up to the unit of the resource.
     pods = _pods_of(jobs, card, job, names, [pod_cpu, pod_memory, pod_gpu], gpu_resource)
     pods = _with_other_columns(pods, groups, group)
 
@@ -135,7 +145,9 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     used = {key: column.take(job) for key, column in labels.items() if column.values}
     pods = replace(pods, labels={**pods.labels, **used}, specs=specs.take(job))
     min_count = np.minimum(np.ceil(jobs["min_count"].to_numpy() / (cores if trace.counts_processors else 1)), sizes)
-    return pods if np.isnan(min_count).all() else replace(pods, arrays={**pods.arrays, MIN_COUNT: min_count[job]})
+    if np.isnan(min_count).all():
+        return pods
+    return replace(pods, arrays={**pods.arrays, MIN_COUNT: min_count[job]})
 
 
 def pool_jobs(trace: Trace, processors: int | None, gpus: int | None) -> tuple[Cluster, Workload]:
@@ -233,6 +245,7 @@ def pod_groups(trace: Trace) -> tuple[pd.DataFrame, Ints]:
     groups = trace.tasks if trace.listed_pods is None else trace.listed_pods.as_tasks()
     if groups is None:
         return trace.jobs, np.arange(len(trace))
+    # The position in `trace.jobs` of each group's job, or -1 if the trace no longer has the job.
     job = pd.Index(trace.jobs["line"]).get_indexer(pd.Index(groups["line"]))
     rows = np.flatnonzero(job >= 0)
     rows = rows[np.argsort(job[rows], kind="stable")]

@@ -54,21 +54,25 @@ def detect_format(path: Path, content: bytes) -> str:
 
 
 def read_opendc(path: Path) -> UsageSamples:
-    """Read the fragments in a folder, or a file of them. The tasks beside them give the MHz of a core."""
+    """Read OpenDC's fragments from a folder or a file. The file of tasks beside them gives the MHz of a core."""
     (tasks_file, *_) = task_files(path if path.is_dir() else path.parent)
     found = [tasks_file.with_name(name) for name in usage_files(tasks_file)] if path.is_dir() else [path]
     if not found:
         raise InputError(f"{path} has no usage; expected fragments.parquet or trace.parquet of OpenDC")
-    tasks, fragments = _parquet_table(tasks_file), _parquet_table(found[0])
+    tasks = _parquet_table(tasks_file)
+    fragments = _parquet_table(found[0])
     codes, names = distinct_names(fragments.cells("id"))
     task_codes, task_names = distinct_names(tasks.cells("id"))
     row_of_task = dict(zip((task_names[code] for code in task_codes.tolist()), range(len(task_codes)), strict=True))
     task = np.array([row_of_task.get(name, -1) for name in names])[codes]
     fragments.cells("id").reject(task < 0, f"a task of {tasks_file.name}")
     amounts = {}
-    for resource in (CPU, GPU) if fragments.find("gpu_usage") and tasks.find("gpu_capacity") else (CPU,):
+    has_gpus = fragments.find("gpu_usage") and tasks.find("gpu_capacity")
+    resources = (CPU, GPU) if has_gpus else (CPU,)
+    for resource in resources:
         used_mhz = _not_negative(fragments.cells(f"{resource}_usage"))
         count, mhz = (_not_negative(tasks.cells(f"{resource}_{name}"))[task] for name in ("count", "capacity"))
+        # `~(mhz > 0)` also holds for NaN, which stands for an empty cell.
         fragments.cells(f"{resource}_usage").reject((used_mhz > 0) & ~(mhz > 0), "0, as its task has no capacity")
         amounts[resource] = used_mhz * count / np.where(mhz > 0, mhz, 1)
     seconds = _known(fragments.cells("duration")) / 1000
@@ -81,7 +85,8 @@ def read_google(content: bytes, file: str) -> UsageSamples:
     width = text.lstrip().partition("\n")[0].count(",") + 1
     headings = [*_GOOGLE_FIELDS, *(f"field_{number + 1}" for number in range(len(_GOOGLE_FIELDS), width))]
     table = TraceTable.parse(text, file, Header(headings, ",", 0, 0), lambda heading: heading.endswith("_id"))
-    start_us, end_us = _known(table.cells("start")), _known(table.cells("end"))
+    start_us = _known(table.cells("start"))
+    end_us = _known(table.cells("end"))
     table.cells("end").reject(end_us < start_us, "a time after the start")
     codes, names = distinct_names(table.as_cells(table.texts("job_id") + "/" + table.texts("task_index"), "the task"))
     order = np.argsort(start_us, kind="stable")
@@ -115,6 +120,7 @@ def _not_negative(cells: Cells) -> Numbers:
 
 
 def _known(cells: Cells) -> Numbers:
+    """Return a column of numbers. Raises InputError for a negative or empty cell."""
     values = _not_negative(cells)
     cells.reject(np.isnan(values), "a number")
     return values
@@ -145,5 +151,6 @@ def _constants(file: str, jobs: pd.DataFrame, notices: list[Notice]) -> UsageSam
         notices = [*notices, Notice("skipped-rows", message, count)]
     jobs = jobs[~is_repeated]
     amounts = {resource: jobs[resource].to_numpy(dtype=np.float64) for resource in (CPU, MEMORY)}
-    codes, seconds = np.arange(len(jobs)), np.zeros(len(jobs))
+    codes = np.arange(len(jobs))
+    seconds = np.zeros(len(jobs))
     return UsageSamples(file, "job", jobs.index.tolist(), codes, seconds, "age", amounts, notices=notices)

@@ -17,7 +17,12 @@ from k8slab.units import counted, format_amount, joined
 
 
 class _Attempt(NamedTuple):
-    """An entry of `KueueScheduler.misfits`."""
+    """An entry of `KueueScheduler.misfits`.
+
+    time_ns  : the time of an attempt to place a workload
+    pod_sets : the pod sets of the workload
+    misfit   : why the attempt found no placement
+    """
 
     time_ns: int
     pod_sets: tuple[PodSet, ...]
@@ -59,8 +64,10 @@ class PastScheduler:
             self.scheduler.misfits.setdefault(attempt.pod_sets, []).append((attempt.time_ns, attempt.misfit))
 
     def _apply(self, event: Event) -> None:
-        past, number = self.scheduler, event.workload.number
+        past = self.scheduler
+        number = event.workload.number
         if event.kind is EventKind.SUBMIT:
+            # The log refers to the workload in its final state, so start from a copy that has not been admitted.
             queue = past.queues[event.workload.queue.name]
             self.workloads[number] = replace(
                 event.workload, queue=queue, usage=None, placement=None, is_evicting=False, resume=()
@@ -132,7 +139,7 @@ def latest_misfits(scheduler: KueueScheduler, workload: Workload) -> list[Misfit
 def _shortfalls(entry: Assignment) -> Iterator[str]:
     """Yield a sentence for each quota that is too small for a pod set, given the flavors of the earlier pod sets."""
     queue = entry.workload.queue
-    earlier: dict[int, int] = {}
+    earlier: dict[int, int] = {}  # The amount that earlier pod sets take, by the slot of a flavor and resource.
     for pod_set in entry.workload.pod_sets:
         yield from _pod_set_shortfalls(queue, pod_set, earlier)
         for resource, flavor in entry.flavors.get(pod_set.name, {}).items():

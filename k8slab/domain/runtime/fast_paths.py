@@ -1,7 +1,7 @@
 """The fields that each fast path supports. A path declines any input that uses another field.
 
 A new field of a policy, spec or configuration therefore takes the reference implementation until it is listed here.
-List it once the path implements it, declines it by a check of its own, or cannot be affected by it.
+List a field once the path implements the field, has its own check that declines the field, or does not depend on it.
 """
 
 from __future__ import annotations
@@ -13,22 +13,27 @@ from weakref import WeakKeyDictionary
 
 
 class FastPath:
-    """The supported fields of dataclasses, by class name. A subclass inherits the list, but not for its own fields."""
+    """The dataclass fields that one fast path supports.
+
+    Each keyword is the name of a class, and its value lists the supported fields, separated by spaces. A subclass
+    inherits the list of its base class, but the fields that the subclass adds need their own list.
+    """
 
     def __init__(self, **supported: str) -> None:
         self.supported = supported
         self._unlisted: WeakKeyDictionary[type, list[str]] = WeakKeyDictionary()
 
     def unlisted(self, kind: type) -> list[str]:
-        """Return the fields of a class that are not listed. Empty if neither it nor a base class has a list."""
+        """Return the fields of a class that are not listed. Empty if neither the class nor a base class has a list."""
         if kind not in self._unlisted:
             lists = [self.supported[base.__name__] for base in kind.__mro__ if base.__name__ in self.supported]
-            names = [item.name for item in fields(kind) if item.init] if lists and is_dataclass(kind) else []
+            names = [field.name for field in fields(kind) if field.init] if lists and is_dataclass(kind) else []
             self._unlisted[kind] = [name for name in names if name not in " ".join(lists).split()]
         return self._unlisted[kind]
 
     def unsupported(self, values: Collection[Any]) -> str:
         """Return the first unlisted field that is in use, as CLASS.FIELD, or "". None and () mean unused."""
+        # The values are examined only if one of their classes has an unlisted field.
         if any(map(self.unlisted, set(map(type, values)))):
             for value in values:
                 for name in self.unlisted(type(value)):

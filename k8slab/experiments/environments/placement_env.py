@@ -85,7 +85,9 @@ class PlacementEnv(Environment):
     ) -> None:
         task = PlacementTask(cluster, workload, policy, order)
         super().__init__(len(task.cluster), reward, render_mode)
-        self.cluster, self.workload, self.resources = task.cluster, task.workload, task.observer.resources
+        self.cluster = task.cluster
+        self.workload = task.workload
+        self.resources = task.observer.resources
         self._episodes = new_episodes(task, 1)
         self.observation_space = _observation_space(self._episodes)
         self._action = np.zeros(1, dtype=np.int64)
@@ -94,7 +96,8 @@ class PlacementEnv(Environment):
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Any, dict[str, Any]]:
         """Start an episode. Its info has the `seed` for which `compare` makes the same run."""
         super().reset(seed=seed)
-        self._episodes.reset(0, seed := episode_seed(seed, self.np_random, options))
+        seed = episode_seed(seed, self.np_random, options)
+        self._episodes.reset(0, seed)
         self._is_running = True
         return self._observe(), {"seed": seed}
 
@@ -105,7 +108,9 @@ class PlacementEnv(Environment):
         episodes = self._episodes
         self._action[0] = checked_action(action, self._actions)
         episodes.step(self._action)
-        pod, node, observation = episodes.pods.item(), episodes.nodes.item(), self._observe()
+        pod = episodes.pods.item()
+        node = episodes.nodes.item()
+        observation = self._observe()
         info = {"pod": pod, "node": node, "invalid_action": node < 0 <= pod}
         if self._reward is None:
             reward = episodes.task.gain.item(pod) if node >= 0 else 0.0
@@ -179,7 +184,9 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         if max_episode_steps is not None and max_episode_steps != -1:  # -1 is no limit in gymnasium.make
             self._max_steps = check_integer(max_episode_steps, "max_episode_steps", 1)
         task = PlacementTask(cluster, workload, policy, order)
-        self.cluster, self.workload, self.resources = task.cluster, task.workload, task.observer.resources
+        self.cluster = task.cluster
+        self.workload = task.workload
+        self.resources = task.observer.resources
         self._episodes = new_episodes(task, self.num_envs)
         self._reward = None if reward is None else checked_function(reward, "reward")
         self.single_observation_space = _observation_space(self._episodes)
@@ -199,20 +206,23 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
     def reset(
         self, *, seed: int | Sequence[int | None] | None = None, options: dict[str, Any] | None = None
     ) -> tuple[Any, dict[str, Any]]:
-        """Start an episode in each copy, or in those that ``options={"reset_mask": bool[K]}`` selects.
+        """Start an episode in each copy, or in the copies that ``options={"reset_mask": bool[K]}`` selects.
 
         `seed` may also list the seed of each copy.
         """
         count = self.num_envs
-        seeds = list(seed) if isinstance(seed, Sequence) else [None if seed is None else seed + k for k in range(count)]
+        if isinstance(seed, Sequence):
+            seeds = list(seed)
+        else:
+            seeds = [None if seed is None else seed + k for k in range(count)]
         if len(seeds) != count:
             raise InputError(f"got {len(seeds)} seeds; expected one for each of the {count} copies")
         options = dict(options or {})
         selected = self._checked_reset_mask(options.pop("reset_mask", None))
         used = np.zeros(count, dtype=np.int64)
         for k in np.flatnonzero(selected).tolist():
-            is_seeded = seeds[k] is None and k in self._rngs
-            rng = self._rngs[k] if is_seeded else seeding.np_random(seeds[k])[0]
+            keeps_generator = seeds[k] is None and k in self._rngs
+            rng = self._rngs[k] if keeps_generator else seeding.np_random(seeds[k])[0]
             used[k] = episode_seed(seeds[k], rng, options)
             self._start_episode(k, used.item(k))
             self._rngs[k] = rng
@@ -239,30 +249,36 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         """Bind the pod of each copy to a node. If the node is masked, the pod stays unscheduled."""
         if not self._rngs:
             raise StateConflict(NOT_RUNNING)
-        episodes, stepped = self._episodes, ~self._has_ended
+        episodes = self._episodes
+        stepped = ~self._has_ended
         episodes.step(self._checked(actions))
         self._steps += 1
         for k in self._has_ended.nonzero()[0].tolist():
             # A truncated episode has placed one more pod, which does not count.
             episodes.pods[k] = episodes.nodes[k] = -1
             self._start_episode(k, episode_seed(None, self._rngs[k], None))
-        pods, nodes, observation = episodes.pods.copy(), episodes.nodes.copy(), self._observe()
+        pods = episodes.pods.copy()
+        nodes = episodes.nodes.copy()
+        observation = self._observe()
         info = {"pod": pods, "node": nodes, "invalid_action": (nodes < 0) & (pods >= 0)}
         rewards = episodes.task.gain[pods] * (nodes >= 0)
         if self._reward is not None:
             for k in stepped.nonzero()[0].tolist():
-                own = {key: value[k] for key, value in observation.items()}
-                rewards[k] = self._reward(own, {key: value.item(k) for key, value in info.items()})
+                single_observation = {key: value[k] for key, value in observation.items()}
+                rewards[k] = self._reward(single_observation, {key: value.item(k) for key, value in info.items()})
         terminated = (episodes.position == episodes.length) & stepped
         truncated = self._steps >= self._max_steps
         self._has_ended = terminated | truncated
+        # In Gymnasium's vector info, "_KEY" marks the copies that have a value for KEY.
         info |= {"_pod": stepped, "_node": stepped, "_invalid_action": stepped}
         return observation, rewards, terminated, truncated, info
 
     def _checked(self, actions: Any) -> Ints:
-        given, nodes = np.asarray(actions), len(self.cluster)
+        given = np.asarray(actions)
+        nodes = len(self.cluster)
         if given.shape == (self.num_envs,) and given.dtype.kind in "iu":
             rows = given.astype(np.int64)
+            # Viewed as unsigned, a negative action is very large, so one comparison checks both bounds.
             if rows.view(np.uint64).max() < nodes:
                 return rows
         raise InputError(f"expected {self.num_envs} integer actions from 0 to {nodes - 1}, but got {given!r}")

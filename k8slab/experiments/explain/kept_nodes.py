@@ -96,8 +96,9 @@ class _ScaleDownChecks:
         yield from blocked
         if settings:
             return
-        cooldowns = [item for item in self._log.cooldowns if item.start_ns <= at_ns < item.end_ns]
-        if last := max(cooldowns, key=lambda item: item.end_ns, default=None):
+        cooldowns = [cooldown for cooldown in self._log.cooldowns if cooldown.start_ns <= at_ns < cooldown.end_ns]
+        last = max(cooldowns, key=lambda cooldown: cooldown.end_ns, default=None)
+        if last:
             yield f"a recent {_TRIGGERS[last.trigger]} blocked scale-down until {format_duration(last.end_ns)}"
         if not blocked and (decision := self._decision(at_ns, is_up=is_up, is_paused=bool(cooldowns))):
             yield decision
@@ -108,15 +109,17 @@ class _ScaleDownChecks:
             yield "scale-down was disabled"
         if not (is_up or self._config.rules.unready_enabled):
             yield "scale-down of unready nodes was disabled"
-        leases = (item for item in self._cloud.leases if item.group == self._lease.group)
-        if sum(item.launched_ns <= at_ns < item.ended_ns for item in leases) <= self._group.min_size:
+        leases = (lease for lease in self._cloud.leases if lease.group == self._lease.group)
+        if sum(lease.launched_ns <= at_ns < lease.ended_ns for lease in leases) <= self._group.min_size:
             yield f"group {self._group.name} was at its minimum of {counted(self._group.min_size, 'node')}"
         actions = self._actions[self._actions["action"].isin(["halt", "resume"]) & (self._actions["time_ns"] <= at_ns)]
         if len(actions) and actions["action"].iloc[-1] == "halt":
             yield f"it had halted at {format_duration(actions['time_ns'].iloc[-1])} ({actions['reason'].iloc[-1]})"
 
     def _utilization(self) -> float:
-        state, names = self._state, self._state.schema.names
+        """Return the node's largest requested share: of its GPUs in a GPU group, and otherwise of CPU or memory."""
+        state = self._state
+        names = self._state.schema.names
         pods = np.flatnonzero(state.pod_node == self._node)
         ignored = state.pod_request[pods[self._classifier.is_ignored(pods, self._config.rules.ignored)]].sum(axis=0)
         expendable = state.pod_request[pods[self._classifier.expendable(pods)]].sum(axis=0)
@@ -136,12 +139,13 @@ class _ScaleDownChecks:
     def _blocking_pods(self, at_ns: int) -> Iterator[str]:
         pods, statuses = self._statuses(at_ns)
         for status, reason in BLOCK_REASONS.items():
-            if names := [*map(self._state.pod_name, pods[statuses == status].tolist())]:
+            names = [*map(self._state.pod_name, pods[statuses == status].tolist())]
+            if names:
                 yield f"{listed(names)} cannot be evicted ({reason})"
 
     def _decision(self, at_ns: int, *, is_up: bool, is_paused: bool) -> str:
         """Describe what the latest scans had found; "" if only a pause held the node, or if nothing is known."""
-        scan_ns = at_ns // self._config.scan_ns * self._config.scan_ns
+        scan_ns = at_ns // self._config.scan_ns * self._config.scan_ns  # The time of the latest scan.
         since_ns = self._log.unneeded_since_ns(self._node, at_ns)
         if since_ns is not None:
             wait_ns = self._unneeded_ns if is_up else self._unready_ns
@@ -160,18 +164,20 @@ class _ScaleDownChecks:
     def _why_overdue(self, scan_ns: int) -> str:
         """Say why a scan did not remove a node that had been unneeded for long enough."""
         state = self._state
-        if any(item.start_ns <= scan_ns < item.end_ns for item in self._log.cooldowns):
+        if any(cooldown.start_ns <= scan_ns < cooldown.end_ns for cooldown in self._log.cooldowns):
             return "its removal was due at the next scan"
         if any(node_deletion.TAINT in state.node_taints(node) for node in np.flatnonzero(state.node_alive).tolist()):
             return "it was unneeded, but had to wait for the removal of other nodes"
         if self._group.all_or_nothing:
             return f"it was unneeded, but the nodes of group {self._group.name} are only removed together"
-        if totals := [item.resource for item in self._config.limits.resources if item.minimum]:
+        totals = [limit.resource for limit in self._config.limits.resources if limit.minimum]
+        if totals:
             return f"it was unneeded, but the cluster would have fallen below its minimum total of {joined(totals)}"
         state.seek(scan_ns)
         return "new pending pods had postponed all scale-downs" if len(state.pending_rows()) else ""
 
     def _why_unremovable(self, failed: Unremovable) -> str:
+        """Say why a scan had found that the node could not be drained."""
         if failed.is_blocked:
             return "it had a pod that could not be evicted"
         if failed.budget:
@@ -184,8 +190,9 @@ class _ScaleDownChecks:
         return "the other nodes had no room for all of its pods, beside the pending pods and those of unneeded nodes,"
 
     def _why_stuck(self, pod: int) -> str:
-        """Say why no other node could take a pod, even if no other pod moved; "" if one could."""
-        fit, name = Fit(self._filters, Demand(np.array([pod])), drained=self._node), self._state.pod_name(pod)
+        """Say why no other node could take a pod, even if no other pod moved; "" if a node could."""
+        fit = Fit(self._filters, Demand(np.array([pod])), drained=self._node)
+        name = self._state.pod_name(pod)
         if fit.fits:
             return ""
         if fit.has_room.any():
@@ -196,6 +203,7 @@ class _ScaleDownChecks:
         return f"no other node had room for {name}"
 
     def _why_no_candidate(self, scan_ns: int) -> str:
+        """Say why the latest scan had not considered the node for removal; "" if the reason is unknown."""
         if scan_ns < max(self._lease.joined_ns, 1):
             return "no scan had examined it yet"
         self._state.seek(scan_ns)

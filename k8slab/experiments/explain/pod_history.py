@@ -56,9 +56,11 @@ def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
 
 
 def _pending_ends(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
-    spans, event = diagnosis.spans, diagnosis.run.world.state.record(0).event_type
+    """Yield an event for each pod that was deleted or failed while it was pending."""
+    spans = diagnosis.spans
+    event_types = diagnosis.run.world.state.record(0).event_type
     waits = spans.take(np.isin(spans.pod, pods) & (spans.node < 0) & (spans.last >= 0))
-    for at_ns, last in zip(waits.end_ns.tolist(), event[waits.last].tolist(), strict=True):
+    for at_ns, last in zip(waits.end_ns.tolist(), event_types[waits.last].tolist(), strict=True):
         if last != BOUND:
             yield at_ns, "was deleted while pending" if last == REMOVED else "failed while pending"
 
@@ -68,14 +70,19 @@ def _node_faults(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:
     world = diagnosis.run.world
     faults = world.sink.columns("faults")
     for row in np.flatnonzero(np.isin(faults["node_row"], stays.node)).tolist():
-        node, at_ns, detail = faults["node_row"].item(row), faults["start_ns"].item(row), faults["detail"][row]
+        node = faults["node_row"].item(row)
+        at_ns = faults["start_ns"].item(row)
+        detail = faults["detail"][row]
         is_during = (stays.node == node) & (stays.start_ns <= at_ns) & (at_ns <= stays.end_ns)
         if detail in _NODE_FAULTS and is_during.any():
             yield at_ns, f"{world.state.node_name(node)} {_NODE_FAULTS[detail]}"
 
 
 def _stay_events(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:
-    state, ends = diagnosis.run.world.state, stay_ends(diagnosis.run, stays)
+    """Yield the bindings of the pods, and the end of each stay on a node."""
+    state = diagnosis.run.world.state
+    ends = stay_ends(diagnosis.run, stays)
+    # The names of the nodes by time and verb. Each inner dict is an ordered set.
     nodes: dict[tuple[int, str], dict[str, None]] = defaultdict(dict)
     for stay, ended_by in enumerate(ends["ended_by"]):
         node = state.node_name(stays.node.item(stay))
@@ -90,7 +97,8 @@ def _stay_events(diagnosis: Diagnosis, stays: Spans) -> Iterator[Event]:
 
 def _successors(diagnosis: Diagnosis, stays: Spans) -> str:
     """Name the other jobs that got the nodes of some stays in the time step of their end."""
-    spans, outcomes = diagnosis.spans, diagnosis.run.frames.job_outcomes
+    spans = diagnosis.spans
+    outcomes = diagnosis.run.frames.job_outcomes
     bounds = spans.start_ns.searchsorted([stays.end_ns[0], stays.end_ns[0] + 1])
     started = spans.take(np.arange(*bounds))
     jobs = np.setdiff1d(
@@ -101,7 +109,8 @@ def _successors(diagnosis: Diagnosis, stays: Spans) -> str:
 
 def _controller_events(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
     world = diagnosis.run.world
-    healing, events = world.sink.columns("healing"), world.sink.columns("events")
+    healing = world.sink.columns("healing")
+    events = world.sink.columns("events")
     for row in np.flatnonzero(np.isin(healing["pod_row"], pods)).tolist():
         action, reason, detail = (healing[name][row] for name in ("action", "reason", "detail"))
         yield healing["time_ns"].item(row), f"{_ACTIONS.get(action, 'its container ended')}: {reason} {detail}".strip()
@@ -117,7 +126,8 @@ def _controller_events(diagnosis: Diagnosis, pods: Ints) -> Iterator[Event]:
 
 
 def _kueue_events(diagnosis: Diagnosis, pod: int) -> Iterator[Event]:
-    kueue, job = diagnosis.run.world.parts.kueue, diagnosis.job_of(pod)
+    kueue = diagnosis.run.world.parts.kueue
+    job = diagnosis.job_of(pod)
     if kueue is None:
         return
     for event in kueue.kueue.log[: kueue.applied]:
@@ -136,8 +146,12 @@ def _kueue_events(diagnosis: Diagnosis, pod: int) -> Iterator[Event]:
 
 
 def wait_end(diagnosis: Diagnosis, stays: Spans) -> str:
-    """Return a clause with what preceded some simultaneous bindings in their time step, on their nodes if anything."""
-    run, at_ns = diagnosis.run, stays.start_ns.item(0)
+    """Return a clause that names the nodes of some simultaneous bindings, and what preceded them in their time step.
+
+    Changes on other nodes are named only if nothing changed on the nodes of the bindings.
+    """
+    run = diagnosis.run
+    at_ns = stays.start_ns.item(0)
     state = run.world.state
     journal = state.journal.columns(copy=False)
     rows = np.arange(journal["time_ns"].searchsorted(at_ns), stays.first.item(0))
@@ -157,6 +171,7 @@ def _changes(diagnosis: Diagnosis, rows: Ints) -> list[str]:
     """Describe the journal rows that can make room."""
     state = diagnosis.run.world.state
     journal = state.journal.columns(copy=False)
+    # The names of the pods or nodes by verb. Each inner dict is an ordered set.
     subjects: dict[str, dict[str, None]] = defaultdict(dict)
     for event, pod, node, value in np.column_stack([journal[key][rows] for key in list(journal)[1:]]).tolist():
         match EVENT_TYPES[event]:

@@ -12,7 +12,7 @@ from k8slab.datasets.traces.slurm.sacct import gres_gpus
 from k8slab.datasets.traces.table import TraceTable
 from k8slab.units import joined
 
-# The identifiers of trackable resources (TRES). Each site assigns those above 1000.
+# The identifiers of trackable resources (TRES). Each site assigns the identifiers above 1000.
 _CPU: Final = 1
 _MEMORY_MIB: Final = 2
 _NODES: Final = 4
@@ -31,6 +31,7 @@ def job_table(table: TraceTable) -> dict[str, Any]:
     rows.drop(_numbers(table, "deleted") > 0, "that Slurm marked as deleted")
     # A job that is cancelled while it waits gets its end time as its start time.
     unallocated = (end == start) & ((_numbers(table, "nodes_alloc") == 0) | _lacks_allocation(table))
+    # A time that is not set is 0 or empty. `~(x > 0)` covers both, because an empty cell is NaN.
     rows.drop(~(start > 0) | unallocated, "that never started")
     rows.drop(~(end > 0), "that had not ended")
     rows.reject(end < start, "time_end", end, "no earlier than time_start")
@@ -60,10 +61,12 @@ def _numbers(table: TraceTable, heading: str) -> Numbers:
 
 
 def _first_positive(*columns: Numbers) -> Numbers:
+    """Return each row's value from the first column in which it is positive, or NaN."""
     return np.select([column > 0 for column in columns], columns, np.nan)
 
 
 def _lacks_allocation(table: TraceTable) -> Any:
+    """Return the rows whose tres_alloc has no CPUs. Without that column, no row counts."""
     return bool(table.find("tres_alloc")) & ~(_tres(table, "tres_alloc", _CPU) > 0)
 
 
@@ -93,9 +96,12 @@ def _tres(table: TraceTable, heading: str, identifier: int) -> Numbers:
 
 
 def _requested_mebibytes(table: TraceTable, cores: Numbers, nodes: Numbers) -> Numbers:
+    """Return each job's total memory from mem_req, which is per core if it has a flag, and otherwise per node."""
+
     def parse(text: str, per_core: bool) -> float:
         value = int(text.removesuffix(".0"))
         flag = next((flag for flag in _PER_CORE_FLAGS if value >= flag), 0)
+        # Without the flag, the 32-bit NO_VAL and INFINITE are 2**31 - 2 and 2**31 - 1. They are no amounts.
         return value - flag if bool(flag) == per_core and value - flag < 2**31 - 2 else np.nan
 
     expected = "a whole number of MiB"

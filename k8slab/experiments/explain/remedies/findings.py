@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _NOTICEABLE_NS: Final = SECOND_NS
 # A remedy that removes up to so many percentage points less than another is preferred if it costs less.
 _CLOSE_PERCENT: Final = 5.0
-# Untested remedies matter to the answer only if the recommended one removes less than this.
+# Untested remedies matter to the answer only if the recommended remedy removes less than this.
 _SUFFICIENT_PERCENT: Final = 80.0
 
 
@@ -50,12 +50,12 @@ class Row(NamedTuple):
 
     @property
     def expected_percent(self) -> float:
-        """The best estimate of the effect. The first seed flatters a remedy that was chosen for its result there."""
+        """The best estimate of the effect. The first seed overestimates it, because that seed chose the remedy."""
         return self.further_removed_percent if self.seed_check == SeedCheck.CONFIRMED else self.wait_removed_percent
 
 
 def shortlist(rows: Sequence[Row]) -> list[Row]:
-    """Return the remedy to recommend, and if that adds cost, the best that does not. Either can be missing."""
+    """Return the remedy to recommend, and if it adds cost, the best remedy that adds none. Either can be missing."""
     usable = [row for row in rows if row.applicable and row.seed_check != SeedCheck.CHANCE]
     helpful = [row for row in usable if row.expected_percent >= NEGLIGIBLE_PERCENT]
     if not helpful:
@@ -70,15 +70,20 @@ def shortlist(rows: Sequence[Row]) -> list[Row]:
 
 
 def recommended(rows: Sequence[Row]) -> list[Row]:
-    """Return the shortlist of the remedies that were checked on further seeds, or of all if none was."""
+    """Return the shortlist of the remedies that were checked on further seeds, or of all remedies if none was."""
     return shortlist([row for row in rows if row.seed_check] or rows)
 
 
 class RunRemedies(NamedTuple):
     """The remedies of one run, best first, and the waiting without them.
 
-    queue : the name of the run in a replay, or None
-    minor : those of the notices that do not bear on the recommendation
+    queue         : the name of the run in a replay, or None
+    subject       : whose waiting is measured
+    wait_s        : the subject's total wait without a remedy
+    still_waiting : how many of the subject's pods or jobs waited when the original run ended
+    rows          : the tested remedies
+    notices       : what was not tested, and what is doubtful
+    minor         : the notices that do not affect the recommendation
     """
 
     queue: str | None
@@ -91,7 +96,7 @@ class RunRemedies(NamedTuple):
 
 
 class Findings:
-    """Collects the results for one run. `base` is its own outcome."""
+    """Collects the results for one run. `base` is the outcome of that run without a remedy."""
 
     def __init__(self, run: Run, queue: str | None, subject: Subject, base: Outcome) -> None:
         self.base = base
@@ -100,7 +105,7 @@ class Findings:
         self._rows: dict[str, Row] = {}
         self._notices: list[str] = []
         self._failures: list[str] = []
-        # What is doubtful about the runs of some remedies, and the names of those.
+        # Each doubt about a changed run, with the labels of the remedies to which it applies.
         self._doubts: dict[str, list[str]] = {}
         simulation: RunInputs = run.simulation
         self._has_claims = bool(simulation.cluster.objects.claims)
@@ -132,7 +137,7 @@ class Findings:
 
     @property
     def rows(self) -> list[Row]:
-        """The remedies so far, by their effect. Those that are only evidence come last."""
+        """The remedies so far, by their effect. Changes that are only evidence come last."""
         return sorted(
             self._rows.values(),
             key=lambda row: (not row.applicable, row.wait_s, row.cost_change_percent, row.waiting_longer, row.remedy),
@@ -149,6 +154,7 @@ class Findings:
         )
 
     def _who(self, longer_ns: pd.Series[float]) -> str:
+        """Count the pods or jobs that wait longer, and name the pod or job whose wait grows most."""
         if not len(longer_ns):
             return ""
         unit = self._subject.unit
@@ -163,7 +169,8 @@ class Findings:
 
     def _cost_change(self, outcome: Outcome) -> tuple[float, float]:
         """Return the change in money and in percent. Nodes without a price count by their size, and only in percent."""
-        if (growth := self._growth(outcome)) or math.isnan(self.base.cost):
+        growth = self._growth(outcome)
+        if growth or math.isnan(self.base.cost):
             return math.nan, 100 * growth
         change = outcome.cost - self.base.cost
         if not self.base.cost:
@@ -194,6 +201,7 @@ class Findings:
         rows = self.rows
         chosen = recommended(rows)
         named = {row.remedy for row in chosen}
+        # Move the recommended remedy to the front. The sort is stable, so the others keep their order.
         rows.sort(key=lambda row: not (chosen and row is chosen[0]))
         doubts = {f"With {_quoted(sorted(labels))}: {doubt}": labels for doubt, labels in self._doubts.items()}
         gaps = sorted(self._failures)

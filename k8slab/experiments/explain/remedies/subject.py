@@ -23,7 +23,11 @@ _MAX_SUGGESTED: Final = 20_000
 
 
 class Subject(NamedTuple):
-    """The pod, job or workload of a name, or without one, all pods or jobs."""
+    """Whose waiting is measured.
+
+    kind : "pod", "job" or "workload"
+    name : the name of the pod, job or workload, or None for all pods or all jobs
+    """
 
     kind: str
     name: str | None = None
@@ -47,6 +51,7 @@ class Outcome(NamedTuple):
     by_name_ns    : the total of each pod or job that waited, whether or not it belongs to the subject
     cost          : NaN without prices
     capacity      : the allocatable amounts of the initial nodes, by resource
+    notices       : the notices at the end of the run
     priced        : the part of `capacity` that is in node groups, so that `cost` covers it
     """
 
@@ -71,10 +76,11 @@ def find_subject(run: Run, name: str | None, kind: str | None) -> Subject:
         return Subject(kind or run.waiting_kind)
     known: list[str] = []
     # A pod that belongs to no gang is also a job of its name, so the kind of the run's waits comes first.
-    for one in [kind] if kind else dict.fromkeys([run.waiting_kind, *_KINDS]):
-        names = _all_names(diagnosis, one)
+    candidates = [kind] if kind else dict.fromkeys([run.waiting_kind, *_KINDS])
+    for candidate in candidates:
+        names = _all_names(diagnosis, candidate)
         if (names == str(name)).any():
-            return Subject(one, str(name))
+            return Subject(candidate, str(name))
         known += names[:_MAX_SUGGESTED].tolist()
     raise UnknownName(kind or "pod, job or workload", str(name), dict.fromkeys(known))
 
@@ -91,7 +97,8 @@ def measure(run: Run, subject: Subject, horizon_ns: int) -> Outcome:
     Runs to completion end at different times, and an earlier end must not shorten the wait of a job that never starts.
     """
     diagnosis = run.diagnosis
-    everyone, own = waits_of(diagnosis, subject.unit), waits_of_subject(diagnosis, subject)
+    all_waits = waits_of(diagnosis, subject.unit)
+    subject_waits = waits_of_subject(diagnosis, subject)
 
     def is_open(waits: Waits) -> npt.NDArray[np.bool_]:
         return np.asarray((waits.end_ns == run.until_ns) & _is_waiting(run, subject.unit, waits.pod))
@@ -100,13 +107,14 @@ def measure(run: Run, subject: Subject, horizon_ns: int) -> Outcome:
         end_ns = np.where(is_open(waits), horizon_ns, waits.end_ns)
         return np.asarray(np.maximum(end_ns - waits.start_ns, 0), dtype=np.float64)
 
-    cluster, cloud = run.simulation.cluster, run.world.parts.cloud
+    cluster = run.simulation.cluster
+    cloud = run.world.parts.cloud
     priced = np.zeros(len(cluster), dtype=np.bool_) if cloud is None else cloud.group_of()[: len(cluster)] >= 0
     return Outcome(
-        wait_ns=float(lengths_ns(own).sum()),
-        still_waiting=int(is_open(own).sum()),
+        wait_ns=float(lengths_ns(subject_waits).sum()),
+        still_waiting=int(is_open(subject_waits).sum()),
         arrived_ns=_arrival_ns(run, subject),
-        by_name_ns=pd.Series(lengths_ns(everyone)).groupby(_names(diagnosis, subject.unit, everyone.pod)).sum(),
+        by_name_ns=pd.Series(lengths_ns(all_waits)).groupby(_names(diagnosis, subject.unit, all_waits.pod)).sum(),
         cost=run.metrics["cost"][0] if cloud is not None else np.nan,
         capacity=pd.Series(cluster.allocatable.sum(axis=1, dtype=np.float64), index=list(cluster.schema.names)),
         notices=run.end_notices,
@@ -141,6 +149,7 @@ def _is_waiting(run: Run, unit: str, pods: Ints) -> npt.NDArray[np.bool_]:
 
 
 def _arrival_ns(run: Run, subject: Subject) -> int | None:
+    """Like `first_arrival_ns`, but -1 as well for a pod that no workload created."""
     arrived_ns = first_arrival_ns(run, subject)
     if arrived_ns is None or arrived_ns < 0:
         return arrived_ns
@@ -148,17 +157,22 @@ def _arrival_ns(run: Run, subject: Subject) -> int | None:
 
 
 def _all_names(diagnosis: Diagnosis, kind: str) -> npt.NDArray[np.object_]:
-    world, jobs = diagnosis.run.world, diagnosis.run.frames.job_outcomes
+    world = diagnosis.run.world
+    jobs = diagnosis.run.frames.job_outcomes
     if kind == "job":
         return jobs.names(np.arange(jobs.table.count))
-    return np.array(world.workloads.names, dtype=object) if kind == "workload" else world.state.pod_names.to_array()
+    if kind == "workload":
+        return np.array(world.workloads.names, dtype=object)
+    return world.state.pod_names.to_array()
 
 
 def _names(diagnosis: Diagnosis, kind: str, pods: Ints) -> npt.NDArray[np.object_]:
     """Return the name of each pod, of its job or of its workload."""
-    world, jobs = diagnosis.run.world, diagnosis.run.frames.job_outcomes
+    world = diagnosis.run.world
+    jobs = diagnosis.run.frames.job_outcomes
     if kind == "job":
         return jobs.names(jobs.table.jobs_of(pods))
     if kind == "workload":
+        # A bare pod has the owner -1, which selects the appended None.
         return np.array([*world.workloads.names, None], dtype=object)[world.state.pod_owner[pods]]
     return world.state.pod_names.take(pods).to_array()

@@ -10,11 +10,12 @@ from k8slab.experiments.explain.remedies.chance import NEGLIGIBLE_PERCENT, SeedC
 from k8slab.experiments.explain.remedies.findings import Row, RunRemedies, recommended
 from k8slab.units import counted
 
+# If the best remedy removes at most this much of the wait, the answer may add a change that is only evidence.
 _MOST_PERCENT: Final = 50.0
 
 
 def answer(found: RunRemedies) -> str:
-    """Name the best remedy of a run that an operator can apply, and the best that costs nothing."""
+    """Name the best remedy of a run that an operator can apply, and the best remedy that costs nothing."""
     prefix = "" if found.queue is None else f"Under {found.queue}: "
     subject = found.subject
     if not found.wait_s:
@@ -46,6 +47,7 @@ def answer(found: RunRemedies) -> str:
 
 
 def _without_remedy(found: RunRemedies, wait: str) -> str:
+    """Say that no remedy is recommended, and name the first remedy whose effect may be chance, if any."""
     for row in found.rows:
         if row.seed_check == SeedCheck.CHANCE:
             return (
@@ -66,6 +68,7 @@ def _evidence(found: RunRemedies, removed_percent: float) -> list[str]:
 
 
 def _caveats(row: Row, found: RunRemedies) -> list[str]:
+    """Say how well further seeds confirm a remedy, and which pods or jobs wait longer or still wait."""
     seeds = counted(row.further_seeds, "further seed")
     sentences = []
     if not row.seed_check:
@@ -87,9 +90,10 @@ def _caveats(row: Row, found: RunRemedies) -> list[str]:
 
 def range_text(row: Row) -> str:
     """Format the least and the most that a remedy removes on further seeds."""
-    low, high = percent_text(row.further_low_percent), percent_text(row.further_high_percent)
+    low = percent_text(row.further_low_percent)
+    high = percent_text(row.further_high_percent)
     if math.isinf(row.further_low_percent):
-        # A seed without a wait got one by the remedy.
+        # The remedy caused a wait on a seed that had no wait without the remedy.
         return "less than 0 %" if low == high else f"less than 0 to {high}"
     return low if low == high else f"{low.removesuffix(' %')} to {high}"
 
@@ -100,7 +104,7 @@ def percent_text(percent: float) -> str:
 
 
 def cost_text(row: Row, separator: str = " ") -> str:
-    """Format the change in cost, or without prices in capacity."""
+    """Format the change in cost, or the change in capacity if the nodes have no prices."""
     if not row.cost_change_percent:
         return "none"
     if math.isinf(row.cost_change_percent):
