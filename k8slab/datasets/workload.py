@@ -380,7 +380,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
             placed yet. "given" selects the same pods in input order, and keeps `nodeName` as a constraint.
         scheduler : str or collection of str, optional
             Select only pods with such a `schedulerName`. By default, "pending" selects the pods of
-            "default-scheduler", and the other modes those of every scheduler.
+            "default-scheduler", and the other modes select the pods of every scheduler.
 
         Returns
         -------
@@ -419,7 +419,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         codes, sample = self._classes
         counts = np.bincount(codes, minlength=len(sample))
         top = np.argsort(-counts, kind="stable")[:3]
-        shapes = [f"{counts[c]:,} × ({_parts.shape_text(self.schema, self.requests[sample[c]])})" for c in top]
+        shapes = [f"{counts[code]:,} × ({_parts.shape_text(self.schema, self.requests[sample[code]])})" for code in top]
         rows += [("most frequent requests", "; ".join(shapes) or "none"), ("distinct requests", f"{len(sample):,}")]
         return _parts.html_table(f"Workload: {counted(len(self), 'pod')}", rows, self.source.partition("\n")[0])
 
@@ -575,7 +575,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         Parameters
         ----------
         schema : ResourceSchema
-            The resources of the run, which must include those of the workload.
+            The resources of the run, which must include the resources of the workload.
         order : int64[P], optional
             The rows in arrival order. By default the order of the workload.
 
@@ -651,9 +651,9 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         counts = np.bincount(codes, minlength=len(sample))
         order = np.argsort(-counts, kind="stable")
         columns = {
-            column: self.requests[sample[order], r]
-            for r, column in enumerate(self.schema.columns)
-            if self.schema.names[r] != PODS
+            column: self.requests[sample[order], index]
+            for index, column in enumerate(self.schema.columns)
+            if self.schema.names[index] != PODS
         }
         return pd.DataFrame({**columns, "count": counts[order], "share": counts[order] / max(len(self), 1)})
 
@@ -725,4 +725,5 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
 
     @cached_property
     def _classes(self) -> tuple[Ints, Ints]:
+        """The code of each pod's distinct request, and the row of one pod with each distinct request."""
         return _parts.request_classes(self.requests)

@@ -30,6 +30,7 @@ from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text
 from k8slab.validation import check_integer
 
+# The allowed types of each key. An error message names the first type.
 Keys = Mapping[str, tuple[type, ...]]
 
 _SUITE_KEYS: Final[Keys] = {
@@ -49,7 +50,10 @@ _TYPE_NAMES: Final = {str: "text", int: "an integer", float: "a number", dict: "
 
 
 def read_suite(file: str, selection: str) -> Suite:
-    """Return the selected inputs of a suite. The keys of all inputs are checked, but only their files are read."""
+    """Return the selected inputs of a suite.
+
+    The keys of all inputs are checked, but only the files of the selected inputs are read.
+    """
     document = parse_toml(read_text(file, what="the suite"), file)
     _check_keys(document, _SUITE_KEYS, file)
     tables = document.get("inputs")
@@ -99,7 +103,7 @@ def _windowing(document: Mapping[str, Any], file: str) -> Windowing | None:
 
 
 def _selected_logs(tables: Mapping[str, Mapping[str, Any]], selection: str, file: str) -> list[str]:
-    """Return the logs that have selected windows. A log without a part has windows in both."""
+    """Return the logs that have selected windows. A log without a part has windows in both parts."""
     log = selection.rpartition(SEPARATOR)[0]
     if selection not in tables and log in tables:
         return [log]
@@ -112,11 +116,11 @@ def _windows(
 ) -> dict[str, SuiteInput]:
     """Replace each log by its windows."""
     windows: dict[str, SuiteInput] = {}
-    for name, item in logs.items():
-        assert not callable(item.source), "a file has no generators"
-        cluster, trace = item.source
+    for name, uncut in logs.items():
+        assert not callable(uncut.source), "a file has no generators"
+        cluster, trace = uncut.source
         assert isinstance(trace, Trace), "every log has a trace"
-        log = SourceLog(name, trace, cluster, item.options, part=tables[name].get("part"), notices=item.notices)
+        log = SourceLog(name, trace, cluster, uncut.options, part=tables[name].get("part"), notices=uncut.notices)
         try:
             windows |= windowing.cut(log)
         except InputError as error:

@@ -76,7 +76,7 @@ class Cells:
     ) -> Numbers:
         """Return finite numbers, with NaN for empty cells. `parse` converts the cells that are not plain numbers.
 
-        `parse_many` converts the usual ones at once, and returns NaN for those that it leaves to `parse`.
+        `parse_many` converts many cells at once, and returns NaN for the cells that it leaves to `parse`.
         """
         if self.values.dtype.kind in "iuf":
             values: Numbers = self.values.to_numpy(dtype=np.float64, na_value=np.nan)
@@ -85,6 +85,7 @@ class Cells:
         codes, cells = self.distinct()
         texts = cells.astype(str)
         plain = np.asarray(texts.str.fullmatch(_PLAIN), dtype=np.bool_)
+        # One value for each distinct cell. The appended NaN serves the code -1 of empty cells.
         values = np.append(parse_many(texts) if parse_many else np.full(len(cells), np.nan), np.nan)
         values[:-1][plain] = texts[plain].to_numpy(dtype=object).astype(np.float64)
         rest = np.isnan(values[:-1])
@@ -96,14 +97,14 @@ class Cells:
                 if "is ambiguous" in str(error):
                     where = self.locate(int(np.argmax(codes == code)))
                     raise InputError(f"{where}, column {self.heading}: {error}") from None
-                values[code] = np.inf
+                values[code] = np.inf  # Marks the cell as invalid. It is rejected below, if its row is checked.
         self.reject(np.isinf(values)[codes], expected)
         return values[codes]
 
 
 def show_cell(value: object) -> str:
     """Format a cell for an error message."""
-    if value is None or str(value) == "<NA>" or value != value:
+    if value is None or str(value) == "<NA>" or value != value:  # Only NaN and NaT differ from themselves.
         return "missing"
     return f"{value:.15g}" if isinstance(value, float | np.number) else repr(str(value)[:80])
 

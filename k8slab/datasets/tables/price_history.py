@@ -1,4 +1,4 @@
-"""Read a history of prices by instance type and zone, such as that of `aws ec2 describe-spot-price-history`."""
+"""Read a history of prices by instance type and zone, such as the output of `aws ec2 describe-spot-price-history`."""
 
 from __future__ import annotations
 
@@ -46,6 +46,7 @@ class PriceHistory(NamedTuple):
 
     rows      : the columns instance_type, zone ("" for all zones), time_s and price_per_hour, sorted by the first three
     are_dates : whether time_s counts from 1970
+    notices   : what was skipped or is doubtful
     """
 
     rows: pd.DataFrame
@@ -68,8 +69,9 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
     table.report_columns([*unused, *table.unknown], "Prices are read by time, instance type and zone.")
     _keep_linux(table)
     types, times, prices = (table.cells(column) for column in ("instance_type", "time", PRICE))
-    read = read_times([times], option="a date")
-    times.reject(~(np.abs(read.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
+    instants = read_times([times], option="a date")
+    # The negated comparisons also reject NaN, which stands for an empty cell.
+    times.reject(~(np.abs(instants.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
     amounts = prices.numbers(lambda text: float(text.removeprefix("$")), "a price")
     prices.reject(~(amounts >= 0), "a price of 0 or more")
     types.reject(_texts(table, "instance_type") == "", "the name of an instance type")
@@ -77,14 +79,15 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
         {
             "instance_type": _texts(table, "instance_type"),
             "zone": _texts(table, "zone" if "zone" in table.headings else "zone_id"),
-            "time_s": read.seconds[0],
+            "time_s": instants.seconds[0],
             PRICE: amounts,
         }
     )
     keys = ["instance_type", "zone", "time_s"]
+    # A row may be repeated exactly, but not with another price.
     prices.reject((rows.duplicated(keys) & ~rows.duplicated()).to_numpy(), "one price for each type, zone and time")
     rows = rows.drop_duplicates().sort_values(keys, ignore_index=True)
-    return PriceHistory(rows, read.are_dates, [*table.notices, *read.notices])
+    return PriceHistory(rows, instants.are_dates, [*table.notices, *instants.notices])
 
 
 def _file_table(source: str | PathLike[str]) -> Table:
@@ -107,6 +110,7 @@ def _file_table(source: str | PathLike[str]) -> Table:
 
 
 def _aws_text_table(text: str, name: str) -> Table:
+    """Read the AWS CLI's text output, by dropping the first field of each line and adding a header."""
     lines = [line.partition("\t")[2] for line in text.splitlines() if not line.startswith("NEXTTOKEN")]
     has_zone_ids = max(line.count("\t") for line in lines) == len(_AWS_FIELDS)
     fields = [field for field in _AWS_FIELDS if has_zone_ids or field != "AvailabilityZoneId"]
@@ -116,7 +120,7 @@ def _aws_text_table(text: str, name: str) -> Table:
 
 
 def _keep_linux(table: Table) -> None:
-    """Keep the prices for Linux if the table has those of several products."""
+    """Keep the prices for Linux if the table has prices for several products."""
     import pandas as pd
 
     products = pd.Series(_texts(table, "product"))

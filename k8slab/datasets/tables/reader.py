@@ -289,10 +289,7 @@ class FrameReader:
     def fail(self, row: int, column: str, found: object, expected: str) -> Never:
         """Raise InputError for an invalid cell."""
         text = cell_text(found)
-        if text is None:
-            shown = "is missing"
-        else:
-            shown = f"is {text if not isinstance(found, str) else repr(text[:80])}"
+        shown = "is missing" if text is None else f"is {text if not isinstance(found, str) else repr(text[:80])}"
         named = f" ({self.what} {self._names[row]!r})" if row < len(self._names) else ""
         where = f"{self.origin}, {self.table.locate(row)}{named}"
         raise InputError(f"{where}: {self.table.headings[column]} {shown}; expected {expected}")

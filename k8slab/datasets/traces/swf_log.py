@@ -44,7 +44,9 @@ def read_swf(content: bytes, file: str, drop_negative_times: bool = False) -> Tr
     header, fields, rows, is_standard = _parse(content, file)
     rows.drop_negative_times = drop_negative_times
     rows.drop(_repeats_summary(fields), "of partial executions, whose jobs have a summary line", "line")
-    submit, run, estimate = fields[:, _SUBMIT], fields[:, _RUN], fields[:, _ESTIMATE]
+    submit = fields[:, _SUBMIT]
+    run = fields[:, _RUN]
+    estimate = fields[:, _ESTIMATE]
     if not is_standard:
         rows.drop((run < 0) & (run != _UNKNOWN), "with a negative run time")
     rows.check_start("the submit time", np.where(submit == _UNKNOWN, 0, submit))
@@ -53,6 +55,7 @@ def read_swf(content: bytes, file: str, drop_negative_times: bool = False) -> Tr
     processors = _first_known(fields[:, _USED_CPUS], fields[:, _REQUESTED_CPUS])
     rows.reject(processors % 1 > 0, "the number of processors", processors, "a whole number")
     rows.drop((run == _UNKNOWN) | np.isnan(processors), "without run time or processors")
+    # An unknown submit time passed the first check. It counts as a negative time for the jobs that are still kept.
     rows.check_start("the submit time", submit)
     rows.impute(fields[:, _USED_CPUS] <= 0, "used the requested processors for {} without allocated ones")
     rows.note(fields[:, _PRECEDING_JOB] > 0, "the dependency of {} on a preceding job is not modeled")
@@ -86,7 +89,13 @@ def swf_usage(content: bytes, file: str) -> pd.DataFrame:
 
 
 class _Log(NamedTuple):
-    """The header fields by lowercase name, the jobs as float64[rows, 18], and whether the lines follow the standard."""
+    """A parsed log.
+
+    header      : the header fields by lowercase name
+    fields      : float64[rows, 18]  the fields of each job
+    rows        : the line of each job, and the notices so far
+    is_standard : False if the log has a row of headings or further fields
+    """
 
     header: dict[str, str]
     fields: Numbers
@@ -107,7 +116,8 @@ def _checked_memory(memory_kib: Numbers, rows: JobRows) -> Numbers:
 
 def _parse(content: bytes, file: str) -> _Log:
     header: dict[str, str] = {}
-    texts, lines = [], []
+    texts = []
+    lines = []
     text = decode(content, file, errors="replace")  # comments may be in any encoding
     for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
         data = line.partition(";")[0]
@@ -136,6 +146,7 @@ def _parse(content: bytes, file: str) -> _Log:
         fields = np.loadtxt(texts, ndmin=2, comments=None)
     except ValueError:
         fields = np.empty((0, 0))
+    # If the fast parser failed or found an invalid number, parse line by line to locate the error.
     if fields.shape[1] != FIELDS or not (np.abs(fields) < 2**63).all():
         fields = np.array([_parse_line(line, rows.locate(row)) for row, line in enumerate(texts)])
     return _Log(header, fields, rows, is_standard=not (heading_line or is_extended))
@@ -148,7 +159,9 @@ def _is_heading_row(line: str) -> bool:
 
 def _standard_line(words: list[str]) -> str:
     """Join the standard fields. Of several preceding jobs, which Alea writes as "4&5", the first remains."""
-    return " ".join(word.partition("&")[0] if at == _PRECEDING_JOB else word for at, word in enumerate(words[:FIELDS]))
+    return " ".join(
+        word.partition("&")[0] if index == _PRECEDING_JOB else word for index, word in enumerate(words[:FIELDS])
+    )
 
 
 def _parse_line(line: str, where: str) -> list[float]:
@@ -167,12 +180,13 @@ def _parse_line(line: str, where: str) -> list[float]:
 
 
 def _repeats_summary(fields: Numbers) -> Mask:
-    """An interrupted job has a summary line and a line per partial execution. Select the latter."""
+    """Return the lines of partial executions whose job also has a summary line."""
     is_part = np.isin(fields[:, _STATUS], _PARTIAL_STATUSES)
     return is_part & np.isin(fields[:, _NUMBER], fields[~is_part, _NUMBER])
 
 
 def _first_known(preferred: Numbers, other: Numbers) -> Numbers:
+    """Return `preferred` where it is positive, else `other` where it is positive, else NaN."""
     return np.where(preferred > 0, preferred, np.where(other > 0, other, np.nan))
 
 

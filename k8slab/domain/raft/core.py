@@ -138,13 +138,14 @@ class Raft:
         self.tracker.set_membership(membership, (), self.log.last_index)
         self._load(hard_state if hard_state is not None else HardState())
         self.become_follower(self.term, NO_MEMBER)
-        self._kept = self.hard_state
+        self._kept = self.hard_state  # The hard state as of the latest `ready`, to detect changes.
 
     def _empty_log(self) -> Log:
         return Log(max_applying_bytes=self.config.max_applying_bytes, payload_bytes=self.config.payload_bytes)
 
     def _load(self, state: HardState) -> None:
-        self.term, self.vote = state.term, state.vote
+        self.term = state.term
+        self.vote = state.vote
         self.log.commit_to(state.commit)
 
     # -- inputs --------------------------------------------------------------
@@ -386,7 +387,8 @@ class Raft:
     def has_ready(self) -> bool:
         """Whether `ready` would return any work."""
         # Called twice per event, so avoid allocating tuples or lists.
-        log, previous = self.log, self._kept
+        log = self.log
+        previous = self._kept
         return bool(
             self.messages
             or self.replies
@@ -414,8 +416,11 @@ class Raft:
         """
         if self._outstanding is not None:
             raise StateConflict("the previous Ready is not acknowledged: call advance() before the next ready()")
-        log, state, previous = self.log, self.hard_state, self._kept
-        entries, snapshot = log.unstored, log.snapshot_to_store
+        log = self.log
+        state = self.hard_state
+        previous = self._kept
+        entries = log.unstored
+        snapshot = log.snapshot_to_store
         committed = log.to_apply(unstable=self._applies_unstable)
         replies, self_replies = self._split_replies() if self.replies else ((), ())
         # Positional arguments are faster, and this call takes a tenth of the time of a commit.
@@ -564,7 +569,8 @@ class Raft:
 
     def _reset(self, term: int) -> None:
         if term != self.term:
-            self.term, self.vote = term, NO_MEMBER
+            self.term = term
+            self.vote = NO_MEMBER
         self.leader = NO_MEMBER
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0

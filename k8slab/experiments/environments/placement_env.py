@@ -211,10 +211,8 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         `seed` may also list the seed of each copy.
         """
         count = self.num_envs
-        if isinstance(seed, Sequence):
-            seeds = list(seed)
-        else:
-            seeds = [None if seed is None else seed + k for k in range(count)]
+        # With a single seed, copy k gets seed + k.
+        seeds = list(seed) if isinstance(seed, Sequence) else [None if seed is None else seed + k for k in range(count)]
         if len(seeds) != count:
             raise InputError(f"got {len(seeds)} seeds; expected one for each of the {count} copies")
         options = dict(options or {})

@@ -40,16 +40,20 @@ class PastCluster(Cluster, SuggestsNames):
 
 def cluster_at(diagnosis: Diagnosis, at_ns: int) -> PastCluster:
     """Return the nodes that exist after the events of a time, with their bound and nominated pods."""
-    state, world = diagnosis.state, diagnosis.run.world
+    state = diagnosis.state
+    world = diagnosis.run.world
     state.seek(at_ns)
     rows = np.flatnonzero(state.node_alive)
-    nodes, position = state.node_columns().take(rows), np.cumsum(state.node_alive) - 1
+    nodes = state.node_columns().take(rows)
+    position = np.cumsum(state.node_alive) - 1  # The row in `nodes` of each node that exists.
     bound = np.flatnonzero(state.pod_node >= 0)
-    nominated = (
-        np.flatnonzero((state.pod_nominated >= 0) & state.node_alive[state.pod_nominated]) if len(rows) else bound
-    )
+    if len(rows):
+        nominated = np.flatnonzero((state.pod_nominated >= 0) & state.node_alive[state.pod_nominated])
+    else:
+        nominated = bound  # Without nodes, both are empty.
     pods = state.pod_columns(bound)
     if any(map(tracks_devices, world.policy.profiles)) and state.pod_devices.amounts[bound].any():
+        # Record each pod's GPU devices in a label, such as "0-1".
         indices = ["-".join(map(str, np.flatnonzero(held))) or None for held in state.pod_devices.amounts[bound]]
         pods = replace(pods, labels={**pods.labels, INDEX_LABEL: Codes.of(indices)})
     notices = _claim_notices(pods, diagnosis.run.history.bound_ns[bound])

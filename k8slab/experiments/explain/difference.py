@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.experiments.scheduling.explanation import Explanation
 
-# The journal events that are compared, as predicates.
+# The journal events that are compared, as predicates. The name of the node follows a trailing space.
 _PREDICATES: Final = {
     "POD_ADDED": "arrived",
     "BOUND": "was bound to ",
@@ -34,6 +34,7 @@ _PREDICATES: Final = {
 }
 _KEYS: Final = ["time_ns", "kind", "name", "predicate"]
 _FIRST_ROWS: Final = 4096
+_SEARCH_GROWTH: Final = 8
 _EVENTS_LISTED: Final = 10
 
 
@@ -69,10 +70,11 @@ def _differing_events(runs: Mapping[str, RunRecord]) -> pd.DataFrame:
         is_last = rows >= len(time_ns)
         until_ns = max(run.until_ns for run in runs.values()) if is_last else time_ns.item(rows)
         events = pd.concat([_events(run, until_ns).assign(side=side) for side, run in runs.items()])
+        # Drop the events that both runs have. "occurrence" distinguishes equal events of one run.
         events = events.drop_duplicates([*_KEYS, "occurrence"], keep=False)
         if len(events) or is_last:
             return events.sort_values(["time_ns", "order"], kind="stable")
-        rows *= 8
+        rows *= _SEARCH_GROWTH
 
 
 def _events(run: RunRecord, until_ns: int) -> pd.DataFrame:
@@ -88,13 +90,15 @@ def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
     rows = np.arange(journal["time_ns"].searchsorted(until_ns, side="right"))
     predicates = np.array([_PREDICATES.get(name, "") for name in EVENT_TYPES], dtype=object)[journal["verb"][rows]]
     event, node, value = (journal[key][rows] for key in ("verb", "node_row", "value"))
-    is_undone = ((event == EVENT_TYPES.index("NOMINATED")) & (node < 0)) | (
-        (event == EVENT_TYPES.index("LEAVING")) & (value == 0)
-    )
+    # These rows withdraw a nomination or a termination.
+    is_nomination_cleared = (event == EVENT_TYPES.index("NOMINATED")) & (node < 0)
+    is_termination_cleared = (event == EVENT_TYPES.index("LEAVING")) & (value == 0)
+    is_undone = is_nomination_cleared | is_termination_cleared
     rows = rows[(predicates != "") & ~is_undone]
     predicates = predicates[rows]
     pod = journal["pod_row"][rows]
     time_ns = journal["time_ns"][rows]
+    # An event without a node has the row -1, which selects the appended "".
     names = np.append(state.node_names.to_array(), "")[node[rows]]
     names_node = np.array([text.endswith(" ") for text in predicates], dtype=np.bool_)
     predicates[names_node] += names[names_node]
@@ -112,7 +116,9 @@ def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
 
 
 def _scalings(run: RunRecord) -> pd.DataFrame:
-    scaling, actions = run.frames.scaling, run.frames.node_scaling
+    """Return the decisions of autoscalers. Their order is -1, so they precede the journal events of their time."""
+    scaling = run.frames.scaling
+    actions = run.frames.node_scaling
     rows = [
         (row["time_ns"], "workload", row["workload"], f"was scaled from {row['replicas']:,} to {row['desired']:,}")
         for row in scaling[scaling["desired"] != scaling["replicas"]].to_dict("records")
@@ -126,11 +132,12 @@ def _scalings(run: RunRecord) -> pd.DataFrame:
 
 
 def _reasons(runs: Mapping[str, RunRecord], first: Mapping[Any, Any], events: Mapping[str, Any]) -> list[str]:
-    """Return each run's explanation of the subject at that time, as far as it has one."""
+    """Return each run's explanation of the subject at that time, as far as the run has an explanation."""
     at_ns = first["time_ns"]
     kind = first["kind"]
     name = first["name"]
-    reasons, decisions = [], {}
+    reasons = []
+    decisions = {}
     for side, run in runs.items():
         if side in events and events[side]["journal_row"] >= 0:
             decisions[side], text = placement_of(run.diagnosis, events[side]["journal_row"])
@@ -153,19 +160,19 @@ def _score_leads(decisions: Mapping[str, Explanation]) -> list[str]:
     """Say for each run what favored its node over the node that the other run chose."""
     nodes = [decision.chosen for decision in decisions.values()]
     sentences = []
-    for (side, decision), own, other in zip(decisions.items(), nodes, reversed(nodes), strict=True):
+    for (side, decision), chosen, other in zip(decisions.items(), nodes, reversed(nodes), strict=True):
         frame = decision.frame.set_index("node")
         if other not in frame.index or not frame.loc[other, "feasible"]:
             reason = frame.loc[other, "reason"] if other in frame.index else "it did not exist"
             sentences.append(f"Under {side}, {other} was not feasible: {reason}.")
             continue
         scores = frame.filter(like=":weighted").fillna(0)
-        leads = scores.loc[own] - scores.loc[other]
+        leads = scores.loc[chosen] - scores.loc[other]
         if decision.nominated:
-            sentences.append(f"Under {side}, {own} was the pod's nominated node.")
+            sentences.append(f"Under {side}, {chosen} was the pod's nominated node.")
         elif leads.sum() > 0:
             plugin = str(leads.idxmax()).removesuffix(":weighted")
-            sentences.append(f"Under {side}, {own} outscored {other} by {leads.sum():g}, most of all in {plugin}.")
+            sentences.append(f"Under {side}, {chosen} outscored {other} by {leads.sum():g}, most of all in {plugin}.")
         else:
-            sentences.append(f"Under {side}, {own} tied with {other}, and the policy's rule for ties decided.")
+            sentences.append(f"Under {side}, {chosen} tied with {other}, and the policy's rule for ties decided.")
     return [" ".join(sentences)]

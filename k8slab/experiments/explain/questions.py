@@ -45,9 +45,9 @@ class RunExplanations:
     ) -> RunExplanation:
         """Say what happened to a pod, job, node or workload, and why.
 
-        For a pod or job, it gives the causes of its waits, what ended them, and the scores of its placement. For a
-        node, it says why it was launched, kept or removed. For a workload, it says what is wrong, and shows the
-        arithmetic of its autoscaler.
+        For a pod or job, the answer gives the causes of its waits, what ended them, and the scores of its placement.
+        For a node, the answer says why the node was launched, kept or removed. For a workload, the answer says what is
+        wrong, and shows the arithmetic of the autoscaler.
 
         Parameters
         ----------
@@ -104,7 +104,7 @@ class RunExplanations:
         Parameters
         ----------
         kind : {"pod", "job"}, optional
-            Whose waits to add up. By default those of jobs if the run has gangs or a queue policy, or else of pods.
+            Whose waits to add up. By default "job" if the run has gangs or a queue policy, and otherwise "pod".
         samples : int or "all", optional
             The most moments to check. If the waits span more changes of the state, the split is an estimate with a
             margin. By default 1,000, and down to 100 in large clusters. "all" is exact, but can take minutes.
@@ -198,6 +198,7 @@ class RunExplanations:
         return cluster_at(self.diagnosis, self._time(time))
 
     def _time(self, time: str | float) -> int:
+        """Convert a time to nanoseconds. Raises InputError if it is after the end of the run."""
         at_ns = duration_ns(time, "the time")
         if at_ns > self.until_ns:
             raise InputError(

@@ -28,7 +28,7 @@ _LIMITS: Final = {
 
 
 def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> RunExplanation:
-    """Say what is wrong, and explain the latest scaling decision, or else the one that set the most replicas."""
+    """Say what is wrong, and explain the latest scaling decision, or else the decision that set the most replicas."""
     run = diagnosis.run
     name = run.world.workloads.names[owner]
     scaling = run.frames.scaling[run.frames.scaling["workload"] == name]
@@ -48,7 +48,7 @@ def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> Run
     else:
         shown = scaling[scaling["time_ns"] <= when_ns].tail(1)
     details = []
-    for row in shown.to_dict("records"):
+    for row in shown.to_dict("records"):  # At most one row.
         writer = _other_writers(diagnosis, shown).get(row["autoscaler"])
         answer += f" At {format_duration(row['time_ns'])}, {writer or 'its autoscaler'} {_change(row)}."
         if not writer:
@@ -63,12 +63,16 @@ def _desired(diagnosis: Diagnosis, owner: int, at_ns: int, rescales: pd.DataFram
     workloads = diagnosis.run.world.workloads
     if workloads.spec(owner).kind not in ("Deployment", "StatefulSet"):
         return None
+    # The next rescale records the replicas before it. Without a later rescale, the final number applies.
     later = rescales.loc[rescales["time_ns"] > at_ns, "replicas"]
     return int(later.iloc[0]) if len(later) else workloads.desired(owner)
 
 
 def _status(diagnosis: Diagnosis, owner: int, at_ns: int, desired: int | None) -> str:
-    """Count a workload's pods at a time, and name those that could not terminate. The text has no subject or stop."""
+    """Count a workload's pods at a time, and name the pods that could not terminate.
+
+    The caller adds the subject of the sentence and the final period.
+    """
     state = diagnosis.state
     state.seek(at_ns)
     pods = np.flatnonzero(state.pod_owner == owner)
@@ -88,11 +92,13 @@ def _status(diagnosis: Diagnosis, owner: int, at_ns: int, desired: int | None) -
 
 
 def _other_writers(diagnosis: Diagnosis, scaling: pd.DataFrame) -> dict[str, str]:
-    """Describe by name the sources of some rows of `frames.scaling` that are not HPAs or threshold autoscalers."""
+    """Return a description, by name, of each writer in `scaling` that is not an HPA or a threshold autoscaler."""
     world = diagnosis.run.world
     names = set(scaling["autoscaler"]) - set(diagnosis.run.frames.autoscaling["autoscaler"].unique())
     writers = {name: f"controller {name}" if name in world.controllers else "a manual action" for name in names}
-    return writers if world.parts.updater is None else writers | {world.parts.updater.name: "a WorkloadUpdate"}
+    if world.parts.updater is None:
+        return writers
+    return writers | {world.parts.updater.name: "a WorkloadUpdate"}
 
 
 def _change(row: dict[Any, Any]) -> str:
@@ -102,9 +108,15 @@ def _change(row: dict[Any, Any]) -> str:
 
 
 def _hpa(diagnosis: Diagnosis, name: str) -> HorizontalPodAutoscaler | None:
-    controllers = (getattr(item, "loop", item) for item in diagnosis.run.world.calendar.controllers)
-    scaled = (one for item in controllers if isinstance(item, HorizontalScaler) for one in item.autoscalers)
-    return next((one.hpa for one in scaled if one.name == name), None)
+    """Return the HPA with this name, or None if the autoscaler is not an HPA."""
+    controllers = (getattr(controller, "loop", controller) for controller in diagnosis.run.world.calendar.controllers)
+    autoscalers = (
+        autoscaler
+        for controller in controllers
+        if isinstance(controller, HorizontalScaler)
+        for autoscaler in controller.autoscalers
+    )
+    return next((autoscaler.hpa for autoscaler in autoscalers if autoscaler.name == name), None)
 
 
 def _arithmetic(diagnosis: Diagnosis, row: dict[Any, Any]) -> str:
@@ -116,9 +128,10 @@ def _arithmetic(diagnosis: Diagnosis, row: dict[Any, Any]) -> str:
         return f"It used no metric in that decision. Its conditions were: {_conditions(row) or 'none'}."
     samples = diagnosis.run.frames.autoscaling
     samples = samples[(samples["autoscaler"] == row["autoscaler"]) & (samples["metric"] == metric)]
-    target = (
-        f", and the target is {samples['target'].iloc[0]:g} {samples['unit'].iloc[0]}".rstrip() if len(samples) else ""
-    )
+    if len(samples):
+        target = f", and the target is {samples['target'].iloc[0]:g} {samples['unit'].iloc[0]}".rstrip()
+    else:
+        target = ""
     if math.isnan(used):
         text = f"The metric {metric} proposed {counted(row['proposed'], 'replica')}{target}."
     else:
@@ -136,9 +149,11 @@ def _arithmetic(diagnosis: Diagnosis, row: dict[Any, Any]) -> str:
 
 def _formula(diagnosis: Diagnosis, row: dict[Any, Any], target: float) -> str:
     """Show the HPA's formula if it gives the recorded proposal."""
-    used, proposed = row["utilization_percent"], row["proposed"]
+    used = row["utilization_percent"]
+    proposed = row["proposed"]
     ready = diagnosis.run.frames.availability
     ready = ready[(ready["workload"] == row["workload"]) & (ready["time_s"] < row["time_ns"] / SECOND_NS)]
+    # Try the formula with the number of replicas, and then with the latest number of ready pods.
     counts = {"replica": row["replicas"], "ready pod": int(ready["ready"].tail(1).sum())}
     for noun, count in counts.items():
         if math.ceil(used / target * count) == proposed:
@@ -171,7 +186,7 @@ def _sample_text(row: dict[Any, Any]) -> str:
 
 
 def _waiting(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> list[str]:
-    """Say why the pods waited: all of them, or those that were pending at a time."""
+    """Say why the pods waited: all pods of the workload, or the pods that were pending at a time."""
     waits = pod_waits(diagnosis)
     waits = waits.take(diagnosis.state.pod_owner[waits.pod] == owner)
     if at_ns is not None:
@@ -190,7 +205,8 @@ def _waiting(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> list[str]:
 
 
 def _events(diagnosis: Diagnosis, owner: int, scaling: pd.DataFrame) -> Iterator[Event]:
-    frames, name = diagnosis.run.frames, diagnosis.run.world.workloads.names[owner]
+    frames = diagnosis.run.frames
+    name = diagnosis.run.world.workloads.names[owner]
     writers = _other_writers(diagnosis, scaling)
     for row in scaling.to_dict("records"):
         if writer := writers.get(row["autoscaler"]):

@@ -29,7 +29,7 @@ _LEVEL_WITH_DRIFT: Final = 0.005
 # A lead of this factor needs no test if it is a lead in each of at least this many samples.
 _LARGE_FACTOR: Final = 2
 _UNANIMOUS_SAMPLES: Final = 20
-# Each of these times contains the one before it.
+# Each of these times contains the previous time.
 _NESTED_TIMES: Final = ("wait", "total_wait", "jct")
 _ROUNDING_S: Final = 1e-6
 
@@ -61,7 +61,7 @@ def order_doubt(pair: Floats, own: Floats, blocks: int, *, drifts: bool) -> Orde
     """Return why the order of the means of two queues is in doubt, or None. Queues that always tie raise no doubt.
 
     pair : float64[2, samples]  a metric under the queue and under its baseline
-    own  : float64[2]  the same on the trace itself; NaN if it was not replayed
+    own  : float64[2]  the two values on the trace itself; NaN if the trace was not replayed
     """
     gaps = _gaps(pair)
     if gaps.any() and not _samples_agree(pair, blocks, drifts):
@@ -74,6 +74,7 @@ def order_doubt(pair: Floats, own: Floats, blocks: int, *, drifts: bool) -> Orde
 
 
 def _samples_agree(pair: Floats, blocks: int, drifts: bool) -> bool:
+    """Return whether the samples establish an order: by a large lead in every sample, or by the statistical test."""
     gaps = _gaps(pair)
     smaller, larger = np.sort(np.abs(pair).mean(axis=1))
     is_unanimous = len(gaps) >= _UNANIMOUS_SAMPLES and bool((gaps < 0).all() or (gaps > 0).all())
@@ -86,6 +87,7 @@ def _samples_agree(pair: Floats, blocks: int, drifts: bool) -> bool:
 
 
 def _gaps(pair: Floats) -> Floats:
+    """Return the first row minus the second."""
     # Mathematically equal sums can differ in their last bits.
     return np.where(np.isclose(pair[0], pair[1], rtol=1e-12, atol=0.0), 0.0, pair[0] - pair[1])
 
@@ -93,7 +95,8 @@ def _gaps(pair: Floats) -> Floats:
 def deciding_metric(trials: Trials, metric: str, queue: int, baseline: int) -> str:
     """Return the metric whose doubts apply to a difference in `metric`, so that equal differences get equal flags.
 
-    If jobs run equally long under both queues, the difference in mean completion time is that in mean wait.
+    If jobs run equally long under both queues, the difference in mean completion time equals the difference in
+    mean wait.
     """
     time, _, statistic = metric.rpartition("_")
     if time not in _NESTED_TIMES:
@@ -129,7 +132,7 @@ def _rank(result: QueueComparison, metric: str, numbers: list[int]) -> Rank:
     covers_other_jobs = _gaps(unfinished)[is_paired].any() and not metric.startswith("jobs_")
     doubt: OrderDoubt | None = OrderDoubt.OMISSIONS
     if is_paired.any() and trials.omissions(metric).ranked[numbers].all() and not covers_other_jobs:
-        drifts = any(Doubt.DRIFT in own.doubts for own in result._own_runs.values())
+        drifts = any(Doubt.DRIFT in run.doubts for run in result._own_runs.values())
         doubt = order_doubt(pair, _own_values(result, deciding, numbers), trials.blocks, drifts=drifts)
     return Rank(
         queue=queue,
@@ -145,6 +148,7 @@ def _rank(result: QueueComparison, metric: str, numbers: list[int]) -> Rank:
 
 
 def _own_values(result: QueueComparison, metric: str, numbers: list[int]) -> Floats:
+    """Return a metric of two queues on the trace itself, or NaN if the trace was not replayed."""
     if result.own_summary is None:
         return np.full(2, np.nan)
     return np.asarray(result.own_summary[metric].to_numpy(np.float64)[numbers])

@@ -246,9 +246,9 @@ def _queues_with_kueue(
 ) -> tuple[list[QueuePolicy], dict[str, Kueue]]:
     """Return all queues to compare, and the Kueue configuration of each queue that has one, by the queue's name."""
     listed = [] if configurations and queues is DEFAULT_QUEUES else _listed(queues)
-    policies = _named_queues(listed, [item.name for item in configurations])
+    policies = _named_queues(listed, [kueue.name for kueue in configurations])
     with_kueue = policies[len(listed) :]
-    return policies, {policy.name: item for policy, item in zip(with_kueue, configurations, strict=True)}
+    return policies, {policy.name: kueue for policy, kueue in zip(with_kueue, configurations, strict=True)}
 
 
 def _listed(queues: QueueLike | Sequence[QueueLike]) -> Sequence[QueueLike]:
@@ -276,13 +276,14 @@ def _trace_and_cluster(
 
 
 def _named_queues(queues: Sequence[QueueLike], kueue_names: Sequence[str]) -> list[QueuePolicy]:
-    """Return the policies, followed by kube-scheduler's under the name of each Kueue configuration."""
+    """Return the policies, followed by kube-scheduler's queue policy under the name of each Kueue configuration."""
     given = [as_queue(queue) for queue in queues]
     policies = [*given, *(replace(KUBERNETES, name=name) for name in kueue_names)]
     names = [policy.name for policy in policies]
     if not policies or any(given.count(policy) > 1 for policy in given):
         raise InputError(f"the queues are named {names}; expected at least one queue, and each name once")
+    # A policy whose name is already taken gets its position as a suffix.
     return [
-        policy if names.index(policy.name) == at else replace(policy, name=f"{policy.name} #{at + 1}")
-        for at, policy in enumerate(policies)
+        policy if names.index(policy.name) == index else replace(policy, name=f"{policy.name} #{index + 1}")
+        for index, policy in enumerate(policies)
     ]

@@ -32,8 +32,11 @@ _LONG_WAIT_BLOCKS: Final = 0.25
 class Resampling(NamedTuple):
     """How the samples of a replay were drawn.
 
-    trace : the checksum of the pods of the whole trace
-    own   : each queue's run on the trace itself; None after an interruption, and in the results of release 0.3.0
+    trace    : the checksum of the pods of the whole trace
+    block_ns : the length of a block
+    blocks   : the number of blocks in the trace
+    notices  : the warnings about the samples
+    own      : each queue's run on the trace itself; None after an interruption, and in the results of release 0.3.0
     """
 
     trace: str
@@ -52,7 +55,7 @@ class Resampling(NamedTuple):
 
 def sample_seeds(resample: int | bool, seeds: Iterable[int] | int) -> Iterable[int] | int:
     """Return the seeds of a replay, or their number. With `resample`, each seed draws one sample."""
-    has_seeds = not (isinstance(seeds, int) and seeds == 1)
+    has_seeds = not (isinstance(seeds, int) and seeds == 1)  # 1 is the default of `replay`.
     if resample is False:
         return seeds
     if resample is True:
@@ -75,7 +78,7 @@ def blocks_of(source: Trace | Workload, resample: int | bool, block: str | float
 
 def sample_speeds(speed: SpeedLike) -> list[Speed]:
     """Return the speeds for samples. A table finds each copy of a job under its name in the trace."""
-    return [item.for_sample() if isinstance(item, SpeedTable) else item for item in as_speeds(speed)]
+    return [model.for_sample() if isinstance(model, SpeedTable) else model for model in as_speeds(speed)]
 
 
 def own_run(metrics: Metrics, jobs: pd.DataFrame, warmup_ns: int, block_s: float, *, drifts: bool = False) -> OwnRun:
@@ -100,8 +103,9 @@ def caution_text(doubts: Mapping[str, Mapping[str, Doubt]]) -> str:
 
 
 def backlog_notices(runs: pd.DataFrame, block_s: float) -> tuple[Notice, ...]:
-    """Report the queue with the longest waits, if these are not short beside a block of `block_s` simulated seconds."""
+    """Report the queue with the longest waits, if the waits are long relative to a block of `block_s` seconds."""
     waits_s = runs.groupby("queue")["total_wait_mean"].mean()
+    # The negated comparison also holds if all waits are NaN.
     if not waits_s.max() > _LONG_WAIT_BLOCKS * block_s:
         return ()
     wait = format_duration(round(waits_s.max()) * SECOND_NS)
