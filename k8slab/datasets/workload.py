@@ -131,7 +131,8 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         pods = len(self.names)
         set_field(self, "arrays", _parts.user_arrays(self.arrays, pods, "pods"))
         assert self.requests.shape == (pods, len(self.schema)), f"{self.requests.shape} for {pods} pods"
-        for pod, resource in np.argwhere(self.requests < 0)[:1].tolist():
+        if (self.requests < 0).any():
+            pod, resource = np.argwhere(self.requests < 0)[0].tolist()
             raise InputError(
                 f"pod {self.names[pod]!r}: {self.schema.columns[resource]} is {self.requests[pod, resource]:,}; "
                 "expected 0 or more"
@@ -151,7 +152,8 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         object.__setattr__(self, name, times)
         if times.shape != (len(self.names),):
             raise InputError(f"{name} has shape {times.shape}; expected one value for each of {len(self.names):,} pods")
-        for pod in np.flatnonzero(times < 0)[:1].tolist():
+        if (times < 0).any():
+            pod = int(np.argmax(times < 0))
             raise InputError(f"pod {self.names[pod]!r}: {name} is {times[pod]:,}; expected 0 or more")
 
     @classmethod

@@ -52,7 +52,9 @@ class Cells:
 
     def reject(self, invalid: Mask, expected: str, shown: Numbers | None = None) -> None:
         """Raise InputError for the first invalid cell. `shown` replaces the cells in the message."""
-        for row in np.flatnonzero(invalid if self.checked is None else invalid & self.checked)[:1].tolist():
+        rows = np.flatnonzero(invalid if self.checked is None else invalid & self.checked)
+        if len(rows):
+            row = int(rows[0])
             found = self.values.iloc[row] if shown is None else shown[row]
             raise InputError(f"{self.locate(row)}: {self.heading} is {show_cell(found)}; expected {expected}")
 

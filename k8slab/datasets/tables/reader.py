@@ -90,7 +90,9 @@ class FrameReader:
         counts = self.amounts(COUNT, 1)
         limit = limits.NODES if self.what == "node" else limits.REPLICAS
         totals = np.cumsum(counts, dtype=np.float64)
-        for row in np.flatnonzero(totals > limit.maximum)[:1].tolist():
+        is_over_limit = totals > limit.maximum
+        if is_over_limit.any():
+            row = int(np.argmax(is_over_limit))
             limit.check(totals[row], f"{self.origin}, {table.locate(row)}, column {table.headings[COUNT]}")
         zeros = np.flatnonzero(counts == 0)
         if len(zeros):

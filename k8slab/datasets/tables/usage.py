@@ -197,7 +197,9 @@ def _is_too_small(resource: str, amounts: Numbers) -> Mask:
 
 def _check_amounts(table: Table, column: str, resource: str, amounts: Numbers) -> None:
     is_too_small = _is_too_small(resource, amounts)
-    for row in np.flatnonzero((amounts < 0) | is_too_small)[:1].tolist():
+    is_invalid = (amounts < 0) | is_too_small
+    if is_invalid.any():
+        row = int(np.argmax(is_invalid))
         cell = f"{table.headings[column]} {cell_text(table.frame[column].iloc[row])!r}"
         small = " is less than 1Mi; expected bytes, or a unit as in 512Mi"
         problem = small if is_too_small[row] else "; expected 0 or more"

@@ -80,7 +80,8 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     nodes = None if cluster is None else NodeSizes.of(cluster)
     # Each group is divided into `units` equal parts, and a pod takes up to `width` of the parts.
     if trace.has_totals:
-        known = np.stack([cpu * trace.states_cpu, np.nan_to_num(memory), gpu], axis=1).astype(np.int64)
+        stated_cpu = cpu if trace.states_cpu else np.zeros_like(cpu)
+        known = np.stack([stated_cpu, np.nan_to_num(memory), gpu], axis=1).astype(np.int64)
         units, width = split_totals(known, jobs["nodes"].to_numpy(), nodes, gpus)
     else:
         units = groups["pods"].to_numpy()
@@ -113,9 +114,10 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     is_split = trace.has_totals & (sizes > jobs["nodes"].fillna(1).to_numpy())
     is_rounded = pod_gpu % MILLI_PER_UNIT[gpu_resource] > 0
     assumes_cpu = not trace.states_cpu and bool(gpu.any())
+    with_assumed_cpu = job if assumes_cpu else job[:0]
     for code, rows, text in (
         (IMPUTED, job[np.isnan(memory)[group]], f"assumed {format_bytes(bytes_per_core)} of memory per core for {{}}"),
-        (RESHAPED, job[: len(job) * assumes_cpu], "assumed up to 1 core per pod for {} without a CPU request"),
+        (RESHAPED, with_assumed_cpu, "assumed up to 1 core per pod for {} without a CPU request"),
         (RESHAPED, np.flatnonzero(is_split), "split the total requests of {} into a gang of smaller pods"),
         (RESHAPED, job[is_rounded], f"rounded the GPUs of {{}} up, because {gpu_resource} counts whole GPUs"),
     ):

@@ -23,8 +23,18 @@ if TYPE_CHECKING:
     import pandas as pd
 
 FIELDS: Final = 18
-_NUMBER, _SUBMIT, _RUN, _USED_CPUS, _CPU_TIME = 0, 1, 3, 4, 5
-_USED_KIB, _REQUESTED_CPUS, _ESTIMATE, _REQUESTED_KIB, _STATUS, _USER = range(6, 12)
+# The positions of the fields in a line, from 0.
+_NUMBER: Final = 0
+_SUBMIT: Final = 1
+_RUN: Final = 3
+_USED_CPUS: Final = 4
+_CPU_TIME: Final = 5
+_USED_KIB: Final = 6
+_REQUESTED_CPUS: Final = 7
+_ESTIMATE: Final = 8
+_REQUESTED_KIB: Final = 9
+_STATUS: Final = 10
+_USER: Final = 11
 _PRECEDING_JOB: Final = 16
 _UNKNOWN: Final = -1
 # A typical request above this, per processor, shows that a log's memory is not in KiB per processor.

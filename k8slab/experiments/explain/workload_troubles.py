@@ -117,8 +117,9 @@ class Troubles:
         at_s = self._at_ns / SECOND_NS
         name = self._run.world.workloads.names[self._owner]
         begun = rollouts[(rollouts["workload"] == name) & (rollouts["start_s"] <= at_s)].tail(1)
-        # A rollout that never ended has the end NaN, which the negated comparison includes.
-        return next((row for row in begun.to_dict("records") if not row["end_s"] <= at_s), None)
+        unfinished = begun[begun["end_s"].isna() | (begun["end_s"] > at_s)]
+        rows: list[dict[Any, Any]] = unfinished.to_dict("records")
+        return rows[0] if rows else None
 
     def _rollout(self, row: dict[Any, Any] | None) -> str:
         if row is None:

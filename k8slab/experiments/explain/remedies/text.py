@@ -61,10 +61,10 @@ def _evidence(found: RunRemedies, removed_percent: float) -> list[str]:
     """Name the best change that no operator can make, if it removes clearly more than the best remedy."""
     least = removed_percent + NEGLIGIBLE_PERCENT
     rows = [row for row in found.rows if not row.applicable and row.wait_removed_percent >= least]
-    return [
-        f'As evidence of the cause, "{row.remedy}" removes {percent_text(row.wait_removed_percent)}.'
-        for row in rows[:1]
-    ]
+    if not rows:
+        return []
+    best = rows[0]
+    return [f'As evidence of the cause, "{best.remedy}" removes {percent_text(best.wait_removed_percent)}.']
 
 
 def _caveats(row: Row, found: RunRemedies) -> list[str]:
