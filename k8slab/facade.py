@@ -207,22 +207,27 @@ class KubernetesOrchestrator:
         peers = sorted(peer for peer in peers if peer != node_id)
         self._coordinator = _coordinator(options, pods, nodes, peers, network, storage, consensus)
         services = self._services = self._coordinator.services
-        self.pods, self.nodes, self.consensus = services.pods, services.nodes, services.consensus
-        self.health, self.metrics, self.scheduler = services.health, services.metrics, services.scheduler
-        self.autoscaler, self.healer, self.monitor = services.autoscaler, services.healer, services.monitor
+        self.pods = services.pods
+        self.nodes = services.nodes
+        self.consensus = services.consensus
+        self.health = services.health
+        self.metrics = services.metrics
+        self.scheduler = services.scheduler
+        self.autoscaler = services.autoscaler
+        self.healer = services.healer
+        self.monitor = services.monitor
         if options.background:
             self._coordinator.loop.start()
 
     def __repr__(self) -> str:
         try:
             with self._coordinator.unconfirmed():
-                nodes, pods = self.nodes.list_nodes(), self.pods.list_pods()
+                nodes = self.nodes.list_nodes()
+                pods = self.pods.list_pods()
         except StoreError as error:
             return f"<KubernetesOrchestrator: {error}>"
-        ready, running = (
-            sum(node.state is NodeState.READY for node in nodes),
-            sum(pod.phase is PodPhase.RUNNING for pod in pods),
-        )
+        ready = sum(node.state is NodeState.READY for node in nodes)
+        running = sum(pod.phase is PodPhase.RUNNING for pod in pods)
         return f"<KubernetesOrchestrator: {ready} of {len(nodes)} nodes ready, {running} of {len(pods)} pods running>"
 
     # -- pods and nodes --------------------------------------------------------
@@ -498,7 +503,8 @@ class KubernetesOrchestrator:
             raise InputError("apply: expected a name and a template, as in apply('web', pod), or only manifests")
         live = self._services.live
         if isinstance(template, Pod):
-            spec, count = live.deployment_spec(name, template), None
+            spec = live.deployment_spec(name, template)
+            count = None
         else:
             spec, count = self._services.read(template).only_deployment()
         with self._changing():
@@ -931,7 +937,9 @@ class KubernetesOrchestrator:
             and `raft_term`.
         """
         with self._reading():
-            nodes, pods, (role, term) = self.nodes.list_nodes(), self.pods.list_pods(), self.consensus.standing
+            nodes = self.nodes.list_nodes()
+            pods = self.pods.list_pods()
+            (role, term) = self.consensus.standing
             events = self.healer.get_healing_events(EVENTS_KEPT)
         return {
             "total_nodes": len(nodes),

@@ -210,11 +210,13 @@ def format_bytes(amount_bytes: int) -> str:
     >>> format_bytes(0), format_bytes(512), format_bytes(1536 * 2**20), format_bytes(503_828_480 * 2**20)
     ('0', '512 B', '1.5 GiB', '480.5 TiB')
     """
-    size, unit = float(amount_bytes), "B"
+    size = float(amount_bytes)
+    unit = "B"
     for larger in ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB"):
         if abs(size) < 1024:
             break
-        size, unit = size / 1024, larger
+        size = size / 1024
+        unit = larger
     return f"{_format_number(size)} {unit}" if amount_bytes else "0"
 
 

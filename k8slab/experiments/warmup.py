@@ -30,7 +30,8 @@ def warm_up(commands: Sequence[str], policies: Sequence[Policy]) -> list[Path]:
     names = [name for name in EXAMPLES if name in commands or not commands]
     folders: list[Path | None] = []
     # Worker processes inherit the variable.
-    previous, os.environ["K8SLAB_INTERPRET"] = os.environ.get("K8SLAB_INTERPRET", ""), "0"
+    previous = os.environ.get("K8SLAB_INTERPRET", "")
+    os.environ["K8SLAB_INTERPRET"] = "0"
     try:
         with progress_bar("warming up", len(names)) as bar:
             for _, saved in execute(partial(_run_example, policies), names, tick=bar.tick):
@@ -66,7 +67,8 @@ def _compare(policy: Policy | None) -> None:
 
 def _schedule(policy: Policy | None) -> None:
     """Place plain pods, and the pods of a dump. So many pods are placed by compiled paths."""
-    dump, chosen = k8slab.datasets.example_snapshot(), policy or "kube-default"
+    dump = k8slab.datasets.example_snapshot()
+    chosen = policy or "kube-default"
     running = k8slab.Workload.from_kubernetes(dump, "all")
     k8slab.schedule(k8slab.Cluster.synthetic(1000), k8slab.Workload.synthetic(1000), chosen)
     k8slab.compare(k8slab.Cluster.from_kubernetes(dump).without_pods(), running, chosen, seeds=range(30), workers=1)

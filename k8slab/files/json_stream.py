@@ -36,7 +36,8 @@ def stream_documents(
     >>> stream_documents(iter(['{"items": [1,', ' 2]} [3]']), "x", lambda item, document: item * 10)
     [{'items': [10, 20]}, [30]]
     """
-    buffer, documents = _Buffer(chunks, origin), []
+    buffer = _Buffer(chunks, origin)
+    documents = []
     with parse_errors(origin, "JSON"):
         while first := buffer.peek():
             if comment and buffer.accept(comment[0]):
@@ -77,9 +78,11 @@ class _Buffer:
     """A window on the text, which drops what has been consumed whenever it grows."""
 
     def __init__(self, chunks: Iterator[str], origin: str) -> None:
-        self._chunks, self._origin = chunks, origin
+        self._chunks = chunks
+        self._origin = origin
         self._decode = json.JSONDecoder().raw_decode
-        self._text, self._position = "", 0
+        self._text = ""
+        self._position = 0
         self._line, self._column = 1, 1  # of the window's first character
 
     def peek(self) -> str:
@@ -146,12 +149,14 @@ class _Buffer:
 
     def _grow(self) -> bool:
         """At least double the unconsumed text, so that a long value is parsed few times. Return False at the end."""
-        parts, missing = [self._text[self._position :]], max(len(self._text) - self._position, 1)
+        parts = [self._text[self._position :]]
+        missing = max(len(self._text) - self._position, 1)
         while missing > 0 and (chunk := next(self._chunks, None)) is not None:
             parts.append(chunk)
             missing -= len(chunk)
         if len(parts) == 1:
             return False
         self._line, self._column = self._location()
-        self._text, self._position = "".join(parts), 0
+        self._text = "".join(parts)
+        self._position = 0
         return True

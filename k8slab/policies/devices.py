@@ -153,8 +153,10 @@ class DeviceTable(GpuAllocation):
 
     def _load_bound(self) -> None:
         # The kernels read the same array. They know only whole devices, so no node is left untracked.
-        self.free, self.size = self.nodes.milli, np.maximum(self.size, 0)
-        placed, bound = self._snapshot.placed, self._snapshot.bound
+        self.free = self.nodes.milli
+        self.size = np.maximum(self.size, 0)
+        placed = self._snapshot.placed
+        bound = self._snapshot.bound
         pods = self.pods[bound] if placed.devices is None else self._read_bound(placed.devices)
         rows = np.flatnonzero(pods.request)
         if placed.devices is not None and self._load_recorded(rows):
@@ -210,8 +212,10 @@ class DeviceTable(GpuAllocation):
 
     def scores(self, pod: int, policy: int) -> Ints:
         """Return each node's score, int64[N] from 0 to 100, for a pending pod."""
-        count, shape = len(self.nodes.cpu), int(self.incoming_shapes[pod])
-        free, score = np.zeros(count, dtype=np.bool_), np.zeros(count, dtype=np.int64)
+        count = len(self.nodes.cpu)
+        shape = int(self.incoming_shapes[pod])
+        free = np.zeros(count, dtype=np.bool_)
+        score = np.zeros(count, dtype=np.int64)
         kernels.evaluate_nodes(
             policy, self.nodes, self.shapes, shape, self.typical, self.largest, self.scratch, free, score
         )
@@ -220,7 +224,9 @@ class DeviceTable(GpuAllocation):
     def move(self, pod_set: PodSet, pod: int, node_row: int, sign: int) -> None:
         """Add a pod to a node (sign=1) or remove it (sign=-1), after the snapshot has updated its amounts."""
         super().move(pod_set, pod, node_row, sign)
-        nodes, columns, s = self.nodes, self._snapshot.nodes, int(self._shape_of[pod_set][pod])
+        nodes = self.nodes
+        columns = self._snapshot.nodes
+        s = int(self._shape_of[pod_set][pod])
         if self.shapes.devices[s]:
             nodes.idle[node_row] = nodes.milli[node_row].sum()
             nodes.whole[node_row] = (nodes.milli[node_row] == MILLI_PER_GPU).sum()
@@ -236,10 +242,13 @@ class DeviceTable(GpuAllocation):
         return super()._can_return(pod_set, pod, node) and bool(is_free)
 
     def _choose(self, pod_set: PodSet, pod: int, node: int) -> tuple[Ints, Ints]:
-        free, request = self.free[node], int(self.pods[pod_set].request[pod])
+        free = self.free[node]
+        request = int(self.pods[pod_set].request[pod])
         if node in self.slicing or request > free.max():
             return super()._choose(pod_set, pod, node)
-        shape, seed, pod_row = self._shape_of[pod_set].item(pod), self._snapshot.seed, pod_set.pods.rows.item(pod)
+        shape = self._shape_of[pod_set].item(pod)
+        seed = self._snapshot.seed
+        pod_row = pod_set.pods.rows.item(pod)
         device = self._device_for(node, shape, seed, pod_row) if 0 < request < MILLI_PER_GPU else -1
         if device < 0:
             return super()._choose(pod_set, pod, node)

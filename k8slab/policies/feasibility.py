@@ -94,7 +94,8 @@ class GpuConstraints(NamedTuple):
         for pods in pod_sets:
             if pods is None or not has_device_resources(pods.schema.names):
                 continue
-            requests_gpu, milli = device_requests(pods.schema.names, pods.requests) > 0, _milli(pods)
+            requests_gpu = device_requests(pods.schema.names, pods.requests) > 0
+            milli = _milli(pods)
             sliced = SLICING_LABEL in node_labels or SLICE_LABEL in pods.labels
             sharing |= bool((requests_gpu & (sliced | (milli == 0) | (milli % MILLI_PER_GPU > 0))).any())
             if (specs := pods.labels.get(SPEC_LABEL)) is not None:

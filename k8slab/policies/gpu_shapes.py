@@ -99,7 +99,8 @@ def counted_shapes(typical: Any) -> tuple[ShapeCount, ...]:
 
 def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods: int) -> ShapeCount:
     row = (int(cpu), int(milli), int(devices), "|".join(accepted_models(models or "")), int(pods))
-    no_gpu, share = row[1] == row[2] == 0, 0 < row[1] < MILLI_PER_GPU and row[2] == 1
+    no_gpu = row[1] == row[2] == 0
+    share = 0 < row[1] < MILLI_PER_GPU and row[2] == 1
     if row[0] < 0 or row[4] < 1 or not (no_gpu or share or (row[1] == MILLI_PER_GPU and 0 < row[2] <= MAX_DEVICES)):
         raise InputError(
             f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {counted(row[2], 'GPU')} and "
@@ -128,7 +129,8 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
             f"pod {pods.names[row]!r} requests {int(milli[row]):,} milli-GPU; expected a share of one GPU, up to "
             f"{MILLI_PER_GPU:,}, or whole GPUs"
         )
-    specs, cpu = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods)), pods.requests[:, names.index(CPU)]
+    specs = pods.labels.get(SPEC_LABEL) or Codes.none(len(pods))
+    cpu = pods.requests[:, names.index(CPU)]
     number, first = number_distinct_rows([cpu, milli, specs.codes])
     shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in np.sort(first).tolist()]
     return shapes, first.argsort().argsort()[number]
@@ -144,12 +146,14 @@ def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequ
     number = np.array([count for _, count in frequent], dtype=np.int64)
     total = int(number.sum())
     weight = number / pods if total == pods else (number / pods) / (total / pods)
-    cpu_steps, milli_steps = np.unique(shapes.cpu), np.unique(shapes.milli[shapes.milli > 0])
+    cpu_steps = np.unique(shapes.cpu)
+    milli_steps = np.unique(shapes.milli[shapes.milli > 0])
     # For each CPU step, the shapes whose request fits. Step 0 is below every request.
     enough_cpu = np.vstack([np.zeros(len(frequent), dtype=np.bool_), cpu_steps[:, None] >= shapes.cpu])
     enough_milli = np.vstack([np.zeros(len(frequent), dtype=np.bool_), milli_steps[:, None] >= shapes.milli])
     enough_devices = np.arange(MAX_DEVICES + 1)[:, None] >= shapes.devices
-    single, several = (shapes.devices == 1) * number, (shapes.devices > 1) * number
+    single = (shapes.devices == 1) * number
+    several = (shapes.devices > 1) * number
     return TypicalPods(
         shapes,
         weight,

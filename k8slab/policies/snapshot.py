@@ -107,7 +107,8 @@ class PodSet:
 
     def amounts(self, pods: Ints) -> tuple[Ints, Ints, Ints]:
         """Return `held`, `nonzero` and `scored` for these pods, int64[P, R] each."""
-        requests, codes = self.pods.requests[pods], self.pods.specs.codes[pods]
+        requests = self.pods.requests[pods]
+        codes = self.pods.specs.codes[pods]
         held, nonzero, scored = (np.asarray(requests + table[codes]) for table in self._tables)
         return held, nonzero, scored
 
@@ -203,7 +204,8 @@ class SchedulingSnapshot:
         for name in ("allowed", "counters", "incoming_classes", "search_order"):
             vars(other).pop(name, None)
         other._start(replace(remaining, requested=self.nodes.requested.copy()), self.pods.take(pods))
-        other.nonzero, other.ports = self.nonzero.copy(), self.ports.copy()
+        other.nonzero = self.nonzero.copy()
+        other.ports = self.ports.copy()
         if self.placements is not None:
             other.incoming.selector_class = self.incoming.selector_class[pods]
             other.placements = ClassPlacements(self.placements.bound)
@@ -312,7 +314,8 @@ class SchedulingSnapshot:
 
     def _charged(self, requested: Ints) -> tuple[Ints, Ints]:
         """Return Requested and NonZeroRequested, including the adjustments of bound pods."""
-        held, nonzero = requested.copy(), requested.copy()
+        held = requested.copy()
+        nonzero = requested.copy()
         if spec_table(self.nodes.bound_specs).adjusted:
             for amounts, extra in zip((held, nonzero), self.bound.extras(), strict=True):
                 for row in range(len(amounts)):
@@ -429,8 +432,10 @@ class SchedulingSnapshot:
 
     def nominated_to(self, node_row: int, pod: int) -> list[int]:
         """Return the rows of the other pods nominated to a node whose priority is at least this pod's."""
-        others, name = self.nominated.pods, self.pods.names[pod]
-        min_priority, rows = self.pods.priority[pod], self._nominees_by_node.get(node_row, [])
+        others = self.nominated.pods
+        name = self.pods.names[pod]
+        min_priority = self.pods.priority[pod]
+        rows = self._nominees_by_node.get(node_row, [])
         return [row for row in rows if others.priority[row] >= min_priority and others.names[row] != name]
 
     def nominating_nodes(self, pod: int) -> list[int]:

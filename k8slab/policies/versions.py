@@ -105,7 +105,8 @@ def at_release(profile: Policy, release: KubernetesVersion | None) -> Policy:
     """Return one profile with the plugins of a release, or of the default one. It keeps its name."""
     if release == profile.kubernetes_version:
         return profile
-    version, later = release or _DEFAULT, profile.later_plugins
+    version = release or _DEFAULT
+    later = profile.later_plugins
     filters = list(profile.filters)
     scores = [(version.score_plugin(score), weight) for score, weight in profile.scores]
     if later.checks_features:

@@ -35,7 +35,8 @@ class BoundRows:
 
     def sync(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
         """Add the pods that the journal shows as bound since the last call."""
-        known, self._known = self._known, len(journal)
+        known = self._known
+        self._known = len(journal)
         if known == self._known or not len(recent := journal.pods_of("BOUND", known)):
             return
         if self._answered:
@@ -47,8 +48,10 @@ class BoundRows:
             # Sort one combined (node, row) key. np.unique with an argsort takes ten times as long.
             keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
             keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
-            self._rows, self._nodes = keys & 0xFFFF_FFFF, keys >> 32
-            self._recent, self._count = np.empty(_MIN_BUFFER + len(keys) // 16, dtype=np.int64), 0
+            self._rows = keys & 0xFFFF_FFFF
+            self._nodes = keys >> 32
+            self._recent = np.empty(_MIN_BUFFER + len(keys) // 16, dtype=np.int64)
+            self._count = 0
             return
         self._recent[self._count : stop] = recent
         self._count = stop

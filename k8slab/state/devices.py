@@ -53,7 +53,8 @@ class DeviceLedger:
         self._names = schema.names
         self._any = has_device_resources(schema.names)
         self._capacity, self._used, self._slots = (Grid(np.int64) for _ in range(3))
-        self._held, self._held_slots = Grid(np.int32), Grid(np.int32)
+        self._held = Grid(np.int32)
+        self._held_slots = Grid(np.int32)
 
     @property
     def nodes(self) -> Devices:
@@ -152,7 +153,9 @@ class DeviceLedger:
         width = self._capacity.width
         held = DeviceAllocations(np.zeros((len(nodes), width), np.int64), np.zeros((len(nodes), width), np.int64))
         for row in np.flatnonzero(requested > 0).tolist():
-            index, node, request = int(inverse[row]), int(nodes[row]), int(requested[row])
+            index = int(inverse[row])
+            node = int(nodes[row])
+            request = int(requested[row])
             slicing = SLICINGS.get((slicings[node] if slicings is not None else None) or "")
             pod_units = None if assigned is None else assigned[row]
             if slicing is not None:
@@ -209,7 +212,8 @@ class DeviceLedger:
         over = (used > capacity) & (used > self._used.view[touched])
         if over.any() and not force:
             index, device = np.argwhere(over)[0].tolist()
-            before, total = int(self._used.view[touched[index], device]), int(capacity[index, device])
+            before = int(self._used.view[touched[index], device])
+            total = int(capacity[index, device])
             raise NotEnoughCapacity(
                 f"cannot take {int(used[index, device]) - before:,} units of device {device} of node row "
                 f"{int(touched[index])}: {max(total - before, 0):,} of {total:,} are free"
@@ -281,12 +285,16 @@ class DeviceLedger:
 
     def check(self, pod_node: npt.NDArray[np.int32]) -> None:
         """Recompute device usage from the pods, and assert that it matches and no slot is held twice."""
-        used, slots = np.zeros_like(self._used.view), np.zeros_like(self._slots.view)
-        held, held_slots = self._held.view, self._held_slots.view
+        used = np.zeros_like(self._used.view)
+        slots = np.zeros_like(self._slots.view)
+        held = self._held.view
+        held_slots = self._held_slots.view
         assert len(held) == len(pod_node), f"{len(held)} rows of devices for {len(pod_node)} pods"
         # A pod that holds nothing can break no rule, and most pods hold nothing.
         for pod in np.flatnonzero(held.any(axis=1) | held_slots.any(axis=1)).tolist():
-            node, amounts, bits = int(pod_node[pod]), held[pod], held_slots[pod]
+            node = int(pod_node[pod])
+            amounts = held[pod]
+            bits = held_slots[pod]
             assert node >= 0 or not amounts.any(), f"pod row {pod} is not bound but holds {amounts.tolist()}"
             if node >= 0:
                 assert (amounts >= 0).all(), f"pod row {pod} holds {amounts.tolist()} of node row {node}'s devices"

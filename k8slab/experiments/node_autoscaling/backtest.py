@@ -386,7 +386,8 @@ class Backtest(TrialResult):
         return render(self)
 
     def __repr__(self) -> str:
-        seeds, needed = self.frame["seed"].nunique(), self.seeds_needed
+        seeds = self.frame["seed"].nunique()
+        needed = self.seeds_needed
         note = f", {needed} needed for significance" if seeds < needed else ""
         return f"<Backtest of {', '.join(self.names)}: {counted(seeds, 'seed')}{note}>"
 
@@ -463,7 +464,8 @@ def _variants_on_own_nodes(cluster: Cluster, groups: Mapping[str, list[Any]]) ->
 
 def _setup(simulation: Simulation, name: str, items: tuple[Any, ...], groups: list[Any] | None) -> Simulation:
     """Return the simulation with these autoscalers, on the initial nodes of `groups`, or else on its own cluster."""
-    cluster, parts = simulation.cluster, simulation.parts
+    cluster = simulation.cluster
+    parts = simulation.parts
     if groups is not None:
         try:
             cluster, moved = relocate_workloads(cluster, cluster_of(groups))

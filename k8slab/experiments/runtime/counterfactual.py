@@ -60,7 +60,9 @@ def run_counterfactual(
     chosen = seed_list(seeds, first)
     if chosen[0] != first:
         raise InputError(f"seeds starts with {chosen[0]}; expected the run's own seed, {first}, or a number of seeds")
-    until_ns, runs, queues_differ = base.until_ns, 2 * len(chosen) - 1, base.simulation.queue != alternative.queue
+    until_ns = base.until_ns
+    runs = 2 * len(chosen) - 1
+    queues_differ = base.simulation.queue != alternative.queue
     span = span_of(base)
     label = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
     tasks = [(side, side.seed + seed - first) for seed in chosen[1:] for side in (base.simulation, alternative)]
@@ -323,7 +325,8 @@ class Counterfactual(TrialResult):
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Counterfactual:
         """Reverse `write_tables`. Use `k8slab.load` instead."""
-        saved, result = reader.attributes, cls.__new__(cls)
+        saved = reader.attributes
+        result = cls.__new__(cls)
         rows = reader.frame("runs").to_dict("records")
         runs = [{name: (row[name], unit) for name, unit in saved["units"].items()} for row in rows]
         vars(result).update(
@@ -366,7 +369,8 @@ class Counterfactual(TrialResult):
 
     @cached_property
     def _manifest(self) -> dict[str, Any]:
-        base, changes = self.base.manifest(), text.changed_settings(self.base.simulation, self.other.simulation)
+        base = self.base.manifest()
+        changes = text.changed_settings(self.base.simulation, self.other.simulation)
         return {
             "kind": "counterfactual",
             "versions": base["versions"],

@@ -149,7 +149,8 @@ def build_scenario(
     if adoption is None:
         cluster, traces = reader.cluster_and_traces(settings)
     else:
-        cluster, traces = adoption.cluster, [reader.trace(*entry) for entry in reader.tables(settings, "trace")]
+        cluster = adoption.cluster
+        traces = [reader.trace(*entry) for entry in reader.tables(settings, "trace")]
     parts = [*(adoption.parts if adoption else ()), *traces, *reader.parts(settings, cluster)]
     if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; expected at least one trace, stream, {', '.join(WORKLOADS)}")

@@ -105,7 +105,8 @@ class SavedRun(SavedExplanations, Run):
     wait_evidence: list[Evidence] | None = None
 
     def __init__(self, reader: ResultReader, policy: Policy, metrics: dict[str, tuple[float, str]]) -> None:
-        self._manifest, self._attributes = reader.manifest, reader.attributes
+        self._manifest = reader.manifest
+        self._attributes = reader.attributes
         members = self._attributes["store_members"]
         store = None if members is None else SimpleNamespace(members=members)
         queue = SimpleNamespace(name=self._attributes["queue"])
@@ -126,7 +127,8 @@ class SavedRun(SavedExplanations, Run):
         self.frames = _SavedFrames(frames)
         if self._attributes["share_curves"] is not None:
             self.frames.share_curves = ShareCurves(**self._attributes["share_curves"])
-        self._metrics, self._pending = MetricDict(metrics), []
+        self._metrics = MetricDict(metrics)
+        self._pending = []
         self._owners = {("metric", name): "" for name in self._attributes.get("custom_metrics", ())}
         self.custom_sections = self._attributes.get("custom_sections", [])
         self.assumptions = tuple(self._attributes.get("assumptions", ()))
@@ -248,15 +250,21 @@ class SavedReplay(QueueComparison, SavedTables):
     """A loaded replay. It also has the `kind` and `frames` of `SavedTables`, which is how release 0.1.0 loaded it."""
 
     def __init__(self, reader: ResultReader) -> None:
-        frames, saved = {name: reader.frame(name) for name in reader.frame_names}, reader.attributes
+        frames = {name: reader.frame(name) for name in reader.frame_names}
+        saved = reader.attributes
         SavedTables.__init__(self, reader.folder, reader.kind, frames, reader.manifest)
-        self.jobs, self.frame, self._about = frames["jobs"], frames["runs"], saved["about"]
-        self.warmup_ns, self.notices = reader.manifest["warmup_ns"], decode_notices(saved["notices"])
-        self.runs, self.metrics = {}, {}
+        self.jobs = frames["jobs"]
+        self.frame = frames["runs"]
+        self._about = saved["about"]
+        self.warmup_ns = reader.manifest["warmup_ns"]
+        self.notices = decode_notices(saved["notices"])
+        self.runs = {}
+        self.metrics = {}
         self.kueue_frames = {name: frame for name, frame in frames.items() if name.startswith("kueue_")}
         first_runs = self.frame.to_dict("records")
         for row, queue, curves in zip(first_runs, reader.manifest["queues"], saved["share_curves"], strict=False):
-            name, jobs = row["queue"], self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
+            name = row["queue"]
+            jobs = self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
             self.metrics[name] = MetricDict({metric: (row[metric], unit) for metric, unit in saved["units"].items()})
             views = SimpleNamespace(jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves))
             for key in frames.keys() & {"job_segments", "pod_intervals"}:
@@ -265,7 +273,8 @@ class SavedReplay(QueueComparison, SavedTables):
             if frames.keys() >= set(WaitTables._fields):
                 run.wait_tables = WaitTables(*(_rows_of(frames[key], name) for key in WaitTables._fields))
                 run.wait_evidence = decode_evidence(saved.get("wait_evidence", {}).get(name))
-            run.simulation, self.runs[name] = SimpleNamespace(queue=SimpleNamespace(name=name)), run
+            run.simulation = SimpleNamespace(queue=SimpleNamespace(name=name))
+            self.runs[name] = run
 
     manifest = SavedTables.manifest
     text = QueueComparison.text  # `SavedTables` precedes the class that defines it

@@ -177,7 +177,8 @@ def compare(  # type: ignore[misc]
     chosen = tuple(following_cluster(item, cluster.objects) for item in chosen)
     emit_warnings(mismatch_notices(chosen, cluster, workload))
     emit_warnings(ignored_pod_groups(workload.labels))
-    all_seeds, reference = seed_list(seeds), _choose_baseline(baseline, chosen)
+    all_seeds = seed_list(seeds)
+    reference = _choose_baseline(baseline, chosen)
     check_workers(workers, client)
     _check_runnable(cluster, workload)
     total = len(chosen) * len(all_seeds)
@@ -239,12 +240,14 @@ def _compare_on_suite(
 
     if policies is None:
         defaults = (_default_policies(*instance(suite, name, seeds[0]), "devices") for name in suite.inputs)
-        chosen, subject = _checked_policies(max(defaults, key=len)), None
+        chosen = _checked_policies(max(defaults, key=len))
+        subject = None
     else:
         chosen = _checked_policies(policies)
         subject = chosen[0].name
     run = PlacementRuns(suite, chosen, metrics, len(chosen) * len(seeds) * len(suite.inputs))
-    contestants, reference = list(map(contestant, chosen)), _choose_baseline(baseline, chosen)
+    contestants = list(map(contestant, chosen))
+    reference = _choose_baseline(baseline, chosen)
     return run_suite(
         suite, contestants, run, seeds, subject=subject, baseline=reference, custom_metrics=metrics, **options
     )

@@ -149,7 +149,9 @@ class Comparison(TrialResult):
         It is the number of nodes used if all pods fit, if they already run in the cluster, or if the runs differ in
         node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
         """
-        frame, allocated, nodes = self.frame, percent_column(self.dominant, "allocated"), self._node_metric
+        frame = self.frame
+        allocated = percent_column(self.dominant, "allocated")
+        nodes = self._node_metric
         only_nodes_differ = not np.ptp(frame[allocated].to_numpy()) and np.ptp(frame[nodes].to_numpy())
         all_fit = (frame["placed"] == frame["pods"]).all()
         return nodes if all_fit or only_nodes_differ or self.current is not None else allocated
@@ -213,7 +215,8 @@ class Comparison(TrialResult):
             verdict. If the seed affects neither side, the difference is exact, and `low`, `high` and `p_value`
             are NaN. `k8slab.experiments.statistics` describes the method.
         """
-        name, trials = self.baseline if baseline is None else baseline, self.trials
+        name = self.baseline if baseline is None else baseline
+        trials = self.trials
         if (current := self._current_if_named(name)) is not None:
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
@@ -238,7 +241,8 @@ class Comparison(TrialResult):
             One row per policy, best first, with the columns policy, metric, mean, bound, gap (in the unit of the
             metric) and gap_percent (in percent of the bound).
         """
-        bound, means = self.bound, self.summary(self.headline).set_index("policy")["mean"]
+        bound = self.bound
+        means = self.summary(self.headline).set_index("policy")["mean"]
         rows = [
             (name, bound.metric, means[name], bound.value, bound.distance(means[name]), bound.gap(means[name]))
             for name in self.ranked()
@@ -335,7 +339,8 @@ class Comparison(TrialResult):
         dict of str to Placement
             The first seed of the best policy, and the current placement or else the worst policy.
         """
-        ranked, seed = self.ranked(), int(self.frame["seed"].iloc[0])
+        ranked = self.ranked()
+        seed = int(self.frame["seed"].iloc[0])
         names = dict.fromkeys((ranked[0], ranked[-1] if self.current is None else CURRENT))
         vars(self)["_examples"] = {name: self.placement(name, seed) for name in names}
         return dict(vars(self)["_examples"])
@@ -483,7 +488,8 @@ class Comparison(TrialResult):
         """
         from k8slab.analysis.scheduling.metric_text import cell_text
 
-        shown, ranked = self.main_metrics if metrics is None else self.trials.select(metrics), self.ranked()
+        shown = self.main_metrics if metrics is None else self.trials.select(metrics)
+        ranked = self.ranked()
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
         return TextTable({"policy": ranked, **{self.heading(m): [texts[name, m] for name in ranked] for m in shown}})
 

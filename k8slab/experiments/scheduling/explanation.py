@@ -267,10 +267,12 @@ def _rejections(evaluation: Evaluation, nodes: int) -> tuple[Objects, Objects]:
         reasons[~evaluation.looked_at & evaluation.alive] = NOT_EVALUATED
     if evaluation.prefilter is not None:
         outside = evaluation.prefilter.outside
-        rejected_by[outside], reasons[outside] = evaluation.prefilter.plugin, evaluation.prefilter.message
+        rejected_by[outside] = evaluation.prefilter.plugin
+        reasons[outside] = evaluation.prefilter.message
     if evaluation.gate:
         # No filter runs for a gated pod.
-        rejected_by[:], reasons[:] = SchedulingGates().name, evaluation.gate
+        rejected_by[:] = SchedulingGates().name
+        reasons[:] = evaluation.gate
     return rejected_by, reasons
 
 
@@ -324,7 +326,8 @@ class Difference(FrameResult):
             raise InputError("only placements of the same pods in the same order on the same cluster can be compared")
         if not np.array_equal(_departures(one), _departures(other)):
             raise InputError("only placements with the same departures can be compared")
-        first_rows, other_rows = one.node_rows[one.arrival], other.node_rows[one.arrival]
+        first_rows = one.node_rows[one.arrival]
+        other_rows = other.node_rows[one.arrival]
         moved = np.flatnonzero(first_rows != other_rows)
         nodes = np.array([*one.cluster.names, None], dtype=object)
         frame = pd.DataFrame(
@@ -375,8 +378,10 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
         if eviction is not None:
             preemptor = placement.workload.names[int(placement.arrival[eviction.by])]
             return None, f"{placement.policy.name} preempted it for {preemptor} (arrival {eviction.by:,})"
-    first_eval, second_eval = first.evaluate(arrival), second.evaluate(arrival)
-    first_node, second_node = int(first.node_rows[row]), int(second.node_rows[row])
+    first_eval = first.evaluate(arrival)
+    second_eval = second.evaluate(arrival)
+    first_node = int(first.node_rows[row])
+    second_node = int(second.node_rows[row])
     for placement, evaluation, node in ((first, first_eval, first_node), (second, second_eval, second_node)):
         if evaluation.chosen < 0 <= node:
             return None, f"{placement.policy.name} preempted other pods for it"
@@ -395,7 +400,8 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
         lead = evaluation.weights * (evaluation.normalized[:, first_node] - evaluation.normalized[:, second_node])
         return dict(zip(evaluation.scores, lead.tolist(), strict=True))
 
-    first_leads, second_leads = leads(first_eval), leads(second_eval)
+    first_leads = leads(first_eval)
+    second_leads = leads(second_eval)
     if (
         first_eval.total[first_node] == first_eval.total[second_node]
         and second_eval.total[first_node] == second_eval.total[second_node]

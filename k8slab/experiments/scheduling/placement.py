@@ -247,7 +247,8 @@ class Placement(PlacementOutput):
             return self._advance(SchedulingSnapshot(self._nodes, self._pods), before).nodes.requested
         # Several times faster than a snapshot: here only the requests and the final node of each pod matter.
         running = self.rows_at_end >= 0
-        requested, node_rows = self._nodes.requested.copy(), self.rows_at_end[running]
+        requested = self._nodes.requested.copy()
+        node_rows = self.rows_at_end[running]
         for amounts, requests in zip(requested, self._pods.requests.T, strict=True):
             np.add.at(amounts, node_rows, requests[running])
         return requested
@@ -274,7 +275,8 @@ class Placement(PlacementOutput):
             node_rows[(self.departures >= 0) & (self.departures <= number)] = -1
         arrived = self.arrival[:number]
         is_running = node_rows[arrived] >= 0
-        running, removed = arrived[is_running], arrived[~is_running & (self.first_rows[arrived] >= 0)]
+        running = arrived[is_running]
+        removed = arrived[~is_running & (self.first_rows[arrived] >= 0)]
         snapshot.clear_nominations(removed)
         snapshot.assume_all(running, node_rows[running])
         return snapshot
@@ -322,7 +324,8 @@ class Placement(PlacementOutput):
         float
             The gap in percent of the bound.
         """
-        bound, metrics = self.bound(metric), self.metrics
+        bound = self.bound(metric)
+        metrics = self.metrics
         # Without DaemonSet and static pods, workload_nodes is not recorded because it equals nodes_used.
         return bound.gap(metrics.get(metric, metrics["nodes_used"]))
 
@@ -390,8 +393,11 @@ class Placement(PlacementOutput):
         failed, kinds = self._failures()
         shapes, first, counts = _distinct_rows(kinds)
         largest = np.sort(np.argsort(-counts, kind="stable")[:limit])
-        shapes, first, counts = shapes[largest], first[largest], counts[largest]
-        rows, schema = failed[first], self.schema
+        shapes = shapes[largest]
+        first = first[largest]
+        counts = counts[largest]
+        rows = failed[first]
+        schema = self.schema
         arrival = self._arrival_of[rows]
         frame = pd.DataFrame(
             {
@@ -416,7 +422,8 @@ class Placement(PlacementOutput):
             In workload order: the scheduler's message at the pod's arrival, the pod that preempted it, or None if the
             pod was placed.
         """
-        names, reasons = self.workload.names, np.full(len(self), None, dtype=object)
+        names = self.workload.names
+        reasons = np.full(len(self), None, dtype=object)
         failed, kinds = self._failures()
         kinds = kinds if len(failed) > _MAX_REPLAYED_FAILURES else np.arange(len(failed))[:, None]
         _, first, group = np.unique(kinds, axis=0, return_index=True, return_inverse=True)
@@ -430,7 +437,8 @@ class Placement(PlacementOutput):
         reasons[failed[others]] = shared[group.ravel()[others]]
         for eviction in self.evictions:
             if not eviction.bound:
-                by, node = names[int(self.arrival[eviction.by])], self.cluster.names[eviction.node_row]
+                by = names[int(self.arrival[eviction.by])]
+                node = self.cluster.names[eviction.node_row]
                 reasons[eviction.row] = f"Preempted by {by} on node {node}."
         return reasons
 
@@ -697,7 +705,8 @@ class Placement(PlacementOutput):
         dict of str to float
             One entry per resource that the cluster provides, except the pod limit.
         """
-        requested, allocatable = self.requested().sum(axis=1), self.allocatable.sum(axis=1)
+        requested = self.requested().sum(axis=1)
+        allocatable = self.allocatable.sum(axis=1)
         return {
             name: 100.0 * float(requested[row]) / float(allocatable[row])
             for row, name in enumerate(self.schema.names)
@@ -708,7 +717,8 @@ class Placement(PlacementOutput):
     def text(self) -> str:
         """The numbers of placed pods and used nodes, and the allocated share of each resource, in words."""
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
-        pods, nodes = counted(len(self), "pod"), counted(len(self.cluster), "node")
+        pods = counted(len(self), "pod")
+        nodes = counted(len(self.cluster), "node")
         sentences = [f"{self.policy.name} placed {self.placed:,} of {pods} on {used:,} of {nodes}."]
         if self.departures is not None:
             sentences.append(f"Running at the end: {counted(int((self.rows_at_end >= 0).sum()), 'pod')}.")
@@ -718,7 +728,8 @@ class Placement(PlacementOutput):
 
     def __repr__(self) -> str:
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
-        pods, nodes = counted(len(self), "pod"), counted(used, "node")
+        pods = counted(len(self), "pod")
+        nodes = counted(used, "node")
         remaining = "" if self.departures is None else f", {int((self.rows_at_end >= 0).sum()):,} running at the end"
         return f"<Placement {self.policy.name}: {self.placed:,} of {pods} on {nodes}{remaining}>"
 

@@ -103,10 +103,12 @@ class RelaxedPod:
     @cached_property
     def reductions(self) -> Ints:
         """int64[R, N]: the reduction that each request needs to fit; for "pods", the increase of the pod limit."""
-        request, names = self.pods.requests[0], self.nodes.schema.names
+        request = self.pods.requests[0]
+        names = self.nodes.schema.names
         reductions = np.zeros((len(names), len(self.nodes)), dtype=np.int64)
         for item in self.constraints.of_kind("request", "pods"):
-            row, rejected = names.index(item.resource), self.rejections[item]
+            row = names.index(item.resource)
+            rejected = self.rejections[item]
             shortfall = request[row] - self._free[row, rejected]
             reductions[row, rejected] = shortfall if item.resource == PODS else np.minimum(shortfall, request[row])
         return reductions
@@ -183,7 +185,8 @@ class RelaxedPod:
         return bool(feasible[node_row])
 
     def _run_filters(self, relaxations: Sequence[Relaxation], requests: Ints, kinds: tuple[type, ...]) -> list[Mask]:
-        external, copies = _external_part(relaxations[0]), self._copies(len(relaxations))
+        external = _external_part(relaxations[0])
+        copies = self._copies(len(relaxations))
         relaxed = replace(
             copies,
             requests=requests,
@@ -229,7 +232,8 @@ class RelaxedPod:
         return {SPEC_LABEL: Codes.of(None if relaxation else label[0] for relaxation in accepts_any)}
 
     def _tolerations(self, relaxation: Relaxation) -> tuple[Toleration, ...]:
-        existing, added = self.pods.tolerations[0] or (), relaxation & self._taints
+        existing = self.pods.tolerations[0] or ()
+        added = relaxation & self._taints
         if added and added == self._taints:
             return (*existing, Toleration(operator="Exists"))  # one wildcard instead of a toleration per taint
         return (*existing, *(Toleration(key, "Equal", value) for key, value in sorted(item.value for item in added)))
@@ -251,7 +255,8 @@ class RelaxedPod:
         """Return the node columns with the relaxed anti-affinity terms removed from existing pods."""
         removed = frozenset(item for item in external if item.kind == "existing anti-affinity")
         if removed and removed not in self._nodes_cache:
-            terms, nominated = {item.value for item in removed}, self.nodes.nominated
+            terms = {item.value for item in removed}
+            nominated = self.nodes.nominated
             placed = _pods_without_terms(self.constraints.placed, terms)
             self._nodes_cache[removed] = replace(
                 self.nodes,
@@ -311,7 +316,9 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
     Of the nominated pods, only those that take precedence over the snapshot's pod in row `pod` are kept.
     """
     node_pods = [(pod_ref, node) for node in range(len(snapshot.nodes)) for pod_ref in snapshot.residents(node)]
-    parts, requested, table = [], snapshot.nodes.requested.copy(), snapshot.devices
+    parts = []
+    requested = snapshot.nodes.requested.copy()
+    table = snapshot.devices
     for pod_set in (snapshot.bound, snapshot.incoming):
         pairs = [(pod_ref.row, node) for pod_ref, node in node_pods if pod_ref.pod_set is pod_set]
         rows, node_rows = np.array(pairs, dtype=np.int64).reshape(-1, 2).T

@@ -199,7 +199,9 @@ def place_columns(
 
 def in_workload_order(decisions: Decisions, arrival: Ints | None) -> tuple[Ints, tuple[Eviction, ...], Ints | None]:
     """Return the nodes, evictions and devices of decisions by workload row instead of by arrival."""
-    node_rows, evictions, devices = decisions.node_rows, decisions.evictions, decisions.devices
+    node_rows = decisions.node_rows
+    evictions = decisions.evictions
+    devices = decisions.devices
     if arrival is not None:
         node_rows = np.empty_like(node_rows)
         node_rows[arrival] = decisions.node_rows

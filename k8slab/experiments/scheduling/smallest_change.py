@@ -225,7 +225,9 @@ class _RelaxationSearch:
 
     def run(self, policy: str) -> SmallestChange:
         """Run the search. `policy` is the policy name for the result."""
-        relaxed, changes, complete = self._relaxed, [], True
+        relaxed = self._relaxed
+        changes = []
+        complete = True
         for size in range(MAX_CONSTRAINTS + 1):
             candidates, complete = self._candidates(size)
             outcomes = ((relaxation, self._feasible_rows(relaxation)) for relaxation in candidates)
@@ -246,7 +248,8 @@ class _RelaxationSearch:
 
     def _change(self, relaxation: Relaxation, rows: Ints) -> Change:
         constraints = tuple(sorted(relaxation, key=lambda item: self._order[item]))
-        schema, relaxed = self._relaxed.nodes.schema, self._relaxed
+        schema = self._relaxed.nodes.schema
+        relaxed = self._relaxed
         resources = [schema.index(item.resource) for item in constraints if item.resource]
         cuts = relaxed.reductions[resources][:, rows]
         parts = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
@@ -316,7 +319,8 @@ class _RelaxationSearch:
         """Return the candidate sets of one size, and whether the budget allowed all of them."""
         candidates: dict[Relaxation, None] = {}
         unevaluated: dict[Relaxation, None] = {}
-        budget, complete = MAX_EVALUATIONS - (self._relaxed.evaluations - self._initial_evaluations), True
+        budget = MAX_EVALUATIONS - (self._relaxed.evaluations - self._initial_evaluations)
+        complete = True
         for relaxation in self._sets(size):
             key = self._key(relaxation)
             if key not in unevaluated and not self._relaxed.is_evaluated(key):

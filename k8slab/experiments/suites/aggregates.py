@@ -54,10 +54,12 @@ def interquartile_interval(values: Floats) -> Interval:
     """
     from scipy.special import ndtr, stdtrit
 
-    (inputs, seeds), mean = values.shape, interquartile_mean(values)
+    (inputs, seeds) = values.shape
+    mean = interquartile_mean(values)
     if seeds < MIN_SEEDS_FOR_INTERVAL:
         return Interval(mean, np.nan, np.nan)
-    rng, rows = np.random.default_rng(0), np.arange(inputs)[:, None]
+    rng = np.random.default_rng(0)
+    rows = np.arange(inputs)[:, None]
     samples = (values[rows, rng.integers(0, seeds, (_BATCH, inputs, seeds))] for _ in range(_RESAMPLES // _BATCH))
     means = np.concatenate([_trimmed_means(batch.reshape(_BATCH, -1)) for batch in samples])
     tail = float(ndtr(stdtrit(seeds - 1, (1.0 - CONFIDENCE) / 2.0) * np.sqrt(seeds / (seeds - 1))))

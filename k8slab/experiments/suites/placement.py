@@ -55,8 +55,10 @@ class PlacementRuns:
         from k8slab.analysis.scheduling.metric_text import label_of
 
         cluster, workload = instance(self.suite, name, seed)
-        options, metric = self.suite.inputs[name].options, self.suite.metric
-        order, node_order = options.get("order", "shuffled"), options.get("node_order", "given")
+        options = self.suite.inputs[name].options
+        metric = self.suite.metric
+        order = options.get("order", "shuffled")
+        node_order = options.get("node_order", "given")
         if order not in ORDER_RULES:
             raise UnknownName("order", order, ORDER_RULES)
         check_node_order(node_order)

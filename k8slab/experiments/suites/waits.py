@@ -47,7 +47,8 @@ def starvation_notice(longest_s: Mapping[str, Floats], leader: str, baseline: st
 def _starving_inputs(own_s: Floats, other_s: Floats) -> int:
     """Count the inputs on which the longest wait is doubled. Return 0 unless that is frequent or holds on average."""
     has_waits = own_s + other_s > 0
-    own_s, other_s = own_s[has_waits], other_s[has_waits]
+    own_s = own_s[has_waits]
+    other_s = other_s[has_waits]
     doubled = int(np.count_nonzero(own_s >= _STARVING_FACTOR * other_s))
     halved = int(np.count_nonzero(other_s >= _STARVING_FACTOR * own_s))
     is_frequent = doubled > halved and doubled >= _STARVING_SHARE * len(own_s)

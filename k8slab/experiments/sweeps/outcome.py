@@ -169,7 +169,8 @@ def _numeric_members(kind: type) -> list[str]:
 
 def _measure_variants(result: TrialResult) -> Outcome:
     """Take the means of a replay, a comparison or the like. With several variants, each name is VARIANT.METRIC."""
-    trials, outcome = result.trials, Outcome()
+    trials = result.trials
+    outcome = Outcome()
     variants = [",".join(map(str, key)) for key in trials.keys.itertuples(index=False)]
     prefixes = [f"{variant}." for variant in variants] if len(variants) > 1 else [""]
     for metric in trials.metrics:
@@ -189,7 +190,8 @@ def _unit(heading: str) -> str:
 
 
 def _measure_placement(placement: Placement) -> Outcome:
-    cluster, workload = placement.cluster, placement.workload
+    cluster = placement.cluster
+    workload = placement.workload
     row = measured_row(placement, {})
     allocated = percent_column(dominant_resource(placement.cluster, placement.workload), "allocated")
     return Outcome(

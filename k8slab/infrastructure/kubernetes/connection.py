@@ -53,10 +53,12 @@ class Connection:
     """
 
     def __init__(self, kubeconfig: str | os.PathLike[str] | None, context: str | None) -> None:
-        self._kubeconfig, self._context = kubeconfig, context
+        self._kubeconfig = kubeconfig
+        self._context = context
         self._lock = threading.Lock()
         self._streams: set[Any] = set()
-        self._clock, self._renewal_error = WallClock(), ""
+        self._clock = WallClock()
+        self._renewal_error = ""
         login = load_configuration(kubeconfig, context)
         self.server: str = login.configuration.host
         self._use(login)
@@ -128,8 +130,11 @@ class Connection:
         return {403: AccessDenied, 404: UnknownKind, 409: VersionConflict}.get(status, StoreError)(text)
 
     def _use(self, login: Login) -> None:
-        self._pool, self._login = connection_pool(login.configuration), login
-        self._loaded_s, self._renewal_error, now_ns = monotonic(), "", self._clock.now()
+        self._pool = connection_pool(login.configuration)
+        self._login = login
+        self._loaded_s = monotonic()
+        self._renewal_error = ""
+        now_ns = self._clock.now()
         # Credentials that arrive expired suggest a wrong clock, and the server may still accept them.
         self._renew_ns = login.expires_ns if login.expires_ns > now_ns else now_ns + int(_RELOAD_INTERVAL_S * SECOND_NS)
 
@@ -183,11 +188,13 @@ class Connection:
                 try:
                     self._use(self._login.renew())
                 except InputError as error:
-                    self._renewal_error, self._renew_ns = str(error), self._clock.now() + _RENEWAL_PAUSE_NS
+                    self._renewal_error = str(error)
+                    self._renew_ns = self._clock.now() + _RENEWAL_PAUSE_NS
             if self._renewal_error:
                 raise StoreUnavailable(f"cannot renew the credentials for {self.server}: {self._renewal_error}")
             try:
-                login, settings = self._login, self._login.configuration.auth_settings()
+                login = self._login
+                settings = self._login.configuration.auth_settings()
             except Exception:
                 raise Unauthenticated(f"cannot renew the credentials for {self.server}. Log in again.") from None
         return login, next((str(setting["value"]).strip() for setting in settings.values()), "")

@@ -58,7 +58,8 @@ class SqlCache:
     def __init__(
         self, storage: StoragePort, connect: Callable[[], SqlObjectStore], clock: TimePort, resources: Sequence[str]
     ) -> None:
-        self._store, self._fence = connect(), connect()
+        self._store = connect()
+        self._fence = connect()
         schema = ResourceSchema.of([*self._store.names(RESOURCE_KIND), *resources])
         self._transactions = Transactions(self._begin, self._end)
         self.write_lock = self._transactions.lock(Mode.WRITE)
@@ -91,7 +92,8 @@ class SqlCache:
 
     def attach(self, parts: list[StoredPartPort], on_loaded: Callable[[int, bool], None]) -> None:
         """Store controller state too, and load what is stored. See `ClusterCachePort`."""
-        self._parts, self._on_loaded = parts, on_loaded
+        self._parts = parts
+        self._on_loaded = on_loaded
         self.start()
         with self._state.lock:
             pass
@@ -161,13 +163,15 @@ class SqlCache:
 
     def _commit_optimistically(self, parts: dict[str, Mapping[str, Any]]) -> None:
         """Commit, and raise VersionConflict if the cache was out of date or the connection had been dropped."""
-        revision, started = self._head.revision, time.monotonic()
+        revision = self._head.revision
+        started = time.monotonic()
         try:
             self._commit(parts)
             if self._head.revision == revision and self._store.head().revision != revision:
                 raise VersionConflict("the cache was out of date")
         except (VersionConflict, StoreUnavailable) as error:
-            self._quiet_transactions, self._must_rebuild = 0, False
+            self._quiet_transactions = 0
+            self._must_rebuild = False
             if isinstance(error, StoreUnavailable) and time.monotonic() - started < self._store.timeout_s / 2:
                 raise VersionConflict(str(error)) from None
             raise
@@ -175,7 +179,8 @@ class SqlCache:
     def _changed_parts(self) -> dict[str, Mapping[str, Any]]:
         changed = {}
         for part in self._parts:
-            values, stored = part.export(), self._stored[part.kind]
+            values = part.export()
+            stored = self._stored[part.kind]
             if values is stored or values == stored:
                 self._stored[part.kind] = values
             else:
@@ -200,7 +205,8 @@ class SqlCache:
     def _writes(self, kind: str, values: Mapping[str, object]) -> Iterator[Write]:
         """Yield the writes that store these values. None deletes an object."""
         for name, value in values.items():
-            key, version = ObjectKey(kind, _NAMESPACE, name), self._versions[kind].get(name)
+            key = ObjectKey(kind, _NAMESPACE, name)
+            version = self._versions[kind].get(name)
             if value is not None:
                 body = encode(value, f"{kind} {name!r}")
                 yield Create(key, body) if version is None else Update(key, str(version), body)
@@ -244,7 +250,8 @@ class SqlCache:
 
     def _catch_up(self, head: Head) -> Head:
         """Load the changes since the cached revision, and undo failed changes. Return the head that was reached."""
-        since, entities = self._head.revision, self._entities
+        since = self._head.revision
+        entities = self._entities
         entities.collect_changes()
         lists = self._must_list or not head.pruned <= since <= head.revision
         rows: Sequence[Row] = ()

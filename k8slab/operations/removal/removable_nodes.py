@@ -49,8 +49,11 @@ if TYPE_CHECKING:
     from k8slab.domain.ports import ClusterStatePort
 
 # Values of the `held_by` column, which says what blocks a node's removal. `drain_blockers` has the others.
-AFFINITY, CAPACITY = "affinity", "room"
-VOLUME, RESOURCE_CLAIM, MISSING = "volume", "resource claim", "missing objects"
+AFFINITY = "affinity"
+CAPACITY = "room"
+VOLUME = "volume"
+RESOURCE_CLAIM = "resource claim"
+MISSING = "missing objects"
 EMPTY = ""
 _MAX_HTML_ROWS: Final = 50
 _MAX_NAMED: Final = 10
@@ -108,7 +111,8 @@ def removable_nodes(
         If `source` lacks objects that the claims of a pod need. The pod's node is not removable.
     """
     state = _state_of(source)
-    gpus, running = NO_GPUS, state.pod_columns(np.flatnonzero(state.pod_node >= 0))
+    gpus = NO_GPUS
+    running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
     if check_gpu_model(gpu_model) == "devices":
         gpus = GpuConstraints.from_pods(state.node_columns().labels, [running])
     chosen = following_cluster(as_policy(policy), state.objects)
@@ -227,7 +231,9 @@ class _DrainSimulator:
     def _static_blockers(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
         index_of = np.full(self._state.node_count, -1, dtype=np.int64)
         index_of[nodes] = np.arange(len(nodes))
-        held_by, reasons, blocking = [EMPTY] * len(nodes), [""] * len(nodes), [-1] * len(nodes)
+        held_by = [EMPTY] * len(nodes)
+        reasons = [""] * len(nodes)
+        blocking = [-1] * len(nodes)
         for blocker in self._blockers:
             index = int(index_of[blocker.node])
             if index >= 0 and not held_by[index]:
@@ -242,11 +248,13 @@ class _DrainSimulator:
         pods = claiming_pods(self._state.pod_columns(self._rows[movers]))
         if not pods:
             return
-        ledger, blocked = claim_ledger(self._state.node_columns()), []
+        ledger = claim_ledger(self._state.node_columns())
+        blocked = []
         for number, pod in pods.items():
             index = int(np.searchsorted(nodes, self._nodes[movers[number]]))
             if not held_by[index] and (missing := ledger.missing(pod)):
-                held_by[index], reasons[index] = MISSING, f"the input has no {missing[0]}"
+                held_by[index] = MISSING
+                reasons[index] = f"the input has no {missing[0]}"
                 blocking[index] = int(self._rows[movers[number]])
                 blocked.append(missing[0])
         if blocked:
@@ -265,14 +273,17 @@ class _DrainSimulator:
         """
         from k8slab.kernels.node_autoscaling.repacking import link_pods_by_node, simulate_each_drain
 
-        state, feasibility = self._state, self._feasibility
+        state = self._state
+        feasibility = self._feasibility
         movers = np.flatnonzero(self._statuses == MOVES)
         classes = feasibility.class_of(self._rows)
         head = np.full(state.node_count, -1, dtype=np.int64)
-        last, next_pod = head.copy(), np.full(len(self._rows), -1, dtype=np.int64)
+        last = head.copy()
+        next_pod = np.full(len(self._rows), -1, dtype=np.int64)
         link_pods_by_node(movers, self._nodes[movers], head, last, next_pod)
         free = np.ascontiguousarray((state.allocatable - state.requested).T)
-        target, unplaced = np.full(len(self._rows), -1, dtype=np.int64), np.full(len(nodes), -1, dtype=np.int64)
+        target = np.full(len(self._rows), -1, dtype=np.int64)
+        unplaced = np.full(len(nodes), -1, dtype=np.int64)
         uses_scores = bool(self._policy.scores)
         relational = feasibility.relational[classes[movers]] | uses_scores
         plugin_nodes = np.unique(self._nodes[movers][relational])
@@ -331,7 +342,8 @@ class _DrainSimulator:
 
     def _explain_no_fit(self, index: int, node: int, target: Ints) -> tuple[str, str]:
         """Return the kind of blocker and the reason for a pod that fits nowhere. `target` has the earlier moves."""
-        state, feasibility = self._state, self._feasibility
+        state = self._state
+        feasibility = self._feasibility
         pod_class = int(feasibility.class_of(self._rows[index : index + 1])[0])
         others = feasibility.is_open() & feasibility.on_node()[pod_class]
         others[node] = False
@@ -426,7 +438,8 @@ class _DrainSimulator:
         for resource in state.schema.names:
             if resource != PODS:
                 row = state.schema.index(resource)
-                allocatable, requested = state.allocatable[row, nodes], state.requested[row, nodes]
+                allocatable = state.allocatable[row, nodes]
+                requested = state.requested[row, nodes]
                 share = np.full(len(nodes), np.nan)
                 np.divide(100.0 * requested, allocatable, out=share, where=allocatable > 0)
                 frame[percent_column(resource, "requested")] = share

@@ -38,7 +38,8 @@ class _Input:
 
     @classmethod
     def of(cls, decision: Decision) -> _Input:
-        pod, view = ClaimingPod.of(decision.pods, decision.pod), decision.snapshot.claims
+        pod = ClaimingPod.of(decision.pods, decision.pod)
+        view = decision.snapshot.claims
         assert pod is not None, "the filter skips pods without claims"
         assert view is not None, "a snapshot follows claims if any of its pods has one"
         return cls(pod, view, decision.nodes, decision.at(np.arange(len(decision.snapshot.nodes))))
@@ -105,7 +106,8 @@ class VolumeRestrictions(ClaimFilter):
                 yield f'persistentvolumeclaim "{_bare(key)}" not found'
 
     def _rejections(self, given: _Input) -> Iterator[Rejection]:
-        ledger, conflicts = given.ledger, ~given.every_node()
+        ledger = given.ledger
+        conflicts = ~given.every_node()
         if disks := given.pod.claims.disks:
             for row, name in enumerate(given.nodes.names):
                 mounted = (other for mounts in ledger.mounts.get(name, ()) for other in mounts.disks)
@@ -148,8 +150,10 @@ class VolumeBinding(ClaimFilter):
             yield "pod has unbound immediate PersistentVolumeClaims"
 
     def _rejections(self, given: _Input) -> Iterator[Rejection]:
-        ledger, nodes = given.ledger, given.nodes
-        reachable, absent = given.every_node(), ~given.every_node()
+        ledger = given.ledger
+        nodes = given.nodes
+        reachable = given.every_node()
+        absent = ~given.every_node()
         unbound: dict[str, VolumeClaim] = {}
         for key, claim, _ in ledger.pod_volumes(given.pod):
             if claim is None:

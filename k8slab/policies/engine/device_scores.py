@@ -34,7 +34,8 @@ class ScoredDevices(DeviceTable):
         self._targets_batch = uses_target and not self._given_counts
         self._target_of = lru_cache(maxsize=1024)(self._build_target)
         # The number of changes to nodes so far, and that number after each node's last change.
-        self._changes, self._changed_at = 0, np.zeros(len(snapshot.nodes), dtype=np.int64)
+        self._changes = 0
+        self._changed_at = np.zeros(len(snapshot.nodes), dtype=np.int64)
         # By shape, least recently used first: the scores, and the number of changes that they include.
         self._cached: dict[int, tuple[Floats, int]] = {}
 
@@ -49,7 +50,8 @@ class ScoredDevices(DeviceTable):
     def renew_target(self) -> None:
         """Make the state's current estimate the target workload, if an earlier estimate is."""
         if self.follows_estimate:
-            self.typical, self._cached = self._target(count_seen(self._snapshot.nodes.pods_seen())), {}
+            self.typical = self._target(count_seen(self._snapshot.nodes.pods_seen()))
+            self._cached = {}
 
     def weighted_scores(self, pod: int) -> Floats:
         """Return the weighted GPU scores, float64[N], of a pod of the snapshot."""
@@ -84,7 +86,8 @@ class ScoredDevices(DeviceTable):
 
     def allocation(self, pod: int, node: int, seed: int, pod_row: int) -> Ints:
         """Return the units, int64[D], that a pod of the snapshot gets. `seed` and `pod_row` key a random choice."""
-        free, request = self.nodes.milli[node], self.incoming.request.item(pod)
+        free = self.nodes.milli[node]
+        request = self.incoming.request.item(pod)
         device = self._device_for(node, self.incoming_shapes.item(pod), seed, pod_row)
         if device < 0:
             return default_allocation(free, request)
@@ -95,8 +98,10 @@ class ScoredDevices(DeviceTable):
     def set_free(self, node: int, milli: list[int], cpu_milli: int) -> None:
         """Set the free milli-GPU of each device of a node, and its free millicores."""
         nodes = self.nodes
-        nodes.milli[node], nodes.cpu[node] = milli, cpu_milli
-        nodes.idle[node], nodes.whole[node] = sum(milli), milli.count(MILLI_PER_GPU)
+        nodes.milli[node] = milli
+        nodes.cpu[node] = cpu_milli
+        nodes.idle[node] = sum(milli)
+        nodes.whole[node] = milli.count(MILLI_PER_GPU)
         self._mark_changed(node)
 
     def set_all_free(self, milli: Ints, cpu_milli: Ints) -> None:
@@ -109,7 +114,8 @@ class ScoredDevices(DeviceTable):
 
     def count_request(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
         """Add a pod to its node's counts by kind of GPU request (sign 1), or remove it (sign -1)."""
-        nodes, shape = self.nodes, self._shape_of[pod_set].item(pod)
+        nodes = self.nodes
+        shape = self._shape_of[pod_set].item(pod)
         if devices := self.shapes.devices.item(shape):
             tag = devices if self.shapes.milli[shape] == MILLI_PER_GPU else 0
             nodes.tags[node, min(tag, nodes.tags.shape[1] - 1)] += sign

@@ -92,7 +92,8 @@ def place(
     run.snapshot.search_start = search_start
     small = len(pods) <= SMALL_PODS and len(pods) * len(nodes) <= SMALL_PAIRS and len(pods) + other_pods <= SMALL_TOTAL
     if path == "stepwise" or (path is None and small and max_dry_runs(run) <= SMALL_DRY_RUNS):
-        decisions, reason = place_stepwise(run, report), _SMALL
+        decisions = place_stepwise(run, report)
+        reason = _SMALL
     else:
         decisions, reason = _place_compiled(run, path, report)
     return replace(decisions, path_reason=reason if path is None else f"The caller requested path {path!r}.")
@@ -100,7 +101,8 @@ def place(
 
 def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int], None]) -> tuple[Decisions, str]:
     """Place the pods by a compiled path if one applies. Return the decisions and the reason for the path."""
-    policy, departures = run.policy, run.departures
+    policy = run.policy
+    departures = run.departures
     if reason := unsupported_field(policy, (*run.snapshot.pods.specs.values, *run.snapshot.nodes.bound_specs)):
         return _place_uncompiled(run, path, reason, partial(place_stepwise, run, report))
     if len(policy.profiles) > 1:
@@ -144,7 +146,8 @@ def _place_uncompiled(
 
 def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) -> Decisions | None:
     """Place the pods of an FGD policy by a scan. Return None if the policy is of another kind, or if none applies."""
-    nodes, pods = run.snapshot.nodes, run.snapshot.pods
+    nodes = run.snapshot.nodes
+    pods = run.snapshot.pods
     _, device_filter, device_scores = split_device_plugins(run.policy, nodes)
     if device_filter is None or run.departures is not None or not len(pods):
         return None
@@ -155,7 +158,8 @@ def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) 
     if cannot_score_devices(nodes, device_scores) or may_preempt(run).any():
         return None
     policy, snapshot, devices = scan_inputs(run.policy, nodes, pods)
-    built_in, snapshot.search_start = without_node_plugins(policy), run.snapshot.search_start
+    built_in = without_node_plugins(policy)
+    snapshot.search_start = run.snapshot.search_start
     if _cannot_scan(built_in, snapshot) or (built_in is not policy and policy.sampling is not None):
         return None
     if (problem := EncodedProblem.from_snapshot(built_in, snapshot)) is None:
@@ -168,7 +172,8 @@ def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) 
 
 def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Decisions:
     """Place pods one at a time, with compiled filters and built-in scores if only whole-array scores lack a kernel."""
-    built_in, snapshot = without_array_scores(run.policy), run.snapshot
+    built_in = without_array_scores(run.policy)
+    snapshot = run.snapshot
     if built_in is None or run.departures is not None or may_preempt(run).any() or cannot_index(built_in, snapshot):
         return place_stepwise(run, report)
     problem = EncodedProblem.from_snapshot(built_in, snapshot)

@@ -74,12 +74,15 @@ class PluginEncoder:
         """Return the kernel's arrays for all nodes and some pods. Without a problem, amounts have the unit 1."""
         from k8slab.kernels.scheduling.node_plugins import NodePlugins
 
-        layout, nodes, devices = self.layout, self._snapshot.nodes, self._snapshot.devices
+        layout = self.layout
+        nodes = self._snapshot.nodes
+        devices = self._snapshot.devices
         fields = list(zip(layout.node_fields, layout.pod_fields, strict=True))
         values = [item.values(self._snapshot) for item in self._plugins]
         callbacks = [item.callback(*used, own) for item, used, own in zip(self._plugins, fields, values, strict=True)]
         weights = [float(weight) for score, weight in self._policy.scores if isinstance(score, NodeScore)]
-        filters, pod_values = len(self._plugins) - len(weights), layout.pod_values(self._snapshot.pods, pods)
+        filters = len(self._plugins) - len(weights)
+        pod_values = layout.pod_values(self._snapshot.pods, pods)
         part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
         return NodePlugins(
             functions=np.array([callback.address for callback in callbacks]),

@@ -57,7 +57,8 @@ class Scan:
         self._snapshot = run.snapshot
         self._constraint_class, self._samples = constraint_classes(run.snapshot.pods, problem.first)
         encoder = InterPodEncoder(run.policy, run.snapshot, problem.first)
-        self._inter_pod, self._classes = encoder.tables(), encoder.classes(problem)
+        self._inter_pod = encoder.tables()
+        self._classes = encoder.classes(problem)
         self._encoder = encoder
         if problem.gpu_request is not None:
             run.gpus = run.snapshot.devices.compiled(problem.gpu_request)
@@ -76,7 +77,8 @@ class Scan:
         pods = len(self._problem.pod_class)
         if len(self._samples) <= limit:
             return [(0, pods)]
-        starts, in_segment = [0], set[int]()
+        starts = [0]
+        in_segment = set[int]()
         for pod, constraint_class in enumerate(self._constraint_class[self._problem.pod_class].tolist()):
             if constraint_class not in in_segment and len(in_segment) == limit:
                 starts.append(pod)
@@ -147,7 +149,8 @@ class Scan:
         from k8slab.kernels.scheduling import sampling
         from k8slab.kernels.scheduling import scan as kernels
 
-        problem, run = self._problem, self._run
+        problem = self._problem
+        run = self._run
         args = (
             (start, stop),
             self._departed,
@@ -197,8 +200,10 @@ class Scan:
             return False
         if not (len(self._usage.ports) or len(self._usage.totals)):
             return True
-        start, key = self._inter_pod.start, self._classes.key[:, self._problem.pod_class[pod]]
-        selector_class, port = key[SELECTOR_KEY], key[PORTS_KEY]
+        start = self._inter_pod.start
+        key = self._classes.key[:, self._problem.pod_class[pod]]
+        selector_class = key[SELECTOR_KEY]
+        port = key[PORTS_KEY]
         lists = ((HARD_SPREAD, selector_class), (AFFINITY, selector_class), (CONFLICTING_PORTS, port))
         if any(start[table, index] < start[table, index + 1] for table, index in lists):
             return False
@@ -209,7 +214,8 @@ class Scan:
 
     def _count_pod(self, pod_set: PodSet, row: int, node: int, sign: int) -> list[tuple[int, int]]:
         """Update NonZeroRequested, ports and counters for an added or removed pod. Return the changed slots."""
-        usage, slots = self._usage, []
+        usage = self._usage
+        slots = []
         usage.nonzero[:, node] += sign * (pod_set.nonzero(row) // self._problem.units[:, 0])
         usage.ports[self._snapshot.port_rows(pod_set.pods.spec(row)), node] = sign > 0
         for number, slot, increment in self._counts_of(pod_set, row, node):
@@ -229,7 +235,8 @@ class Scan:
     def _read_usage(self) -> NodeUsage:
         from k8slab.kernels.scheduling.scan import NodeUsage
 
-        snapshot, units = self._snapshot, self._problem.units
+        snapshot = self._snapshot
+        units = self._problem.units
         counts, totals = self._encoder.counts()
         return NodeUsage(
             requested=in_units(snapshot.nodes.requested, units),
@@ -311,9 +318,13 @@ class InterPodEncoder:
         from k8slab.kernels.scheduling.inter_pod import InterPodTables
 
         scores = [score for score, _ in self._policy.scores]
-        filters, spread, affinity = self._policy.filters, plugins.PodTopologySpread, plugins.InterPodAffinity
-        hard, soft = self._states(filters, spread), self._states(scores, spread)
-        required, preferred = self._states(filters, affinity), self._states(scores, affinity)
+        filters = self._policy.filters
+        spread = plugins.PodTopologySpread
+        affinity = plugins.InterPodAffinity
+        hard = self._states(filters, spread)
+        soft = self._states(scores, spread)
+        required = self._states(filters, affinity)
+        preferred = self._states(scores, affinity)
         # In the order of the table constants in kernels.scheduling.inter_pod.
         tables: list[list[list[Row]]] = [
             [[self._hard(spread) for spread in prepared.hard] for prepared in hard],
@@ -389,7 +400,8 @@ class InterPodEncoder:
 
     def counts(self) -> tuple[Ints, Ints]:
         """Return the current counts in the slots of all counters, int64[A], and the sum of each counter, int64[T]."""
-        first, placements = self._first_slot, self._snapshot.placements
+        first = self._first_slot
+        placements = self._snapshot.placements
         counts = np.zeros(first[-1], dtype=np.int64)
         if placements is None or not self._numbers:
             return counts, np.zeros(0, dtype=np.int64)

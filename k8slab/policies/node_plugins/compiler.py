@@ -97,7 +97,8 @@ class Callback:
         kinds: dict[str, Any] = {
             name: namedtuple(name, [*fields, "end_"]) for name, fields in (("Node", node), ("Pod", pod))
         }
-        inlined, source = callbacks.inlined(function.function), _callback_source(function, node, pod, dimensions)
+        inlined = callbacks.inlined(function.function)
+        source = _callback_source(function, node, pod, dimensions)
         self.result = "pair" if function.chooses_gpu else "number"
         if not function.is_shipped:
             samples = kinds["Node"](*map(_sample, node.values()), 0.0), kinds["Pod"](*map(_sample, pod.values()), 0.0)
@@ -148,7 +149,8 @@ def pack_parameters(time_s: float, parameters: Sequence[Parameter]) -> Floats:
 
     The time is followed by one value per parameter. That of an array is the position of its shape and its elements.
     """
-    head, arrays = [time_s], list[Floats]()
+    head = [time_s]
+    arrays = list[Floats]()
     for value in parameters:
         if isinstance(value, np.ndarray):
             head.append(1 + len(parameters) + sum(map(len, arrays)))
@@ -202,7 +204,9 @@ def _callback_source(
     for k, count in enumerate(dimensions):
         shape = "".join(f"int(parameters[int(p{k}) + {axis}]), " for axis in range(count))
         setup += [f"a{k} = array_at(parameters, int(p{k}) + {count}, ({shape}))"] if count else []
-    constructors, reads, slot = [], [], 0
+    constructors = []
+    reads = []
+    slot = 0
     for kind, fields, array, at in (("Node", node, "node", "i"), ("Pod", pod, "pod", "j")):
         values = []
         for field in fields.values():

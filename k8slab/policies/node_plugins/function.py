@@ -68,7 +68,8 @@ class NodeFunction:
         arguments = list(inspect.signature(function).parameters.values())
         if len(arguments) < 2 or any(item.kind > item.POSITIONAL_OR_KEYWORD for item in arguments[:2]):
             raise PluginError(f"plugin {self.name!r} must take a node and a pod, as in def {self.name}(node, pod)")
-        self.prepare, self.chooses_gpu = prepare, chooses_gpu
+        self.prepare = prepare
+        self.chooses_gpu = chooses_gpu
         self.arguments = [item.name for item in arguments[2:]]
         given = [item for item in arguments[2:] if prepare is None or item.default is not item.empty]
         self.defaults = {item.name: self._default(item) for item in (*self.prepare_parameters, *given)}
@@ -119,7 +120,8 @@ class NodeFunction:
     def location(self, line: int | None = None, file: str | None = None) -> str:
         """Format a line of the function's file as a traceback does. By default its `def` line."""
         code = self.function.__code__
-        file, line = file or code.co_filename, line or _definition_line(code)
+        file = file or code.co_filename
+        line = line or _definition_line(code)
         source = linecache.getline(file, line).strip()
         return f'  File "{file}", line {line}' + (f"\n    {source}" if source else "")
 

@@ -143,7 +143,9 @@ class WorkloadInputs:
     _has_read_nodes = False
 
     def __init__(self, function: NodeFunction, pods: PodColumns, nodes: NodeColumns) -> None:
-        self._pods, self._nodes, self._sources = pods, nodes, _pod_sources(function, pods)
+        self._pods = pods
+        self._nodes = nodes
+        self._sources = _pod_sources(function, pods)
 
     def __len__(self) -> int:
         return len(self._pods)
@@ -226,7 +228,8 @@ class Layout:
         self._own_inputs: list[tuple[NodeFunction, str]] = []
         self.node_fields: list[dict[str, Field]] = []
         self.pod_fields = [self._pod_fields(function, pods) for function in functions]
-        standard, row = _standard_node_fields(pods.schema), 3 * len(pods.schema) + 1
+        standard = _standard_node_fields(pods.schema)
+        row = 3 * len(pods.schema) + 1
         for function in functions:
             for name in function.declared.keys() & standard.keys():
                 raise PluginError(f"plugin {function.name!r} declares {name!r}, a standard input; use another name")
@@ -255,7 +258,8 @@ class Layout:
         return Field("{}", (row,))
 
     def _pod_fields(self, function: NodeFunction, pods: PodColumns) -> dict[str, Field]:
-        sources, standard = _pod_sources(function, pods), [*_identifiers(pods.schema), "request", PRIORITY, DURATION]
+        sources = _pod_sources(function, pods)
+        standard = [*_identifiers(pods.schema), "request", PRIORITY, DURATION]
         for name in function.pod.lines.keys() & pods.arrays.keys() & {*standard}:
             raise PluginError(f"plugin {function.name!r}: pod.{name} is a standard input; rename the workload's array")
         counts = _declared_counts(function)
@@ -301,7 +305,8 @@ class Layout:
         """Return the node array, float64[., N]."""
         count = len(self._schema)
         values = np.zeros((3 * count + 1, len(nodes)))
-        values[:count], values[count : 2 * count] = nodes.allocatable, nodes.requested
+        values[:count] = nodes.allocatable
+        values[count : 2 * count] = nodes.requested
         if nodes.usage_offset is not None and self._reads_usage:
             values[2 * count : 3 * count] = nodes.usage_offset()
         if self.reads_gpus:

@@ -57,7 +57,8 @@ class PodCounts:
         counts = np.zeros((len(self.workloads), domains.max(initial=_NONE) + 2))
         for part in parts:
             rows = np.flatnonzero(part.node_rows >= 0)
-            workload, node_rows = self.workload_of(part.pods, rows).astype(np.int64), part.node_rows[rows]
+            workload = self.workload_of(part.pods, rows).astype(np.int64)
+            node_rows = part.node_rows[rows]
             is_counted = (workload >= 0) & (domains[node_rows] >= 0) & nodes.alive[node_rows]
             np.add.at(counts, (workload[is_counted], domains[node_rows[is_counted]]), 1.0)
         return counts[:, domains]

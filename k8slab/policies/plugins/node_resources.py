@@ -120,7 +120,8 @@ class _Strategy(ResourceScore):
         for row, weight in self.weighted(decision.schema):
             if is_scalar(decision.schema.names[row]) and not decision.scored[row]:
                 continue
-            allocatable, used = decision.nodes.allocatable[row], decision.scored_used[row]
+            allocatable = decision.nodes.allocatable[row]
+            used = decision.scored_used[row]
             resource_score = np.where(allocatable > 0, self._resource_score(used, np.maximum(allocatable, 1)), 0)
             node_weights = np.where((allocatable > 0) & self._in_mean(resource_score), weight, 0)
             total += node_weights * resource_score
@@ -267,9 +268,11 @@ class NodeResourcesFit:
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return one rejection per insufficient resource. A node may appear in several."""
-        nodes, rejections = decision.nodes, []
+        nodes = decision.nodes
+        rejections = []
         for row in self._order(decision.schema):
-            name, request = decision.schema.names[row], decision.request[row]
+            name = decision.schema.names[row]
+            request = decision.request[row]
             if request > 0 and not self.ignores(name):
                 insufficient = request > nodes.allocatable[row] - nodes.requested[row]
                 if insufficient.any():

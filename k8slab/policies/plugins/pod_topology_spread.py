@@ -118,7 +118,8 @@ class PodTopologySpread:
         return states[class_id]
 
     def _build_state(self, snapshot: SchedulingSnapshot, class_id: int) -> SpreadState:
-        spec, labels = snapshot.selector_classes.spec(class_id), snapshot.selector_classes.labels_of(class_id)
+        spec = snapshot.selector_classes.spec(class_id)
+        labels = snapshot.selector_classes.labels_of(class_id)
         objects = snapshot.nodes.objects
         constraints = spec.spread
         if not constraints:
@@ -127,7 +128,8 @@ class PodTopologySpread:
             constraints = snapshot.cached(key, lambda: self.constraints_of(spec, labels, objects))
         if not constraints:
             return _NO_SPREADS
-        hard, soft = [c for c in constraints if c.hard], [c for c in constraints if not c.hard]
+        hard = [c for c in constraints if c.hard]
+        soft = [c for c in constraints if not c.hard]
         scope = self.soft_scope(spec, soft)
         return SpreadState(
             tuple([_count(snapshot, class_id, labels, constraint, topology_keys(hard)) for constraint in hard]),
@@ -179,7 +181,8 @@ class PodTopologySpread:
         for spread in self._state_for(decision).hard:
             has_key = decision.at(spread.has_key)
             missing_key |= ~has_key & ~skewed
-            constraint, counts = spread.constraint, spread.counter.counts[spread.counter.layout.has_nodes]
+            constraint = spread.constraint
+            counts = spread.counter.counts[spread.counter.layout.has_nodes]
             minimum = int(counts.min(initial=_NO_DOMAIN_MINIMUM)) if len(counts) >= constraint.min_domains else 0
             skew = decision.at(spread.per_node) + spread.self_match - minimum
             skewed |= has_key & ~missing_key & (skew > constraint.max_skew)
@@ -216,7 +219,8 @@ class PodTopologySpread:
         candidates = decision.feasible & usable
         if not candidates.any():
             return np.zeros(len(raw))
-        minimum, maximum = raw[candidates].min(), raw[candidates].max()
+        minimum = raw[candidates].min()
+        maximum = raw[candidates].max()
         scaled = np.trunc(100.0 * (maximum + minimum - raw) / maximum) if maximum > 0 else np.full(len(raw), 100.0)
         return np.where(candidates, scaled, 0.0)
 
@@ -246,7 +250,8 @@ def _count(
     snapshot: SchedulingSnapshot, class_id: int, labels: Mapping[str, str], constraint: SpreadConstraint, scope: Scope
 ) -> SpreadCount:
     """Count a constraint's pods: per node for a soft hostname constraint, and otherwise per domain."""
-    classes, selector = snapshot.selector_classes, constraint.selector
+    classes = snapshot.selector_classes
+    selector = constraint.selector
 
     def gains() -> tuple[Gains, Gains]:
         namespaces = (labels[NAMESPACE],) if NAMESPACE in labels else ()
@@ -280,12 +285,14 @@ def _domain_layouts(
 
     If `scope` is None, a node without the topology key belongs to the domain of the empty value.
     """
-    key, spec = constraint.topology_key, snapshot.selector_classes.spec(class_id)
+    key = constraint.topology_key
+    spec = snapshot.selector_classes.spec(class_id)
     affinity = (spec.node_selector, spec.node_required) if constraint.honor_affinity else None
     tolerations = (snapshot.selector_classes.tolerations[class_id] or ()) if constraint.honor_taints else None
 
     def build() -> tuple[Layout, Layout]:
-        column, layout = snapshot.domains(key), snapshot.layout(key)
+        column = snapshot.domains(key)
+        layout = snapshot.layout(key)
         if scope is None and "" in column.values:
             layout = Layout(np.where(column.codes >= 0, column.codes, column.values.index("")), layout.size)
         included = snapshot.nodes.alive & _nodes_with_keys(snapshot, scope)

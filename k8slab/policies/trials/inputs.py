@@ -66,12 +66,14 @@ def without_pods(nodes: NodeColumns, removed: Callable[[PodColumns], Mask]) -> N
 
 def _displacing(nodes: NodeColumns, is_displaced: Callable[[PlacedPods], Mask]) -> LedgerSource | None:
     """Return the claims of these nodes after some of their bound pods have left."""
-    source, bound = nodes.claims, nodes.bound
+    source = nodes.claims
+    bound = nodes.bound
     if source is None or bound is None:
         return source
 
     def ledger(matcher: DeviceMatcher) -> ClaimLedger:
-        result, placed = source(matcher), bound()
+        result = source(matcher)
+        placed = bound()
         result.displace(claiming_pods(placed.pods.take(np.flatnonzero(is_displaced(placed)))).values())
         return result
 

@@ -81,7 +81,8 @@ class Adoption:
         """Add the dump's autoscalers, namespaces and priority classes to arguments of `Simulation`, which prevail."""
         own = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
         namespaces = expect_list(settings.get("namespaces", ()), "namespaces", "Namespaces", Namespace)
-        overridden, names = {_scaled_by(item) for item in own}, {namespace.name for namespace in namespaces}
+        overridden = {_scaled_by(item) for item in own}
+        names = {namespace.name for namespace in namespaces}
         overridden.discard(None)
         return {
             **settings,
@@ -234,7 +235,8 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
 
     Returns the autoscalers, and the cluster with the nodes of the pools labeled.
     """
-    dump, autoscalers = Dump(), [item for item in items if not is_manifest(item)]
+    dump = Dump()
+    autoscalers = [item for item in items if not is_manifest(item)]
     for source in filter(is_manifest, items):
         if isinstance(source, str) and not os.path.exists(source) and not any(mark in source for mark in "./\n"):
             raise InputError(

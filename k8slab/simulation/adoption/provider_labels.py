@@ -48,7 +48,8 @@ def _properties(instance_type: InstanceType, scheme: str) -> dict[str, str]:
     if gpus := gpu_count(capacity):
         vendors = (name.partition(".")[0] for name in capacity if is_gpu(name) and capacity[name] and "/" in name)
         found |= {"gpu-count": f"{gpus:g}", "gpu-manufacturer": next(vendors, "")}
-    name, is_azure = type_name(instance_type), scheme == "sku"
+    name = type_name(instance_type)
+    is_azure = scheme == "sku"
     if parts := (_AZURE_NAME if is_azure else _AWS_NAME).fullmatch(name):
         return found | parts.groupdict("1")  # an Azure size without a version is of the first
     if letters := _CATEGORIES.get(instance_type.family):

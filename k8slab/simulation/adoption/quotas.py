@@ -48,7 +48,8 @@ def priority_classes(dump: Dump) -> dict[str, int]:
 
 
 def _quota(item: ApiObject) -> Quota | None:
-    scopes, expressions = item.spec.texts("scopes"), item.spec.inside("scopeSelector").items("matchExpressions")
+    scopes = item.spec.texts("scopes")
+    expressions = item.spec.inside("scopeSelector").items("matchExpressions")
     if _CLAIM_SCOPE in (*scopes, *(entry.text("scopeName") for entry in expressions)):
         return None
     written = item.spec.inside("hard")

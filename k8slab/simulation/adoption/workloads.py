@@ -109,7 +109,8 @@ def adopt_workloads(
             continue
         name = controller.full_name
         name = f"{name}.{controller.kind.lower()}" if name in adopted else name
-        inputs, item = converter.inputs(name, controller, owned, created[controller]), known.get(controller)
+        inputs = converter.inputs(name, controller, owned, created[controller])
+        item = known.get(controller)
         if item is None or item.inputs != inputs:
             item = converter.convert(name, controller, owned, created[controller])._replace(inputs=inputs)
         if item.injected:
@@ -127,10 +128,13 @@ def _is_done(controller: ApiObject, pods: list[ApiObject]) -> bool:
 class _Converter:
     def __init__(self, dump: Dump, job_duration: Distribution | Duration, job_deadlines: bool, delays: bool) -> None:
         self._delays = delays
-        self._dump, self._finder, self._now_ns = dump, RevisionFinder(dump), dump.taken_ns
+        self._dump = dump
+        self._finder = RevisionFinder(dump)
+        self._now_ns = dump.taken_ns
         # The expansion of controllers has already reported what admission does.
         self._admission = Admission(dump.copy())
-        self._job_duration, self._job_deadlines = job_duration, job_deadlines
+        self._job_duration = job_duration
+        self._job_deadlines = job_deadlines
         self._reader = PodReader(keep_node=True)
         self._autoscalers = {}
         for item in dump.of("HorizontalPodAutoscaler"):
@@ -218,7 +222,8 @@ class _Converter:
         self, controller: ApiObject, revision: Revision, model: Revision, created: list[ApiObject], is_rollout: bool
     ) -> NextPod:
         """Return the next pod of a revision, with what admission has added to the pods of the revision `model`."""
-        template, example = revision.template, newest(model.pods or ([] if is_rollout else created))
+        template = revision.template
+        example = newest(model.pods or ([] if is_rollout else created))
         if template is None:
             assert example is not None
             return NextPod(copy_of(example, template_pod(controller.previous or controller)))
@@ -275,7 +280,8 @@ class _Converter:
 
 def _rollout(controller: ApiObject, old: list[Revision], current: Revision, number: int) -> Rollout:
     """Return the state of a rollout, without its templates."""
-    live, sizes = controller.previous or controller, [item.size for item in (*old, current)]
+    live = controller.previous or controller
+    sizes = [item.size for item in (*old, current)]
     replicas = live.spec.integer("replicas", 0, _INT32, sum(sizes)) if live.is_live else sum(sizes)
     if sum(map(bool, sizes)) == 1 and len(old) == 1 and old[0].replica_set is None and controller.previous:
         sizes = [replicas, 0]  # The controller replaces any missing pods.

@@ -71,14 +71,16 @@ def has_initial_pods(simulation: RunInputs) -> bool:
 
 def _raised_part(part: Part, factor: float) -> Part:
     if isinstance(part, Workload):
-        requests, column = part.requests.copy(), part.schema.index(MEMORY)
+        requests = part.requests.copy()
+        column = part.schema.index(MEMORY)
         requests[:, column] = np.ceil(requests[:, column] * factor)
         return replace(part, requests=requests)
     usage = replace(part.usage, memory=part.usage.memory / factor)
     if isinstance(part, PodStream):
         pods: Any = _raised_part(part.pods, factor)
         return replace(part, pods=pods, usage=usage)
-    raised, limits = _raised(part.requests, factor), part.limits
+    raised = _raised(part.requests, factor)
+    limits = part.limits
     if limits is not None and MEMORY in limits:
         limits = {**limits, MEMORY: max(amount(MEMORY, limits[MEMORY]), amount(MEMORY, raised[MEMORY]))}
     return replace(part, requests=raised, limits=limits, usage=usage)

@@ -168,7 +168,8 @@ def _quota_amounts(config: KueueConfig, cluster: Cluster, row: int) -> dict[str,
     """Return the allocatable resources of a node, with the names and units of the quotas."""
     from k8slab.simulation.kueue.building import quota_resources
 
-    names, allocatable = cluster.schema.names, cluster.allocatable[:, row].tolist()
+    names = cluster.schema.names
+    allocatable = cluster.allocatable[:, row].tolist()
     amounts = {name: allocatable[column] // unit for column, name, unit in quota_resources(names, config)}
     return amounts | {PODS: allocatable[names.index(PODS)]}
 

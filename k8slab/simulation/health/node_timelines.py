@@ -136,11 +136,13 @@ class NodeTimelines:
     def join(self, node_rows: Ints, now_ns: int, node_faults: NodeFaults) -> None:
         """Draw the faults of added nodes, and pass them to the fault controller, event sink and detector."""
         self._joined += [now_ns] * len(node_rows)
-        registered, node_count = len(self._initial.phase_ns) + len(self._joined), node_rows.item(-1) + 1
+        registered = len(self._initial.phase_ns) + len(self._joined)
+        node_count = node_rows.item(-1) + 1
         assert registered == node_count, f"the state has {node_count:,} nodes, but {registered:,} were registered"
         parts = [self._draw(row, self._world.state.node_name(row), now_ns) for row in node_rows.tolist()]
         drawn = parts[0] if len(parts) == 1 else _by_start(parts)
-        new, affected = set(node_rows.tolist()), set(drawn.node_row.tolist())
+        new = set(node_rows.tolist())
+        affected = set(drawn.node_row.tolist())
         if len(drawn.start_ns):
             self._record(drawn, node_faults)
         if affected - new or not self._initial.cause_no_suspicion(drawn, self._detector):
@@ -152,7 +154,8 @@ class NodeTimelines:
         if key == (name, at_ns) or not self._enabled:
             return drawn
         labels = self._world.state.node_labels(row) if labels is None else labels
-        node, parts = AddedNode(row, name, labels, at_ns, partial(self._neighbors, row)), []
+        node = AddedNode(row, name, labels, at_ns, partial(self._neighbors, row))
+        parts = []
         for k, draw in enumerate(self._samplers):
             times = draw(node)
             if len(times.start_ns):

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
 def build_overcommit(world: World, inputs: RunInputs) -> None:
     """Let all readers of usage see what pods get, and enforce memory."""
-    state, containers = world.state, PodContainers(world, inputs)
+    state = world.state
+    containers = PodContainers(world, inputs)
     cpu_limits, memory_limits = (PodLimits(world, inputs, resource, containers) for resource in (CPU, MEMORY))
     world.delivered = DeliveredUsage(state, world.usage, cpu_limits, memory_limits, containers)
     if node_plugins_of(world.policy):
@@ -42,7 +43,8 @@ def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits, contain
     """Return False if no pod can be killed or evicted. Without a `MemoryEnforcer`, a run keeps its compiled loops."""
     if world.workloads.names:  # Their pods do not exist yet.
         return True
-    rows, column = np.arange(world.state.pod_count), world.state.schema.index(MEMORY)
+    rows = np.arange(world.state.pod_count)
+    column = world.state.schema.index(MEMORY)
     if containers.may_exceed(rows, MEMORY).any():
         return True
     if not may_exceed_requests(world, MEMORY):

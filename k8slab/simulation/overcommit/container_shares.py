@@ -44,7 +44,9 @@ class ContainerShares:
         self._resource = world.state.schema.index(resource)
         self._names: dict[int, tuple[str, ...]] = {}
         self._first_function: dict[int, int] = {}
-        self._first, self._at_ns, self._shares = Column(np.int64), Column(np.int64), Column(np.float64)
+        self._first = Column(np.int64)
+        self._at_ns = Column(np.int64)
+        self._shares = Column(np.float64)
         self._first.extend(1, 0)
 
     def samples(self, pod_row: int) -> Containers | None:

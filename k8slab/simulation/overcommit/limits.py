@@ -41,7 +41,8 @@ class PodLimits:
                 if item.type == "Container" and resource in item.default:
                     default = float(item.default[resource] * _UNITS_PER_QUANTITY[resource])
                     self._defaults.setdefault(namespace.name, default)
-        parts, workloads = world.workload_parts, world.workloads
+        parts = world.workload_parts
+        workloads = world.workloads
         self._imported = imported_workloads(world)
         sized = {item.deployment for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)}
         # By workload with a vertical autoscaler, the request that belongs to its declared limit.
@@ -64,7 +65,8 @@ class PodLimits:
             if self._containers is not None and self._containers.has_sized_limits(owner):
                 # Each container keeps its own ratio, so the pod's ratio changes.
                 for index in np.flatnonzero(scaled).tolist():
-                    row, request = pod_rows.item(index), int(requests[index])
+                    row = pod_rows.item(index)
+                    request = int(requests[index])
                     if row in self._containers.declared:
                         limits[index] = self._containers.pod_limit(row, self._resource, request)
         return np.asarray(np.where(limits > 0, np.maximum(limits, requests), np.inf))

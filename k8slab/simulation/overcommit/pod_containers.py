@@ -131,7 +131,8 @@ class PodContainers:
 
     def requests(self, pod_row: int, resource: str, pod_request: int) -> dict[str, int]:
         """Return the requests of a pod's declared containers, at a time when the pod requested `pod_request`."""
-        declared, axis = self.declared[pod_row], AXES[resource]
+        declared = self.declared[pod_row]
+        axis = AXES[resource]
         sized = self._sized.get(self._state.pod_owner.item(pod_row))
         given = None if sized is None else sized.given_requests(pod_row, axis, pod_request)
         # A pod may differ from its template, as after an update. Its containers then differ by the same factor.
@@ -142,11 +143,13 @@ class PodContainers:
         """Return the limits of those containers of a pod that have one. They follow the rules of `PodLimits`."""
         if pod_row not in self.declared:
             return {}
-        requests, axis = self.requests(pod_row, resource, pod_request), AXES[resource]
+        requests = self.requests(pod_row, resource, pod_request)
+        axis = AXES[resource]
         keeps_ratio = self._state.pod_owner.item(pod_row) in self._resized_owners
         limits = {}
         for item in self._declared[pod_row].containers:
-            limit, request = float(item.limits[axis]), requests[item.name]
+            limit = float(item.limits[axis])
+            request = requests[item.name]
             if keeps_ratio and item.requests[axis] and request:
                 limit *= request / item.requests[axis]
             if limit > 0:
@@ -170,7 +173,8 @@ class PodContainers:
 
     def pod_limit(self, pod_row: int, resource: str, pod_request: int) -> float:
         """Return the limit of a whole pod from a dump, or 0. A vertical autoscaler does not change a pod-level one."""
-        declared, limits = self.declared[pod_row], self.limits(pod_row, resource, pod_request)
+        declared = self.declared[pod_row]
+        limits = self.limits(pod_row, resource, pod_request)
         if own := declared.limits[AXES[resource]]:
             return own
         is_capped = all(item.name in limits for item in declared.running)
@@ -192,7 +196,8 @@ class PodContainers:
     # -- New pods ----------------------------------------------------------------------------
 
     def _read_new_pods(self) -> None:
-        known, count = len(self._safe_demand[CPU].view), self._state.pod_count
+        known = len(self._safe_demand[CPU].view)
+        count = self._state.pod_count
         if known == count:
             return
         rows = np.arange(known, count)
@@ -216,7 +221,8 @@ class PodContainers:
         return found
 
     def _find_safe_demand(self, row: int, declared: DeclaredPod, resource: str) -> float:
-        names, axis = self.shares[resource].names(row), AXES[resource]
+        names = self.shares[resource].names(row)
+        axis = AXES[resource]
         by_name = {item.name: item.limits[axis] for item in declared.containers if item.limits[axis] > 0}
         # The limit of an only container is that of its pod.
         if by_name.keys().isdisjoint(names) or len(names) == len(declared.containers) == 1:

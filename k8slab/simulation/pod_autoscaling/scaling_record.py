@@ -69,7 +69,8 @@ class ScalingRecord:
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:
         """Return the columns of the `autoscaling` frame, ordered by time, autoscaler and metric."""
-        times, count = len(self._times), len(self._flat)
+        times = len(self._times)
+        count = len(self._flat)
         owner = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
         replicas = np.array(self._replicas, dtype=np.int64).reshape(times, 3, len(self.autoscalers))[:, :, owner]
         scale = np.array([_scale(metric) for metric in self._flat])

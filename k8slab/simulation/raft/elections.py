@@ -217,7 +217,8 @@ class Elections(SuggestsNames):
         return f"Election time in {trials}: {', '.join(shown)}.{horizon}"
 
     def __repr__(self) -> str:
-        trials, median = len(self.time), self.quantile(0.5)
+        trials = len(self.time)
+        median = self.quantile(0.5)
         return f"<Elections of {self.setup.members} members: {trials:,} trials, median {median:.4g}>"
 
     def _repr_html_(self) -> str:
@@ -294,7 +295,8 @@ def run_elections(
     TRIALS.check(trials, "trials")
     if crash and not setup.dead:
         raise InputError("crash=True, but dead=0: the crashed leader counts as dead; expected dead=1 or more")
-    ended, served = np.empty(trials), np.empty(trials)
+    ended = np.empty(trials)
+    served = np.empty(trials)
     term, candidacies, leaders = (np.empty(trials, dtype=np.int64) for _ in range(3))
     dropped = kernels.run_elections(
         setup.model(),

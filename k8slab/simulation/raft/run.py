@@ -281,7 +281,9 @@ class LabRun(SuggestsNames):
 
     @cached_property
     def _leadership(self) -> tuple[LeadershipInterval, ...]:
-        spans, leaders, start_ns = list[LeadershipInterval](), set[str](), 0
+        spans = list[LeadershipInterval]()
+        leaders = set[str]()
+        start_ns = 0
         for change in self.record.roles:
             if (change.role == "leader") == (change.member in leaders):
                 continue

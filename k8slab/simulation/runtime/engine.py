@@ -114,9 +114,11 @@ def new_world(
             warn_if_too_short(part.load, str(part), until_ns)
     initializer.initialize_existing(assign_owners(state, workloads, parts))
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
-    force, arrivals = policy.may_overfill, bare.arrivals()
+    force = policy.may_overfill
+    arrivals = bare.arrivals()
     capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
-    jobs, has_job_queue = JobSources(state, kubelets, workloads, bare.sources), needs_job_scheduler(queue.policy, parts)
+    jobs = JobSources(state, kubelets, workloads, bare.sources)
+    has_job_queue = needs_job_scheduler(queue.policy, parts)
     if has_job_queue:
         scheduler = build_job_scheduler(jobs, pod_placer, sink, policy, queue, capacity_only=capacity_based)
     else:
@@ -232,10 +234,12 @@ class RunMeasurements:
 
     def usage_offset(self) -> Ints:
         """Return int64[R, N]: usage minus requests, summed by node over the pods that ran before now."""
-        state, now_ns = self.state, self.clock.now()
+        state = self.state
+        now_ns = self.clock.now()
         rows = np.flatnonzero((state.pod_node >= 0) & (state.pod_runs_ns < now_ns))
         differences = (self.usage.usage(rows, now_ns) - state.pod_request[rows]).T
-        offset, nodes = np.zeros_like(state.requested), state.pod_node[rows]
+        offset = np.zeros_like(state.requested)
+        nodes = state.pod_node[rows]
         for total, difference in zip(offset, differences, strict=True):
             np.add.at(total, nodes, difference)
         return offset
@@ -259,10 +263,14 @@ class _BarePods:
         """Add the pods of a trace, or draw the pods of a stream."""
         if isinstance(part, PodStream):
             pods, at, lifetime_ns = self._draw_stream(part)
-            startup, pod_usage, name = duration_ns(part.startup), part.usage, part.name
+            startup = duration_ns(part.startup)
+            pod_usage = part.usage
+            name = part.name
         else:
             pods, at, lifetime_ns = self._read_trace(part)
-            startup, pod_usage, name = 0, Usage(1.0, 1.0), "workload"
+            startup = 0
+            pod_usage = Usage(1.0, 1.0)
+            name = "workload"
         if not len(pods):
             return
         rows = np.full(len(pods), -1)
@@ -315,7 +323,8 @@ class _BarePods:
     def arrivals(self) -> ArrivalController:
         """Return the arrival controller, with pods ordered by time and then by row."""
         empty = [np.zeros(0, dtype=np.int64)]
-        at, rows = np.concatenate(self._at or empty), np.concatenate(self._rows or empty)
+        at = np.concatenate(self._at or empty)
+        rows = np.concatenate(self._rows or empty)
         order = np.argsort(at, kind="stable")
         return ArrivalController(self._state, at[order], rows[order])
 

@@ -286,15 +286,23 @@ class FastForwarder:
         self, arriving: Ints, allow_pending: bool, prepared: PreparedPods, successors: Successors
     ) -> IntervalPods:
         """Return the columns of the arriving pods, the pending pods, and the pods that Jobs may create."""
-        state, queue, arrival_count = self._state, self._scheduler.queue, len(arriving)
+        state = self._state
+        queue = self._scheduler.queue
+        arrival_count = len(arriving)
         rows = np.concatenate([arriving, queue.rows, prepared.sample])
         pending = slice(arrival_count, arrival_count + len(queue))
-        lifetime_ns, numbers = self._kubelets.lifetime(rows), np.zeros((4, len(rows)), dtype=np.int64)
-        kind, rejections, since_ns, sequence = numbers[0], numbers[1], numbers[2], numbers[3]
+        lifetime_ns = self._kubelets.lifetime(rows)
+        numbers = np.zeros((4, len(rows)), dtype=np.int64)
+        kind = numbers[0]
+        rejections = numbers[1]
+        since_ns = numbers[2]
+        sequence = numbers[3]
         lifetime_ns[pending.stop :] = prepared.lifetime_ns
         may_bind = self._is_eligible(rows, lifetime_ns)
         if len(queue):
-            rejections[pending], since_ns[pending], sequence[pending] = queue.failures, queue.since_ns, queue.sequence
+            rejections[pending] = queue.failures
+            since_ns[pending] = queue.since_ns
+            sequence[pending] = queue.sequence
             may_bind &= (state.pod_owner[rows] < 0) | (len(successors.end) > 0 and successors.job_of_pod >= 0)
         if allow_pending:
             may_wait = state.plain(rows) & ~self._scheduler.may_ever_preempt(rows)
@@ -306,7 +314,8 @@ class FastForwarder:
 
     def _simulate(self, interval: FastForwardInput, templates: Sequence[NodeTemplate], prepared: PreparedPods) -> int:
         """Simulate as much of the interval as possible. Return the first time that was not simulated."""
-        result, ends = self._placer.fast_forward(interval, templates), interval.completions
+        result = self._placer.fast_forward(interval, templates)
+        ends = interval.completions
         stop_ns = self._clock.now() if result is None else result.before_ns
         if len(ends.row) and ends.at_ns.item(-1) >= stop_ns:
             later = ends.at_ns.searchsorted(stop_ns)
@@ -317,11 +326,13 @@ class FastForwarder:
 
     def _apply(self, interval: FastForwardInput, result: FastForwardResult, prepared: PreparedPods) -> None:
         """Apply the result to the state and to the covered controllers."""
-        events, pods = result.events, interval.pods
+        events = result.events
+        pods = interval.pods
         event_types = events.event_type.tobytes()
         if self._cloud is not None:
             self._cloud.join_ahead(event_types.count(JOINED))
-        jobs, created = self._successors if len(interval.successors.end) else None, 0
+        jobs = self._successors if len(interval.successors.end) else None
+        created = 0
         if jobs is not None:
             created = jobs.create(prepared, pods.row[len(pods.row) - len(prepared.owner) :], events)
         self._state.apply_events(
@@ -333,7 +344,8 @@ class FastForwarder:
             (bound,) = (events.event_type == BOUND).nonzero()
             self._kubelets.started(events.pod[bound], events.at_ns[bound])
         self._arrivals.advance(event_types.count(ADDED) - created)
-        pending, waiting = result.queue, self._scheduler.queue
+        pending = result.queue
+        waiting = self._scheduler.queue
         if len(pending) or len(waiting):
             has_affinity = np.zeros(len(pending), dtype=np.bool_)
             waiting = UnschedulablePods(

@@ -97,7 +97,8 @@ def _read_pod(pod: ApiObject) -> DeclaredPod:
 
 def _read_container(container: Fields, kind: Literal["regular", "sidecar", "init"]) -> DeclaredContainer:
     resources = container.inside("resources")
-    requests, limits = _pair(effective_requests(resources)), _pair(resources.quantities("limits"))
+    requests = _pair(effective_requests(resources))
+    limits = _pair(resources.quantities("limits"))
     return DeclaredContainer(container.text("name"), kind, requests, limits)
 
 

@@ -96,7 +96,8 @@ class _Index:
             yield [_Match(owner.namespace, owner.key) for owner in self._long if _is_cut_prefix(prefix, owner)]
         # The longest name comes first, so that web-api takes its pods before web is asked.
         for dash in reversed([at for at, character in enumerate(name) if character == "-"]):
-            owners, ending = self._by_name.get(name[:dash], ()), name[dash + 1 :]
+            owners = self._by_name.get(name[:dash], ())
+            ending = name[dash + 1 :]
             fitting = (owner for owner in owners if _ENDINGS.get(owner.kind, _OTHER_ENDING).fullmatch(ending))
             yield [_Match(owner.namespace, owner.key) for owner in fitting]
         # An existing pod also shows the prefix of a ReplicaSet that is not named after its Deployment.

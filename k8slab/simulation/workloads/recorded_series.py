@@ -85,7 +85,8 @@ class RecordedSeries:
             return
         rows = np.arange(world.state.pod_count)
         pods = world.state.pod_columns(rows)
-        names, owners = _full_names(pods), world.state.pod_owner.tolist()
+        names = _full_names(pods)
+        owners = world.state.pod_owner.tolist()
         self.members = self._members(controlled, dict(zip(names, owners, strict=True)))
         # These are the pods of the run that have a history of their own.
         present: defaultdict[int, dict[str, int]] = defaultdict(dict)
@@ -184,7 +185,8 @@ class RecordedSeries:
 
     def assign(self, world: World, pod_rows: Ints) -> Assignment:
         """Find the series of each pod by its own name, or by that of its job or workload."""
-        pods, owners = world.state.pod_columns(pod_rows), world.state.pod_owner[pod_rows]
+        pods = world.state.pod_columns(pod_rows)
+        owners = world.state.pod_owner[pod_rows]
         if self.usage.subject == "pod":
             return Assignment(self._series_of_pods(pods, owners.tolist()), np.zeros_like(pod_rows), {})
         if self.usage.subject == "workload":

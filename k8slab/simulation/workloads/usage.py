@@ -247,7 +247,8 @@ class PodUsage:
         known = self._declared.view[owner].copy() if owner < len(self._declared.view) else np.zeros_like(requests[0])
         largest = np.maximum(known, requests.max(axis=0))
         self.set_declared_request(owner, largest)
-        share, divisor = self._share.view, np.maximum(largest, 1)
+        share = self._share.view
+        divisor = np.maximum(largest, 1)
         if known.any() and (largest != known).any():
             others = np.setdiff1d(np.flatnonzero(self._state.pod_owner == owner), pod_rows)
             share[others] = np.rint(share[others] * (known / divisor))
@@ -260,8 +261,10 @@ class PodUsage:
     def set_loads(self, loads: Mapping[int, Load | RecordedLoad]) -> None:
         """Set the loads of several workloads, which copies the samples of the others only once."""
         self.loads_by_owner.update(loads)
-        curves, spans = np.zeros((4, len(loads))), np.zeros((2, len(loads)), dtype=np.int64)
-        samples, count = [self._samples], self._samples.shape[1]
+        curves = np.zeros((4, len(loads)))
+        spans = np.zeros((2, len(loads)), dtype=np.int64)
+        samples = [self._samples]
+        count = self._samples.shape[1]
         for column, load in enumerate(loads.values()):
             first_sample = count
             if isinstance(load, RecordedLoad):
@@ -300,7 +303,8 @@ class PodUsage:
 
     def _exact_usage(self, pod_rows: Ints, resource: int) -> Floats:
         """Return float64[n]: the pods' fractions of their requests, without rounding."""
-        share, is_known = np.full(len(pod_rows), float(_PPM)), pod_rows < len(self._share.view)
+        share = np.full(len(pod_rows), float(_PPM))
+        is_known = pod_rows < len(self._share.view)
         share[is_known] = self._share.view[pod_rows[is_known], resource]
         return np.asarray(self.declared_requests(pod_rows, resource) * (share / _PPM))
 
@@ -311,7 +315,8 @@ class PodUsage:
         """
         from k8slab.kernels.pod_autoscaling.pod_usage import full_usage
 
-        state, used = self._state, np.empty(len(pod_rows), dtype=np.int64)
+        state = self._state
+        used = np.empty(len(pod_rows), dtype=np.int64)
         full_usage(pod_rows, resource, state.pod_request, self._declared.view, self._share.view, state.pod_owner, used)
         if self.series is not None and (covered := self.series.covers(pod_rows, resource)).any():
             used[covered] = np.rint(self.series.means(pod_rows[covered], resource))
@@ -353,7 +358,8 @@ class PodUsage:
 
     def declared_requests(self, pod_rows: Ints, resource: int) -> Ints:
         """Return int64[n]: the requests in the pods' templates, or their own requests if they have no workload."""
-        requests, owner = self._state.pod_request[pod_rows, resource], self._state.pod_owner[pod_rows]
+        requests = self._state.pod_request[pod_rows, resource]
+        owner = self._state.pod_owner[pod_rows]
         owned = (owner >= 0) & (owner < len(self._declared.view))
         requests[owned] = self._declared.view[owner[owned], resource]
         return np.asarray(requests)
@@ -367,7 +373,8 @@ class PodUsage:
         from k8slab.kernels.pod_autoscaling.pod_usage import pod_usage
 
         state = self._state
-        used, owner = np.empty((len(resources), len(pod_rows)), dtype=np.int64), state.pod_owner[pod_rows]
+        used = np.empty((len(resources), len(pod_rows)), dtype=np.int64)
+        owner = state.pod_owner[pod_rows]
         for index, r in enumerate(resources):
             pod_load = self._load_per_pod(now_ns) if r == self._cpu else np.zeros(0, dtype=np.int64)
             pod_usage(

@@ -33,14 +33,16 @@ class Track(NamedTuple):
         counts = np.diff(self.first)
         series = np.repeat(np.arange(len(counts)), counts)
         held_ns = np.diff(self.at_ns, append=0).astype(np.float64)
-        starts, lasts = self.first[:-1][counts > 0], self.first[1:][counts > 0] - 1
+        starts = self.first[:-1][counts > 0]
+        lasts = self.first[1:][counts > 0] - 1
         held_ns[lasts] = np.maximum((self.at_ns[lasts] - self.at_ns[starts]) / np.maximum(lasts - starts, 1), 1)
         totals = np.bincount(series, held_ns * self.value, len(counts))
         return np.asarray(totals / np.maximum(np.bincount(series, held_ns, len(counts)), 1))
 
     def peaks(self) -> Floats:
         """Return float64[K]: the highest value of each series, or 0 for an empty one."""
-        peaks, has_samples = np.zeros(len(self.first) - 1), np.diff(self.first) > 0
+        peaks = np.zeros(len(self.first) - 1)
+        has_samples = np.diff(self.first) > 0
         peaks[has_samples] = np.maximum.reduceat(self.value, self.first[:-1][has_samples])
         return peaks
 
@@ -117,7 +119,8 @@ class PodSeries:
         self._assign_new_pods()
 
     def _assign_new_pods(self) -> None:
-        known, count = len(self._series.view), self._world.state.pod_count
+        known = len(self._series.view)
+        count = self._world.state.pod_count
         if known == count:
             return
         assignment = self.source.assign(self._world, np.arange(known, count))
@@ -136,7 +139,9 @@ class PodSeries:
         """Return bool[n]: which pods follow samples of a resource. A shared load takes the place of those of CPU."""
         if resource not in self.resources:
             return np.zeros(len(pod_rows), dtype=np.bool_)
-        series, first, state = self.of_pods[pod_rows], self.resources[resource].first, self._world.state
+        series = self.of_pods[pod_rows]
+        first = self.resources[resource].first
+        state = self._world.state
         covered: Mask = (series >= 0) & (first[series + 1] > first[series])
         name = state.schema.names[resource]
         if name == CPU and self._world.usage.loads_by_owner:
@@ -188,7 +193,8 @@ class PodSeries:
 
     def steps(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints, resource: int) -> tuple[Ints, Ints, Floats]:
         """Return the number of steps of each container, and the times and the amounts of all of them."""
-        track, counts = self.resources[resource], np.empty(len(pod_rows), dtype=np.int64)
+        track = self.resources[resource]
+        counts = np.empty(len(pod_rows), dtype=np.int64)
         functions = track.first, track.at_ns, self.source.period_ns, self.of_pods[pod_rows]
         containers = self._origin_ns(pod_rows, start_ns), start_ns, np.minimum(end_ns, self._world.until_ns)
         list_steps(*functions, *containers, counts, counts[:0], counts[:0])
@@ -198,7 +204,8 @@ class PodSeries:
 
     def integrals(self, spans: Spans, resource: int, edges: Ints, groups: int) -> Floats:
         """Return float64[groups, B]: the usage in the spans of each group, by time bin, in amount * ns."""
-        track, rows = self.resources[resource], spans.pod_rows
+        track = self.resources[resource]
+        rows = spans.pod_rows
         integrals = np.zeros((groups, len(edges) - 1))
         functions = track.first, track.at_ns, track.value, self.source.period_ns, self.of_pods[rows]
         containers = self._origin_ns(rows, spans.started_ns), self._scale(rows, resource)

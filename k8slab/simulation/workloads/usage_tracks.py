@@ -147,7 +147,9 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
     parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
     for series, key in enumerate(keys.tolist()):
         parts_by_name[key // width][samples.containers[key % width]] = samples_of(track, series)
-    totals, containers, skipped = [], {}, 0
+    totals = []
+    containers = {}
+    skipped = 0
     for number, parts in enumerate(parts_by_name):
         named = {name: parts[name] for name in sorted(parts) if name not in _NOT_CONTAINERS}
         if named:
@@ -187,13 +189,18 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
     """Return the ascending key of each series with samples, which is name * containers + container, and the series."""
     width = len(samples.containers)
     keys = samples.codes if samples.parts is None else samples.codes.astype(np.int64) * width + samples.parts
-    seconds, values = samples.seconds, samples.amounts[resource]
+    seconds = samples.seconds
+    values = samples.amounts[resource]
     if not (known := ~np.isnan(values)).all():
-        keys, seconds, values = keys[known], seconds[known], values[known]
+        keys = keys[known]
+        seconds = seconds[known]
+        values = values[known]
     # Dates in float64 are exact to the microsecond.
     at_ns = np.rint((seconds - start_s) * 1e6).astype(np.int64) * 1000
     order = _order(keys, at_ns)
-    keys, at_ns, values = keys[order], at_ns[order], values[order]
+    keys = keys[order]
+    at_ns = at_ns[order]
+    values = values[order]
     repeats = np.flatnonzero((keys[1:] == keys[:-1]) & (at_ns[1:] == at_ns[:-1]))
     conflicts = repeats[values[repeats] != values[repeats + 1]]
     if len(conflicts):
@@ -203,7 +210,9 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
             "Add the column time, namespace or container, or aggregate the rows."
         )
     if len(repeats):
-        keys, at_ns, values = np.delete(keys, repeats), np.delete(at_ns, repeats), np.delete(values, repeats)
+        keys = np.delete(keys, repeats)
+        at_ns = np.delete(at_ns, repeats)
+        values = np.delete(values, repeats)
     starts = np.flatnonzero(np.diff(keys, prepend=-1))
     return keys[starts], Track(np.append(starts, len(keys)), at_ns, values, resource in samples.fractions)
 

@@ -89,7 +89,8 @@ class WorkloadUsage:
         if not chain:
             return ONLY_MEAN
         step_ns = max(self._sampling.step_ns, 1)
-        segments, covered_ns = [], int(self.mean.at_ns[0])
+        segments = []
+        covered_ns = int(self.mean.at_ns[0])
         # In a table that was written by hand, the first row of a pod holds before its time.
         if chain[0].until_ns == NEVER:
             covered_ns = chain[0].from_ns
@@ -126,11 +127,13 @@ class WorkloadUsage:
         found = [containers_of(number) for number in self._pods]
         if not all(pod.names for pod in found):
             return NO_CONTAINERS
-        names, times_ns = sorted({name for pod in found for name in pod.names}), self.mean.at_ns
+        names = sorted({name for pod in found for name in pod.names})
+        times_ns = self.mean.at_ns
         totals = np.full((len(names), len(times_ns)), np.nan)
         for pod, expiry_ns in zip(found, self._sampling.expiries_ns(list(self._pods.values())), strict=True):
             positions, samples = current_samples(pod.at_ns, expiry_ns, times_ns)
-            before, added = totals[:, positions], _by_names(pod, samples, names)
+            before = totals[:, positions]
+            added = _by_names(pod, samples, names)
             totals[:, positions] = np.where(np.isnan(before), added, before + np.nan_to_num(added))
         return Containers(tuple(names), times_ns, totals / self._running)
 
