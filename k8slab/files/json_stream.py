@@ -113,6 +113,7 @@ class _Buffer:
     def value(self) -> Any:
         """Consume one complete value."""
         self.peek()
+        # Read ahead if the value may be cut off. Growing copies the buffer, so wait until much of it is consumed.
         if len(self._text) - self._position < _LOOKAHEAD < self._position:
             self._grow()
         while True:

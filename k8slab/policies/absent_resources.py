@@ -23,9 +23,9 @@ _NODE_AMOUNTS: Final = ("allocatable", "requested", "free", "usage")
 class Resources(NamedTuple):
     """The resources of a run.
 
-    names     : all that the run tracks
-    offered   : those of which a node has some
-    requested : those of which a pod requests some
+    names     : all resources that the run tracks
+    offered   : the resources that at least one node has
+    requested : the resources that at least one pod requests
     """
 
     names: Sequence[str]
@@ -92,7 +92,7 @@ def _input_messages(plugin: Any, resources: Resources) -> Iterator[str]:
     # Shipped plugins also serve clusters without GPUs, and other kinds of plugins do not declare their inputs.
     if not isinstance(function, NodeFunction) or function.is_shipped:
         return
-    start = f"Plugin {plugin.name!r} reads"
+    prefix = f"Plugin {plugin.name!r} reads"
     for name in filter(is_scalar, resources.names):
         if name in resources.requested:
             continue
@@ -100,16 +100,16 @@ def _input_messages(plugin: Any, resources: Resources) -> Iterator[str]:
         # Nodes may have a resource that no pod requests, which is a mistake only if the pods request a similar one.
         likely = likely_resource(name, resources.requested)
         if attribute in function.pod.lines and (likely or name not in resources.offered):
-            yield f"{start} pod.{attribute}, but no pod requests {name}.{_suggestion('pod.', likely)}"
+            yield f"{prefix} pod.{attribute}, but no pod requests {name}.{_suggestion('pod.', likely)}"
         for amount in _NODE_AMOUNTS:
             if f"{amount}_{attribute}" in function.node.lines and name not in resources.offered:
                 suggestion = _suggestion(f"node.{amount}_", likely_resource(name, resources.offered))
-                yield f"{start} node.{amount}_{attribute}, but no node has {name}.{suggestion}"
+                yield f"{prefix} node.{amount}_{attribute}, but no node has {name}.{suggestion}"
     if not has_device_resources([*resources.offered, *resources.requested]):
-        read = [f"pod.{name}" for name in ["gpu_request"] if name in function.pod.lines]
-        read += [f"node.{name}" for name in ["gpu_free"] if name in function.node.lines]
-        if read:
-            yield f"{start} {joined(read)}, but the inputs have no GPUs.{_other_devices(resources.offered)}"
+        gpu_attributes = [f"pod.{name}" for name in ["gpu_request"] if name in function.pod.lines]
+        gpu_attributes += [f"node.{name}" for name in ["gpu_free"] if name in function.node.lines]
+        if gpu_attributes:
+            yield f"{prefix} {joined(gpu_attributes)}, but the inputs have no GPUs.{_other_devices(resources.offered)}"
 
 
 def _suggestion(prefix: str, likely: str | None) -> str:

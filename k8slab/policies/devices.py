@@ -114,9 +114,8 @@ class DeviceTable(GpuAllocation):
         self._shape_of: dict[PodSet, Ints] = {}
         for pod_set in pod_sets:
             shapes, rows = distinct_shapes(pod_set.pods)
-            self._shape_of[pod_set] = np.array([index.setdefault(shape, len(index)) for shape in shapes], np.int64)[
-                rows
-            ]
+            shape_indices = np.array([index.setdefault(shape, len(index)) for shape in shapes], np.int64)
+            self._shape_of[pod_set] = shape_indices[rows]
         models = model_of_nodes(columns)
         self._model_names = (*models.values, "")  # nodes without a model label get the empty model name
         self.shape_names = tuple(index)
@@ -130,6 +129,7 @@ class DeviceTable(GpuAllocation):
         self.largest = largest_node(columns, self.nodes.devices, plugin)
         self.nodes.cpu[:] = columns.allocatable[self._cpu] - columns.requested[self._cpu]
         self._scratch = kernels.scratch_for(self.nodes, self.shapes, 0)
+        # The nodes whose fragmentation in the scratch buffers is out of date.
         self._stale = set(range(len(columns)))
         super().__init__(snapshot)
 
@@ -168,7 +168,7 @@ class DeviceTable(GpuAllocation):
             self.move(bound, row, node, 1)
 
     def _load_recorded(self, rows: Ints) -> bool:
-        """Charge these bound pods at once. Return False, with nothing changed, if one may not get its devices."""
+        """Charge these bound pods at once. Return False and change nothing if a pod may not get its recorded GPUs."""
         bound = self._snapshot.bound
         pods = self.pods[bound]
         node_rows = pods.node[rows]
@@ -226,11 +226,12 @@ class DeviceTable(GpuAllocation):
         super().move(pod_set, pod, node_row, sign)
         nodes = self.nodes
         columns = self._snapshot.nodes
-        s = int(self._shape_of[pod_set][pod])
-        if self.shapes.devices[s]:
+        shape = int(self._shape_of[pod_set][pod])
+        if self.shapes.devices[shape]:
             nodes.idle[node_row] = nodes.milli[node_row].sum()
             nodes.whole[node_row] = (nodes.milli[node_row] == MILLI_PER_GPU).sum()
-            tag = int(self.shapes.devices[s]) if self.shapes.milli[s] == MILLI_PER_GPU else 0
+            # A tag is the kind of request: 0 for a share of one GPU, and otherwise the number of whole GPUs.
+            tag = int(self.shapes.devices[shape]) if self.shapes.milli[shape] == MILLI_PER_GPU else 0
             nodes.tags[node_row, min(tag, nodes.tags.shape[1] - 1)] += sign
             nodes.distinct_tags[node_row] = (nodes.tags[node_row] > 0).sum()
         nodes.cpu[node_row] = columns.allocatable[self._cpu, node_row] - columns.requested[self._cpu, node_row]

@@ -99,6 +99,7 @@ class GpuConstraints(NamedTuple):
             sliced = SLICING_LABEL in node_labels or SLICE_LABEL in pods.labels
             sharing |= bool((requests_gpu & (sliced | (milli == 0) | (milli % MILLI_PER_GPU > 0))).any())
             if (specs := pods.labels.get(SPEC_LABEL)) is not None:
+                # The final False is for code -1, a pod without the label.
                 models |= bool(np.array([*map(bool, specs.values), False])[specs.codes[requests_gpu]].any())
         return cls(sharing, models)
 
@@ -143,7 +144,10 @@ def _warn_of_other_devices(policy: Policy, workloads: Iterable[PodsLike]) -> Non
 
 
 def policy_for_state(policy: Policy, state: ClusterStatePort | None, *, claims: bool = False) -> Policy:
-    """Return the policy with the filters that any future pod of a live state may need. `claims` forces theirs."""
+    """Return the policy with the filters that any future pod of a live state may need.
+
+    With `claims`, the filters for volumes and resource claims are added even if the state has no claims yet.
+    """
     has_gpus = state is not None and has_device_resources(state.schema.names)
     claims = claims or (state is not None and bool(state.objects.claims))
     return with_required_filters(policy, claims=claims, gpus=GpuConstraints(has_gpus, has_gpus))
@@ -158,8 +162,8 @@ def _with_gpu_filters(policy: Policy, gpus: GpuConstraints) -> Policy:
     filters = list(policy.filters)
     if gpus.models and not any(isinstance(item, GpuModelFit) for item in filters):
         # Before the resource check, so that preemption skips nodes of the wrong model.
-        fit = next((index for index, item in enumerate(filters) if isinstance(item, NodeResourcesFit)), 0)
-        filters.insert(fit, GpuModelFit())
+        fit_position = next((index for index, item in enumerate(filters) if isinstance(item, NodeResourcesFit)), 0)
+        filters.insert(fit_position, GpuModelFit())
     if gpus.sharing and not tracks_devices(policy):
         filters.append(GpuDeviceFit())
     return policy if len(filters) == len(policy.filters) else replace(policy, filters=tuple(filters))
@@ -185,8 +189,8 @@ def tracks_devices(policy: Policy) -> bool:
 def with_pooled_gpus(policy: Policy, cluster: ClusterLike, *workloads: PodsLike) -> Policy:
     """Return a policy whose filters accept the same nodes, without tracking devices if no pod shares a GPU.
 
-    A node has enough idle GPUs for a request of whole ones exactly if its total suffices. Use only the filters of the
-    result, because GPU scores need the devices.
+    A node has enough idle GPUs for a request of whole GPUs exactly if the node's total suffices. Use only the filters
+    of the result, because GPU scores need the devices.
     """
     if not any(map(tracks_devices, policy.profiles)):
         return policy
@@ -223,10 +227,10 @@ def gpu_model_matters(cluster: ClusterLike, workload: PodsLike) -> bool:
 
 def suits_fgd(cluster: ClusterLike, workload: PodsLike) -> bool:
     """Return whether the workload shares GPUs, and the FGD policies accept its requests and the cluster."""
-    gpus = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // MILLI_PER_GPU
+    max_gpus_per_node = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // MILLI_PER_GPU
     requests = [_milli(pods) for pods in (workload, cluster.bound, cluster.nominated) if pods is not None]
     return bool(
-        0 < gpus <= MAX_DEVICES
+        0 < max_gpus_per_node <= MAX_DEVICES
         and (requests[0] % MILLI_PER_GPU).any()
         and np.array_equal(requests[0], device_requests(workload.schema.names, workload.requests))
         and not any((milli[milli > MILLI_PER_GPU] % MILLI_PER_GPU).any() for milli in requests)

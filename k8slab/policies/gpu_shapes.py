@@ -37,7 +37,7 @@ def shape_of(cpu: int, milli: int, spec: str | None) -> Shape:
     return (
         cpu,
         min(milli, MILLI_PER_GPU),
-        -(-milli // MILLI_PER_GPU),
+        -(-milli // MILLI_PER_GPU),  # division that rounds up
         "|".join(accepted_models(spec or "")) if milli else "",
     )
 
@@ -99,9 +99,14 @@ def counted_shapes(typical: Any) -> tuple[ShapeCount, ...]:
 
 def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods: int) -> ShapeCount:
     row = (int(cpu), int(milli), int(devices), "|".join(accepted_models(models or "")), int(pods))
+    # The row is a ShapeCount: mCPU, milli per device, devices, models and pods.
     no_gpu = row[1] == row[2] == 0
-    share = 0 < row[1] < MILLI_PER_GPU and row[2] == 1
-    if row[0] < 0 or row[4] < 1 or not (no_gpu or share or (row[1] == MILLI_PER_GPU and 0 < row[2] <= MAX_DEVICES)):
+    is_shared_gpu = 0 < row[1] < MILLI_PER_GPU and row[2] == 1
+    if (
+        row[0] < 0
+        or row[4] < 1
+        or not (no_gpu or is_shared_gpu or (row[1] == MILLI_PER_GPU and 0 < row[2] <= MAX_DEVICES))
+    ):
         raise InputError(
             f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {counted(row[2], 'GPU')} and "
             f"{counted(row[4], 'pod')}; expected at least 1 pod, with no GPU, a share of one GPU "
@@ -133,6 +138,7 @@ def distinct_shapes(pods: Any) -> tuple[list[Shape], Ints]:
     cpu = pods.requests[:, names.index(CPU)]
     number, first = number_distinct_rows([cpu, milli, specs.codes])
     shapes = [shape_of(int(cpu[pod]), int(milli[pod]), specs[pod]) for pod in np.sort(first).tolist()]
+    # Sorting twice gives the rank of each shape's first pod, which is the shape's position in `shapes`.
     return shapes, first.argsort().argsort()[number]
 
 
@@ -152,8 +158,8 @@ def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequ
     enough_cpu = np.vstack([np.zeros(len(frequent), dtype=np.bool_), cpu_steps[:, None] >= shapes.cpu])
     enough_milli = np.vstack([np.zeros(len(frequent), dtype=np.bool_), milli_steps[:, None] >= shapes.milli])
     enough_devices = np.arange(MAX_DEVICES + 1)[:, None] >= shapes.devices
-    single = (shapes.devices == 1) * number
-    several = (shapes.devices > 1) * number
+    single_gpu_pods = (shapes.devices == 1) * number
+    multi_gpu_pods = (shapes.devices > 1) * number
     return TypicalPods(
         shapes,
         weight,
@@ -161,8 +167,8 @@ def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequ
         total,
         cpu_steps,
         np.searchsorted(milli_steps, np.arange(MILLI_PER_GPU + 1), side="right"),
-        _count_fitting(shapes.accepts, enough_cpu, enough_milli, single),
-        _count_fitting(shapes.accepts, enough_cpu, enough_devices, several),
+        _count_fitting(shapes.accepts, enough_cpu, enough_milli, single_gpu_pods),
+        _count_fitting(shapes.accepts, enough_cpu, enough_devices, multi_gpu_pods),
     )
 
 

@@ -62,7 +62,15 @@ _OWN_COLUMNS = ("autoscaler", "seed", *UNITS)
 
 
 class _Outcome(NamedTuple):
-    """What a backtest keeps of one run. `custom_units` has the unit of each metric of a custom reporter."""
+    """What a backtest keeps of one run.
+
+    row             : the variant, the seed and the metrics
+    notices         : the run's notices, as text
+    custom_units    : the unit of each metric of a custom reporter
+    assumptions     : the run's `assumptions`
+    input_sentences : what the methods paragraph says about the inputs
+    cautions        : the cautions among the run's notices
+    """
 
     row: dict[str, Any]
     notices: list[str]
@@ -91,11 +99,11 @@ def backtest(
         The simulation to replay, with its workloads, faults and policy.
     autoscalers : mapping or sequence
         The variants to compare, by name. A variant is an autoscaler, or a list of autoscalers that run together. In a
-        sequence, variants take the names of their autoscalers. A node autoscaler replaces that of the run, a
-        horizontal one replaces that of the same workload, and other autoscalers are added to those of the run.
+        sequence, variants take the names of their autoscalers. A node autoscaler replaces the run's node autoscaler, a
+        horizontal one replaces the run's autoscaler of the same workload, and other autoscalers are added to the run's.
         For example, ``{"current": [], "sized": VerticalAutoscaler("web")}``
-        measures the savings from right-sizing. A variant may include custom controllers. One replaces the run's
-        controller of the same name, and counts as a node autoscaler if it has `node_groups`.
+        measures the savings from right-sizing. A variant may include custom controllers. A custom controller replaces
+        the run's controller of the same name, and counts as a node autoscaler if it has `node_groups`.
     seeds : iterable of int or int, default range(3)
         The seeds. Each determines arrivals, lifetimes, boot times and launch failures, equally for all variants. Three
         seeds give only estimates: a significant difference needs 6 or more (see `Backtest.seeds_needed`).
@@ -132,8 +140,8 @@ def backtest(
     Without any node autoscaler, all variants run on the run's cluster. `cost` is then NaN, and `cpu_requested_percent`
     shows how much of the cluster each variant needs.
 
-    A variant starts on the run's cluster if that consists of the variant's node groups. If this holds for all variants
-    apart from nodes outside any group, such as the control plane, they all keep those nodes, at no cost.
+    A variant starts on the run's cluster if the cluster consists of the variant's node groups. If this holds for all
+    variants apart from nodes outside any group, such as the control plane, they all keep those nodes, at no cost.
 
     Otherwise, a variant starts on the initial nodes of its groups, and the report says so. Pods that were bound at the
     start, such as those of a cluster dump, are then pending until there are nodes for them.
@@ -144,7 +152,7 @@ def backtest(
     until_ns = _duration_ns(run, until)
     slo_ns = duration_ns(slo, "slo")
     variants = _named_variants(autoscalers)
-    chosen = seed_list(seeds)
+    chosen_seeds = seed_list(seeds)
     scalers = {name: _merged_autoscalers(simulation, variant) for name, variant in variants.items()}
     groups = {name: _node_groups(items) for name, items in scalers.items()}
     is_fixed = not any(groups.values())
@@ -154,7 +162,7 @@ def backtest(
     setups = {
         name: _setup(simulation, name, scalers[name], groups[name] if name in relocated else None) for name in variants
     }
-    tasks = [(name, seed) for seed in chosen for name in setups]
+    tasks = [(name, seed) for seed in chosen_seeds for name in setups]
     described = {key: value for key, value in simulation.manifest().items() if key != "seed"}
     described["variants"] = {name: _autoscalers_of(setup.manifest()) for name, setup in setups.items()}
     described["sources"] = summarize_inputs(simulation).sources
@@ -168,7 +176,7 @@ def backtest(
         result = Backtest.of([run.row for run in runs], tuple(variants), slo_ns, until_ns)
         return replace(result, setup=described | _remarks(runs, len(variants), relocated))
 
-    label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen), 'seed')}"
+    label = f"{counted(len(setups), 'autoscaler')} x {counted(len(chosen_seeds), 'seed')}"
     return execute_all(run_task, tasks, collect, label, workers=workers, progress=progress, client=client)
 
 
@@ -293,6 +301,7 @@ class Backtest(TrialResult):
     def seeds_needed(self) -> int:
         """The fewest seeds with which a difference from the baseline can be significant; 1 if all are exact."""
         exact = self.trials.seed_independent
+        # The baseline is first. A comparison needs several seeds unless both of its sides are independent of the seed.
         return statistics.seeds_needed(int((~(exact[1:] & exact[0])).sum()))
 
     def pareto(self, x: str = "pending_p95", y: str = "cost") -> list[str]:
@@ -440,7 +449,7 @@ def _node_groups(items: tuple[Any, ...]) -> list[Any]:
 
 
 def _check_prices_are_known(groups: Mapping[str, list[Any]]) -> None:
-    if unpriced := [name for name, own in groups.items() if not own]:
+    if unpriced := [name for name, node_groups in groups.items() if not node_groups]:
         raise InputError(
             f"{joined(unpriced)}: no node autoscaler, so node prices are unknown, and the cost cannot be compared with "
             "that of the other variants. For fixed nodes, add a ClusterAutoscaler whose NodeGroups have "
@@ -453,13 +462,13 @@ def _variants_on_own_nodes(cluster: Cluster, groups: Mapping[str, list[Any]]) ->
     column = cluster.labels.get(GROUP_LABEL)
     if column is None:
         return list(groups)
-    of_nodes = set(column.to_array().tolist())
-    known = {name: {group.name for group in own} for name, own in groups.items()}
+    labels_of_nodes = set(column.to_array().tolist())
+    group_names = {name: {group.name for group in node_groups} for name, node_groups in groups.items()}
     # Nodes outside any group cost nothing, so the comparison is fair only if all variants have them, or none.
-    grouped = {value for value in of_nodes if isinstance(value, str) and value}
-    if grouped and all(grouped <= names for names in known.values()):
+    grouped = {value for value in labels_of_nodes if isinstance(value, str) and value}
+    if grouped and all(grouped <= names for names in group_names.values()):
         return []
-    return [name for name, names in known.items() if not of_nodes <= names]
+    return [name for name, names in group_names.items() if not labels_of_nodes <= names]
 
 
 def _setup(simulation: Simulation, name: str, items: tuple[Any, ...], groups: list[Any] | None) -> Simulation:

@@ -65,15 +65,15 @@ class RelaxedPod:
         """
         kinds = ("node name", "node selector", "node affinity", "added node affinity", "host port", "anti-affinity")
         independent = self.constraints.of_kind(*kinds, "request", "pods")
-        self.evaluate([self._all_constraints - {item} for item in independent])
+        self.evaluate([self._all_constraints - {constraint} for constraint in independent])
         rejections = {
-            item: np.flatnonzero(self.nodes.alive & ~self.feasible_nodes(self._all_constraints - {item}))
-            for item in independent
+            constraint: np.flatnonzero(self.nodes.alive & ~self.feasible_nodes(self._all_constraints - {constraint}))
+            for constraint in independent
         }
-        for item in self.constraints.of_kind("gpu model"):
+        for constraint in self.constraints.of_kind("gpu model"):
             # On a node with no free GPU capacity the relaxed request is zero, so the GPU model does not matter.
             rejected = self._has_free_gpu & ~has_accepted_model(self.nodes, self.pods, 0)
-            rejections[item] = np.flatnonzero(self.nodes.alive & rejected)
+            rejections[constraint] = np.flatnonzero(self.nodes.alive & rejected)
         return rejections | self.constraints.rows
 
     def custom_filter_rejections(self, rows: Ints) -> Iterator[tuple[Constraint, Ints]]:
@@ -89,16 +89,15 @@ class RelaxedPod:
         )
         distinct, variant_of = np.unique(reductions, axis=1, return_inverse=True)
         copies = self._copies(distinct.shape[1])
-        plugins = [self._policy.filters[item.value] for item in custom]
+        plugins = [self._policy.filters[constraint.value] for constraint in custom]
         snapshot = SchedulingSnapshot(self.nodes, replace(copies, requests=copies.requests - distinct.T), plugins)
-        for item, plugin in zip(custom, plugins, strict=True):
+        for constraint, plugin in zip(custom, plugins, strict=True):
             rejected = np.zeros(len(self.nodes), dtype=np.bool_)
             for variant in range(distinct.shape[1]):
                 variant_rows = rows[variant_of.reshape(-1) == variant]
-                rejected[variant_rows] = ~FilterResult.compute((plugin,), Decision.on(snapshot, variant)).feasible[
-                    variant_rows
-                ]
-            yield item, np.flatnonzero(rejected)
+                result = FilterResult.compute((plugin,), Decision.on(snapshot, variant))
+                rejected[variant_rows] = ~result.feasible[variant_rows]
+            yield constraint, np.flatnonzero(rejected)
 
     @cached_property
     def reductions(self) -> Ints:
@@ -106,11 +105,13 @@ class RelaxedPod:
         request = self.pods.requests[0]
         names = self.nodes.schema.names
         reductions = np.zeros((len(names), len(self.nodes)), dtype=np.int64)
-        for item in self.constraints.of_kind("request", "pods"):
-            row = names.index(item.resource)
-            rejected = self.rejections[item]
+        for constraint in self.constraints.of_kind("request", "pods"):
+            row = names.index(constraint.resource)
+            rejected = self.rejections[constraint]
             shortfall = request[row] - self._free[row, rejected]
-            reductions[row, rejected] = shortfall if item.resource == PODS else np.minimum(shortfall, request[row])
+            reductions[row, rejected] = (
+                shortfall if constraint.resource == PODS else np.minimum(shortfall, request[row])
+            )
         return reductions
 
     @cached_property
@@ -167,7 +168,10 @@ class RelaxedPod:
         return self._feasible_cache[relaxation]
 
     def evaluate(self, relaxations: Sequence[Relaxation], filters: tuple[type, ...] = BUILTIN_FILTERS) -> None:
-        """Run the filters on each relaxation and cache the result. Batch those that differ only in the pod."""
+        """Filter the nodes under each relaxation, and cache the results.
+
+        Relaxations that differ only in the pod run as one batch.
+        """
         batches: dict[Relaxation, list[Relaxation]] = {}
         for relaxation in relaxations:
             batches.setdefault(_external_part(relaxation), []).append(relaxation)
@@ -229,7 +233,7 @@ class RelaxedPod:
         if label is None:
             return {}
         accepts_any = [any(item.kind == "gpu model" for item in relaxation) for relaxation in relaxations]
-        return {SPEC_LABEL: Codes.of(None if relaxation else label[0] for relaxation in accepts_any)}
+        return {SPEC_LABEL: Codes.of(None if is_relaxed else label[0] for is_relaxed in accepts_any)}
 
     def _tolerations(self, relaxation: Relaxation) -> tuple[Toleration, ...]:
         existing = self.pods.tolerations[0] or ()
@@ -303,7 +307,7 @@ def _pods_without_terms(placed: PlacedPods, terms: set[PodTerm]) -> PlacedPods:
     specs = placed.pods.specs
     # Specs that differed only in a removed term become equal, and a Codes column must not repeat a value.
     merged = Codes.of(_spec_without_terms(spec, terms) for spec in specs.values)
-    codes = np.append(merged.codes, np.int32(-1))[specs.codes]
+    codes = np.append(merged.codes, np.int32(-1))[specs.codes]  # the appended entry keeps code -1 (no spec) at -1
     return PlacedPods(replace(placed.pods, specs=Codes(codes, merged.values)), placed.node_rows, placed.devices)
 
 
@@ -313,23 +317,25 @@ def _pods_without_terms(placed: PlacedPods, terms: set[PodTerm]) -> PlacedPods:
 def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
     """Return a snapshot's nodes with their bound and assumed pods, as input for a new snapshot.
 
-    Of the nominated pods, only those that take precedence over the snapshot's pod in row `pod` are kept.
+    Only the nominated pods that take precedence over the snapshot's pod in row `pod` are kept.
     """
     node_pods = [(pod_ref, node) for node in range(len(snapshot.nodes)) for pod_ref in snapshot.residents(node)]
     parts = []
     requested = snapshot.nodes.requested.copy()
-    table = snapshot.devices
+    device_table = snapshot.devices
     for pod_set in (snapshot.bound, snapshot.incoming):
         pairs = [(pod_ref.row, node) for pod_ref, node in node_pods if pod_ref.pod_set is pod_set]
         rows, node_rows = np.array(pairs, dtype=np.int64).reshape(-1, 2).T
         # Subtract each pod's adjustments to its request, because the new snapshot adds them again.
         for row, extra in enumerate(pod_set.extras(rows)[0].T):
             np.subtract.at(requested[row], node_rows, extra)
-        parts.append(PlacedPods(pod_set.pods.take(rows), node_rows, table and table.held_by(pod_set, rows)))
+        parts.append(
+            PlacedPods(pod_set.pods.take(rows), node_rows, device_table and device_table.held_by(pod_set, rows))
+        )
     placed = PlacedPods(
         concat_pods(parts[0].pods, parts[1].pods),
         np.concatenate([part.node_rows for part in parts]),
-        table
+        device_table
         and DeviceAllocations(
             *(np.concatenate(columns) for columns in zip(*(part.devices for part in parts), strict=True))
         ),

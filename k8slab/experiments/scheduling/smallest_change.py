@@ -90,8 +90,8 @@ class Change:
     def where(self) -> str:
         """The nodes that become feasible as text, best first, such as "3 nodes (a, b, c)"."""
         names = dict.fromkeys([self.best, *self.nodes])
-        few = [*names][:_MAX_SHOWN]
-        return f"{counted(len(names), 'node')} ({', '.join(few)}{', ...' if len(names) > len(few) else ''})"
+        shown_names = [*names][:_MAX_SHOWN]
+        return f"{counted(len(names), 'node')} ({', '.join(shown_names)}{', ...' if len(names) > len(shown_names) else ''})"
 
 
 @dataclass(frozen=True, eq=False)
@@ -213,6 +213,7 @@ class _RelaxationSearch:
         self._order = {item: number for number, item in enumerate(relaxed.constraints.all)}
         self._live_rows = np.flatnonzero(relaxed.nodes.alive)
         self._blockers = self._find_blockers()
+        # The rows of the nodes, by the set of constraints that reject them.
         self._groups: dict[Relaxation, list[int]] = {}
         for row in self._live_rows.tolist():
             if len(self._blockers[row]) <= MAX_CONSTRAINTS:
@@ -252,9 +253,9 @@ class _RelaxationSearch:
         relaxed = self._relaxed
         resources = [schema.index(item.resource) for item in constraints if item.resource]
         cuts = relaxed.reductions[resources][:, rows]
-        parts = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
-        parts[[schema.names[row] == PODS for row in resources]] = 0.0
-        shares = parts.sum(axis=0)
+        fractions = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
+        fractions[[schema.names[row] == PODS for row in resources]] = 0.0  # a higher pod limit reduces no request
+        shares = fractions.sum(axis=0)
         best = int(np.argmin(shares))
         names = relaxed.nodes.names
         return Change(
@@ -271,15 +272,15 @@ class _RelaxationSearch:
     def _find_blockers(self) -> list[set[Constraint]]:
         """Return, for each node row, the constraints that reject it whichever others are relaxed."""
         blockers: list[set[Constraint]] = [set() for _ in range(len(self._relaxed.nodes))]
-        for item, rows in self._relaxed.rejections.items():
+        for constraint, rows in self._relaxed.rejections.items():
             for row in rows.tolist():
-                blockers[row].add(item)
+                blockers[row].add(constraint)
         candidates = np.array(
             [row for row in self._live_rows.tolist() if len(blockers[row]) <= MAX_CONSTRAINTS], dtype=np.int64
         )
-        for item, rows in self._relaxed.custom_filter_rejections(candidates):
+        for constraint, rows in self._relaxed.custom_filter_rejections(candidates):
             for row in rows.tolist():
-                blockers[row].add(item)
+                blockers[row].add(constraint)
         return blockers
 
     # -- coupled constraints ------------------------------------------------------------
@@ -333,6 +334,7 @@ class _RelaxationSearch:
         return list(candidates), complete
 
     def _sets(self, size: int) -> Iterator[Relaxation]:
+        """Yield each set of `size` constraints that consists of the blockers of some node, plus extras."""
         for required in sorted(
             self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))
         ):
@@ -346,6 +348,7 @@ class _RelaxationSearch:
 
     def _feasible_rows(self, relaxation: Relaxation) -> Ints:
         """Return the rows of the nodes that a relaxation makes feasible."""
+        # A node can become feasible only if its blockers are a subset of the relaxation.
         parts = (frozenset(part) for size in range(len(relaxation) + 1) for part in combinations(relaxation, size))
         rows = np.array(sorted(row for part in parts for row in self._groups.get(part, ())), dtype=np.int64)
         return np.asarray(rows[self._relaxed.feasible_nodes(self._key(relaxation))[rows]])

@@ -25,7 +25,12 @@ MIN_SEEDS_FOR_INTERVAL: Final = 5
 
 
 class Duel(NamedTuple):
-    """A policy against the best other policy on one input. A positive lead is better, whatever the metric."""
+    """A policy against the best other policy on one input.
+
+    rival   : the index of the best other policy
+    lead    : the policy's advantage over the rival. A positive lead is better, whatever the metric
+    outcome : "win", "tie" or "loss" for the policy
+    """
 
     rival: int
     lead: Interval
@@ -54,7 +59,7 @@ def interquartile_interval(values: Floats) -> Interval:
     """
     from scipy.special import ndtr, stdtrit
 
-    (inputs, seeds) = values.shape
+    inputs, seeds = values.shape
     mean = interquartile_mean(values)
     if seeds < MIN_SEEDS_FOR_INTERVAL:
         return Interval(mean, np.nan, np.nan)
@@ -102,7 +107,10 @@ def geometric_mean_ratios(means: Floats, *, higher_is_better: bool) -> Floats:
 
 
 def differ_in_scale(means: Floats) -> bool:
-    """Return whether the average of float64[policies, inputs] on one input is over twice that on another."""
+    """Return whether the mean over policies is more than twice as large on one input as on another.
+
+    means : float64[policies, inputs]
+    """
     levels = [values[np.isfinite(values)].mean() for values in means.T if np.isfinite(values).any()]
     return bool(levels) and bool(max(levels) > _SCALE_FACTOR * min(levels))
 
@@ -110,8 +118,8 @@ def differ_in_scale(means: Floats) -> bool:
 def duel(scores: Floats, policy: int, exact: Mask) -> Duel:
     """Compare a policy with the other policy that has the best mean.
 
-    That one is chosen on the same seeds, which favors it. The p-value of a loss is therefore multiplied by the number
-    of other policies. A win needs no correction, because the choice works against it.
+    The rival is chosen on the same seeds, which favors the rival. The p-value of a loss is therefore multiplied by the
+    number of other policies. A win needs no correction, because the choice works against a win.
 
     scores : float64[policies, seeds]  higher is better, and -inf is a failed run
     exact  : bool[policies]  whether the seed has no effect

@@ -65,11 +65,11 @@ class PlacementRuns:
         if not len(workload) or not measured_resources(cluster):
             raise InputError("nothing to compare: it has no pods, or no nodes with allocatable resources")
         runner = Runner(cluster, workload, order, True, None, "devices", self.metrics, self.run_count)
-        policies = [following_cluster(item, cluster.objects) for item in self.policies]
+        policies = [following_cluster(effective, cluster.objects) for effective in self.policies]
         dominant = percent_column(dominant_resource(cluster, workload), "allocated")
         rows = []
-        for given, item in zip(self.policies, policies, strict=True):
-            row = runner.run(Task(seed, item, node_order)).row
+        for given, effective in zip(self.policies, policies, strict=True):
+            row = runner.run(Task(seed, effective, node_order)).row
             # The placement path depends on the size of the experiment, and does not affect the decisions.
             metrics = {key: value for key, value in row.items() if key != "path"}
             rows.append({**metrics, "policy": given.name, DOMINANT_ALLOCATION: row[dominant]})
@@ -80,7 +80,7 @@ class PlacementRuns:
             notices.append(_ALL_PODS_FIT)
         return Runs(
             rows,
-            exact=[not uses_seed(item, order, node_order) for item in policies],
+            exact=[not uses_seed(effective, order, node_order) for effective in policies],
             completed=None if measures_allocation else [row["placed"] for row in rows],
             notices=notices,
             sources=[cluster.source, workload.source],

@@ -39,6 +39,7 @@ _FUNCTIONS: Final = {"compare": "nodes and pods", "replay": "job traces"}
 class Contestant(NamedTuple):
     """A policy or queue of a suite's run.
 
+    name     : the name in tables and answers
     entry    : its settings, for the manifest
     built_in : whether its name is enough to run it again
     """
@@ -54,6 +55,9 @@ class Runs(NamedTuple):
     rows      : the metrics of each policy
     exact     : for each policy, whether the seed has no effect on this instance
     completed : for each policy, the pods placed or the jobs completed, if leaving some out would improve the metric
+    notices   : the notices about the input and the policies
+    sources   : where the input comes from
+    heading   : the display name of the suite's metric
     input_sentences : what the methods paragraph says about the input and the policies
     longest_waits_s : for each queue policy, the longest total wait of a job
     """
@@ -163,7 +167,11 @@ def run_suite(
 
 def _reading_notices(suite: Suite) -> list[Notice]:
     """Return the notices that `load_suite` has issued as warnings."""
-    return [input_notice(item.log or name, notice) for name, item in suite.inputs.items() for notice in item.notices]
+    return [
+        input_notice(suite_input.log or name, notice)
+        for name, suite_input in suite.inputs.items()
+        for notice in suite_input.notices
+    ]
 
 
 def _plan(
@@ -192,7 +200,7 @@ def _plan(
 
 
 def _special_entries(suite: Suite) -> dict[str, Any]:
-    """Return the entries that only some manifests have, so that the checksums of the others stay as released."""
+    """Return the entries that only some manifests have. Empty entries are omitted to keep released checksums valid."""
     entries = {
         "synthetic": [name for name, item in suite.inputs.items() if item.is_synthetic and not item.is_generated],
         "logs": list(dict.fromkeys(item.log for item in suite.inputs.values() if item.log)),
@@ -221,8 +229,8 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
         return None
     kept = {(name, seed): finished[name, seed] for name in suite.inputs for seed in seeds}
     rows = [row for (name, _), runs in kept.items() for row in _rows(suite, name, runs)]
-    of_runs = _run_notices(kept)
-    notices = {notice.message: notice for notice in [*_reading_notices(suite), *of_runs]}
+    run_notices = _run_notices(kept)
+    notices = {notice.message: notice for notice in [*_reading_notices(suite), *run_notices]}
     sources = dict.fromkeys(short_source(source) for runs in kept.values() for source in runs.sources)
     heading = next(iter(kept.values())).heading
     by_input = {name: [*kept[name, seeds[0]].input_sentences, *_option_sentences(suite, name)] for name in suite.inputs}
@@ -233,7 +241,7 @@ def _result(suite: Suite, plan: Mapping[str, Any], finished: Mapping[tuple[str, 
 
 
 def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[str]:
-    """List each sentence once. If it holds for all windows of a log, it names the log instead of the windows."""
+    """List each sentence once. A sentence that holds for all windows of a log names the log instead of the windows."""
     log_of = {name: item.log or name for name, item in suite.inputs.items()}
     by_input = _with_summed_jobs(by_input, log_of)
     by_log: dict[str, list[str]] = {}
@@ -248,6 +256,7 @@ def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[
 
 def _with_summed_jobs(by_input: Mapping[str, Sequence[str]], log_of: Mapping[str, str]) -> dict[str, list[str]]:
     """Add up the jobs without estimates over the windows of a log, so that one sentence covers them."""
+    # By log and sentence without its numbers: the jobs without estimates, and all jobs.
     totals: dict[tuple[str, str], list[int]] = {}
     for name, sentences in by_input.items():
         for sentence in sentences:
@@ -264,7 +273,7 @@ def _with_summed_jobs(by_input: Mapping[str, Sequence[str]], log_of: Mapping[str
 
 
 def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:
-    """Return the notices with the names of their inputs. A mistake in a policy or the metric gets one for all."""
+    """Return the notices with the names of their inputs. A mistake in a policy or the metric is reported only once."""
     inputs_of: dict[Notice, dict[str, None]] = {}
     notices = []
     for (name, _), runs in finished.items():
@@ -282,9 +291,9 @@ def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:
 
 def _option_sentences(suite: Suite, name: str) -> list[str]:
     """Give the options of an input from a file. The version in the name of a built-in suite determines its options."""
-    item = suite.inputs[name]
-    options = [f"{key} = {value}" for key, value in item.options.items()]
-    return [f"The suite set {joined(options)}."] if options and not item.is_generated else []
+    suite_input = suite.inputs[name]
+    options = [f"{key} = {value}" for key, value in suite_input.options.items()]
+    return [f"The suite set {joined(options)}."] if options and not suite_input.is_generated else []
 
 
 def _rows(suite: Suite, name: str, runs: Runs) -> Iterable[Row]:

@@ -41,7 +41,7 @@ _POD_INTEGRATIONS: Final = ("pod", "deployment", "statefulset", "leaderworkerset
 
 
 class Scope:
-    """What the Kueue installation in a dump manages. Without a Configuration, that is taken to be every kind."""
+    """The jobs and pods that Kueue manages in a dump. Without a Configuration, Kueue is assumed to manage all kinds."""
 
     def __init__(self, dump: Dump) -> None:
         self._dump = dump
@@ -100,13 +100,13 @@ def report_gated_manifests(items: Iterable[Item], namespace: str, dump: Dump) ->
             continue
         obj = ApiObject(item.kind, item.content)
         name = obj.metadata.get("name") or obj.metadata.get("generateName")
-        home = str(obj.metadata.get("namespace") or namespace)
+        object_namespace = str(obj.metadata.get("namespace") or namespace)
         if integration := _SIMULATED.get(f"{item.kind}.{group or 'batch'}"):
-            reason = _why_job_is_gated(obj, home, integration, scope)
+            reason = _why_job_is_gated(obj, object_namespace, integration, scope)
         else:
-            reason = ", ".join(_kueue_keys(item.content)) or scope.why_unlabeled_wait(home)
+            reason = ", ".join(_kueue_keys(item.content)) or scope.why_unlabeled_wait(object_namespace)
         if reason:
-            dump.report.add("kueue-gated", f"{item.kind} {home}/{name} ({reason})")
+            dump.report.add("kueue-gated", f"{item.kind} {object_namespace}/{name} ({reason})")
 
 
 def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: Scope) -> str:
@@ -150,7 +150,7 @@ def _with_hint(key: str) -> str:
 
 
 def _unsimulated_ray_field(obj: ApiObject) -> str:
-    """Return a field with which Kueue counts other pods than those of the expansion, or ""."""
+    """Return a field that makes Kueue count other pods than the expanded Ray object has, or ""."""
     cluster = obj.spec.child("rayClusterSpec") or obj.spec.child("rayClusterConfig") or obj.spec
     for key in ("enableInTreeAutoscaling", "gcsFaultToleranceOptions"):
         if cluster.get(key):

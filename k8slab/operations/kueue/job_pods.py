@@ -13,7 +13,12 @@ from k8slab.operations.kueue.workloads import job_title, owned_objects, pod_coun
 
 
 class Admitted(NamedTuple):
-    """Some pods of a controller that have quota. `leaves` has the node labels of each in a topology, or is empty."""
+    """The pods of a controller that have quota with the same flavors.
+
+    size    : the number of pods
+    flavors : the names of their ResourceFlavors
+    leaves  : the node labels of each pod in a topology, or empty without a topology assignment
+    """
 
     size: int
     flavors: Collection[str]
@@ -21,9 +26,9 @@ class Admitted(NamedTuple):
 
 
 def stop_pods(workload: ApiObject, dump: Dump, *, keep_job: bool) -> None:
-    """Remove the objects that run a Workload. Report it if the dump does not show which pods are its own.
+    """Remove the objects that run a Workload. Report the Workload if the dump does not show which pods belong to it.
 
-    keep_job : whether to keep its Jobs, because it is admitted again
+    keep_job : whether to keep the Workload's Jobs, because the Workload is admitted again
     """
     owned = owned_objects([workload], dump)
     for obj in owned:
@@ -46,12 +51,15 @@ def resume(controller: ApiObject, admitted: Sequence[Admitted], dump: Dump) -> N
     tolerations = spec.items("tolerations")
     labels = [spec.pairs("nodeSelector") or {} for _ in admitted]
     for flavor in dump.kueue_objects("ResourceFlavor"):
-        users = [selector for selector, pods in zip(labels, admitted, strict=True) if flavor.name in pods.flavors]
-        for selector in users:
+        flavor_selectors = [
+            selector for selector, pods in zip(labels, admitted, strict=True) if flavor.name in pods.flavors
+        ]
+        for selector in flavor_selectors:
             selector.update(flavor.spec.pairs("nodeLabels") or {})
-        if users:
+        if flavor_selectors:
             tolerations += flavor.spec.items("tolerations")
-    common = {key: value for key, value in labels[0].items() if all(one.get(key) == value for one in labels)}
+    common = {key: value for key, value in labels[0].items() if all(other.get(key) == value for other in labels)}
+    # The template holds the labels that all pods share. If the pods differ, each also gets a selector of its own.
     assigned = []
     if any(pods.leaves for pods in admitted) or any(selector != common for selector in labels):
         for selector, pods in zip(labels, admitted, strict=True):

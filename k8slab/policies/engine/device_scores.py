@@ -48,7 +48,7 @@ class ScoredDevices(DeviceTable):
         return self._target(count_pods_by_shape(self.shape_names, np.array(shapes)))
 
     def renew_target(self) -> None:
-        """Make the state's current estimate the target workload, if an earlier estimate is."""
+        """Replace the target workload with the state's current estimate, if the target follows that estimate."""
         if self.follows_estimate:
             self.typical = self._target(count_seen(self._snapshot.nodes.pods_seen()))
             self._cached = {}
@@ -105,7 +105,7 @@ class ScoredDevices(DeviceTable):
         self._mark_changed(node)
 
     def set_all_free(self, milli: Ints, cpu_milli: Ints) -> None:
-        """Like `set_free` for all nodes, with int64[N, D] and int64[N]. Only `weighted_scores` follows it."""
+        """Like `set_free` for all nodes, with int64[N, D] and int64[N]. It does not refresh `cached_scores`."""
         nodes = self.nodes
         np.maximum(milli, 0, out=nodes.milli)
         nodes.cpu[:] = cpu_milli
@@ -117,6 +117,7 @@ class ScoredDevices(DeviceTable):
         nodes = self.nodes
         shape = self._shape_of[pod_set].item(pod)
         if devices := self.shapes.devices.item(shape):
+            # A tag is the kind of request: 0 for a share of one GPU, and otherwise the number of whole GPUs.
             tag = devices if self.shapes.milli[shape] == MILLI_PER_GPU else 0
             nodes.tags[node, min(tag, nodes.tags.shape[1] - 1)] += sign
             nodes.distinct_tags[node] = np.count_nonzero(nodes.tags[node])

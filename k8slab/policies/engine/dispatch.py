@@ -111,27 +111,26 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
         return by_devices, "The policy scores GPU devices, which needs a scan of the nodes."
     if (built_in := without_node_plugins(policy)) is not policy:
         return _place_with_node_plugins(run, built_in, path, report)
-    all_nodes = policy.sampling is None
+    checks_all_nodes = policy.sampling is None
     reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
     problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
     if problem is None:
         return _place_uncompiled(run, path, reason or _INEXACT, partial(_place_from_python, run, report))
-    no_tree = _cannot_use_tree(problem, run) if all_nodes else _SAMPLED
-    if not no_tree and (path == "tree" or (path is None and tree_is_faster(problem, run.ties))):
+    why_not_tree = _cannot_use_tree(problem, run) if checks_all_nodes else _SAMPLED
+    if not why_not_tree and (path == "tree" or (path is None and tree_is_faster(problem, run.ties))):
         return place_by_tree(problem, run, report), INDEXED
     groups = GroupedScan(problem, run)
-    no_groups = (
-        "pods depart during placement"
-        if departures is not None
-        else groups.unsupported_reason()
-        if all_nodes
-        else _SAMPLED
-    )
-    if refusal := {"tree": no_tree, "groups": no_groups}.get(path or ""):
-        others = ("" if no_groups else "path='groups', ") + "path='scan' or path='stepwise'"
+    if departures is not None:
+        why_not_groups = "pods depart during placement"
+    elif checks_all_nodes:
+        why_not_groups = groups.unsupported_reason()
+    else:
+        why_not_groups = _SAMPLED
+    if refusal := {"tree": why_not_tree, "groups": why_not_groups}.get(path or ""):
+        others = ("" if why_not_groups else "path='groups', ") + "path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {refusal}. Use {others}.")
-    why = f"The policy cannot use the score index, because {no_tree}." if no_tree else MANY_CLASSES
-    if path == "groups" or (path is None and not no_groups and groups.pays_off()):
+    why = f"The policy cannot use the score index, because {why_not_tree}." if why_not_tree else MANY_CLASSES
+    if path == "groups" or (path is None and not why_not_groups and groups.pays_off()):
         return groups.place_by_groups(report), why
     return groups.place_all(report), why
 
@@ -145,7 +144,7 @@ def _place_uncompiled(
 
 
 def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) -> Decisions | None:
-    """Place the pods of an FGD policy by a scan. Return None if the policy is of another kind, or if none applies."""
+    """Place the pods of an FGD policy by a scan. Return None for another kind of policy, or if no scan applies."""
     nodes = run.snapshot.nodes
     pods = run.snapshot.pods
     _, device_filter, device_scores = split_device_plugins(run.policy, nodes)
@@ -183,7 +182,7 @@ def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Deci
         or _cannot_use_tree(problem, run)
         or not index_fits(problem.nodes, problem.classes)
         or problem.classes > _MAX_ARRAY_SCORE_CLASSES
-        or problem.max_score >= 2**31 - 1
+        or problem.max_score >= 2**31 - 1  # the score index holds 32-bit scores
     ):
         return place_stepwise(run, report)
     return place_with_array_scores(problem, run, built_in, report)
@@ -192,26 +191,26 @@ def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Deci
 def _place_with_node_plugins(
     run: PlacementRun, built_in: Policy, path: Path | None, report: Callable[[int], None]
 ) -> tuple[Decisions, str]:
-    """Place pods by the score index or the scan. built_in : the run's policy without its per-node plugins"""
+    """Place pods by the score index or the scan. `built_in` is the run's policy without its per-node plugins."""
     reason = _SAMPLED if built_in.sampling is not None else _cannot_scan(built_in, run.snapshot)
     reason = reason or _cannot_apply_departures(run) or _cannot_report_changes(run)
     problem = None if reason else EncodedProblem.from_snapshot(built_in, run.snapshot)
     reason = reason or (_INEXACT if problem is None else "")
-    no_tree = reason if problem is None else _cannot_use_tree(problem, run)
+    why_not_tree = reason if problem is None else _cannot_use_tree(problem, run)
     if problem is not None and problem.max_score >= 2**31 - 1:
-        no_tree = no_tree or "its built-in scores exceed 32 bits"
+        why_not_tree = why_not_tree or "its built-in scores exceed 32 bits"
     if any(counts_pods(item.source) for item in node_plugins_of(run.policy)):
-        no_tree = no_tree or "a plugin counts pods"
-    if path and (refusal := {"tree": no_tree, "scan": reason}.get(path, "it has per-node plugins")):
+        why_not_tree = why_not_tree or "a plugin counts pods"
+    if path and (refusal := {"tree": why_not_tree, "scan": reason}.get(path, "it has per-node plugins")):
         raise InputError(f"policy {run.policy.name!r} cannot use path {path!r}: {refusal}. Leave path unset.")
     if problem is None:
         return place_stepwise(run, report), f"No compiled path supports per-node plugins here, because {reason}."
     encoder = PluginEncoder(run.policy, run.snapshot)
-    if not no_tree and path != "scan":
+    if not why_not_tree and path != "scan":
         batch = IndexedBatch(problem, run, encoder)
         if path == "tree" or batch.pays_off():
             return batch.place_all(report), INDEXED
-    why = f"The policy cannot use the score index, because {no_tree}." if no_tree else MANY_CLASSES
+    why = f"The policy cannot use the score index, because {why_not_tree}." if why_not_tree else MANY_CLASSES
     return Scan(problem, run, encoder.encode(problem)).place_all(report), why
 
 
@@ -251,11 +250,11 @@ def _cannot_scan(policy: Policy, snapshot: SchedulingSnapshot) -> str:
     if policy.sampling is not None and selects_by_name(snapshot.pods.specs.values):
         return "it samples nodes, and a pod's node affinity selects nodes by name"
     seen: set[type] = set()
-    for item in policy.filters:
-        known = type(item) in (plugins.NodeResourcesFit, *_POD_FILTERS) and type(item) not in seen
-        if not (known or is_static(item) or is_compiled_device_filter(item, policy, snapshot)):
-            return f"filter {item.name!r} depends on more than static node attributes"
-        seen.add(type(item))
+    for plugin in policy.filters:
+        has_kernel = type(plugin) in (plugins.NodeResourcesFit, *_POD_FILTERS) and type(plugin) not in seen
+        if not (has_kernel or is_static(plugin) or is_compiled_device_filter(plugin, policy, snapshot)):
+            return f"filter {plugin.name!r} depends on more than static node attributes"
+        seen.add(type(plugin))
     return _cannot_score(policy, snapshot)
 
 

@@ -79,17 +79,20 @@ class PluginEncoder:
         devices = self._snapshot.devices
         fields = list(zip(layout.node_fields, layout.pod_fields, strict=True))
         values = [item.values(self._snapshot) for item in self._plugins]
-        callbacks = [item.callback(*used, own) for item, used, own in zip(self._plugins, fields, values, strict=True)]
+        callbacks = [
+            plugin.callback(*used, parameters)
+            for plugin, used, parameters in zip(self._plugins, fields, values, strict=True)
+        ]
         weights = [float(weight) for score, weight in self._policy.scores if isinstance(score, NodeScore)]
-        filters = len(self._plugins) - len(weights)
+        filter_count = len(self._plugins) - len(weights)
         pod_values = layout.pod_values(self._snapshot.pods, pods)
         part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
         return NodePlugins(
             functions=np.array([callback.address for callback in callbacks]),
-            filters=filters,
-            weights=np.array([0.0] * filters + weights),
+            filters=filter_count,
+            weights=np.array([0.0] * filter_count + weights),
             rows=_padded([input_rows(*used) for used in fields]).astype(np.int64),
-            parameters=_padded([pack_parameters(nodes.time_s, own) for own in values]),
+            parameters=_padded([pack_parameters(nodes.time_s, parameters) for parameters in values]),
             nodes=layout.node_values(nodes),
             gpus=np.zeros((len(nodes), devices.free.shape[1] if layout.reads_gpus and devices is not None else 0)),
             pods=pod_values,

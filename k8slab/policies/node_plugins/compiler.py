@@ -24,6 +24,8 @@ from k8slab.policies.node_plugins.function import NodeFunction, Parameter
 from k8slab.policies.node_plugins.inputs import BOUND_POD, Field
 from k8slab.policies.source_code import referenced_values
 
+# With `node` >= 0 the callback evaluates one node for many pods, and with `pod` >= 0 one pod on many nodes. With both,
+# it reports a binding: it returns the chosen GPU and updates the node's inputs.
 _SOURCE: Final = """
 def callback(nodes, gpus, pods, rows, parameters, out, node_stride, gpu_stride, pod_stride, node, pod, count):
     time_s = parameters[0]
@@ -80,7 +82,7 @@ _LOCK: Final = threading.Lock()
 class Callback:
     """A compiled function.
 
-    address : for `kernels.scheduling.node_plugins`
+    address : the address of the machine code, which `kernels.scheduling.node_plugins` calls
     result  : what the function returns: "bool", "number", or "pair" for a score and a GPU
     """
 
@@ -147,7 +149,8 @@ def callback_for(
 def pack_parameters(time_s: float, parameters: Sequence[Parameter]) -> Floats:
     """Return the `parameters` argument of a callback.
 
-    The time is followed by one value per parameter. That of an array is the position of its shape and its elements.
+    The time is followed by one value per parameter. For an array, that value is the position at which the array's shape
+    and then its elements are stored.
     """
     head = [time_s]
     arrays = list[Floats]()
@@ -172,7 +175,10 @@ def _fingerprint(value: Any) -> Hashable:
 
 
 def _sample(field: Field) -> Any:
-    return np.zeros(0) if field.length < 0 else (0.0,) * field.length if field.length else 0.0
+    """Return a value of the field's type: an array for a negative length, a tuple for a positive one, or a float."""
+    if field.length < 0:
+        return np.zeros(0)
+    return (0.0,) * field.length if field.length else 0.0
 
 
 def _check_function(function: NodeFunction, inlined: Any, samples: tuple[Any, ...]) -> str:
@@ -181,8 +187,8 @@ def _check_function(function: NodeFunction, inlined: Any, samples: tuple[Any, ..
     try:
         result = result_type(inlined, samples)
     except CompileError as error:
-        own_name = function.function.__code__.co_filename.replace("\\", "/").rpartition("/")[2]
-        line = next((line for file, line in error.locations if file.endswith(own_name)), None)
+        file_name = function.function.__code__.co_filename.replace("\\", "/").rpartition("/")[2]
+        line = next((line for file, line in error.locations if file.endswith(file_name)), None)
         raise PluginError(
             f"numba cannot compile plugin {function.name!r}: {error.cause}\n{function.location(line)}\n"
             "Use numbers, tuples, math and NumPy, and decorate helper functions with numba.njit. For arbitrary Python, "
@@ -200,6 +206,7 @@ def _check_function(function: NodeFunction, inlined: Any, samples: tuple[Any, ..
 def _callback_source(
     function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], dimensions: Sequence[int]
 ) -> str:
+    """Return a callback's source, in which p<k> is parameter k, a<k> its array, and r<k> the start of input row k."""
     setup = [f"p{k} = parameters[{k + 1}]" for k in range(len(dimensions))]
     for k, count in enumerate(dimensions):
         shape = "".join(f"int(parameters[int(p{k}) + {axis}]), " for axis in range(count))
@@ -207,29 +214,32 @@ def _callback_source(
     constructors = []
     reads = []
     slot = 0
-    for kind, fields, array, at in (("Node", node, "node", "i"), ("Pod", pod, "pod", "j")):
+    for kind, fields, array, index_name in (("Node", node, "node", "i"), ("Pod", pod, "pod", "j")):
         values = []
         for field in fields.values():
             slots = range(slot, slot + len(field.rows))
             setup += [f"r{k} = rows[{k}] * {array}_stride" for k in slots]
-            values.append(field.expression.format(*(f"{array}s[r{k} + {at}]" for k in slots)))
+            values.append(field.expression.format(*(f"{array}s[r{k} + {index_name}]" for k in slots)))
             slot = slots.stop
         constructors.append(f"{kind}({', '.join([*values, '0.0'])})")
         reads.append(dict(zip(fields, values, strict=True)))
-    names = "".join(f", {'a' if count else 'p'}{k}" for k, count in enumerate(dimensions))
+    # `constructors` and `reads` hold the node's entry first and the pod's entry second.
+    parameter_names = "".join(f", {'a' if count else 'p'}{k}" for k, count in enumerate(dimensions))
     loops = _CHOOSING_LOOP if function.chooses_gpu else _LOOPS
     updates = [
         f"{reads[0][name]} = {field.update.format(reads[0][name], reads[1][BOUND_POD])}"
         for name, field in node.items()
         if field.update
     ]
-    first = 0
+    first_slot = 0
     for name, field in node.items():
         if field.counts_pods:
-            updates.append(_COUNT_POD.format(workload=reads[1][name], first=first, domain=first + field.length))
-        first += len(field.rows)
+            updates.append(
+                _COUNT_POD.format(workload=reads[1][name], first=first_slot, domain=first_slot + field.length)
+            )
+        first_slot += len(field.rows)
     return _SOURCE.format(
         setup="\n    ".join(setup),
-        loops=loops.format(node=constructors[0], pod=constructors[1], parameters=names),
+        loops=loops.format(node=constructors[0], pod=constructors[1], parameters=parameter_names),
         updates="\n        ".join(updates),
     )

@@ -45,8 +45,8 @@ class Reads(NamedTuple):
 class NodeFunction:
     """A function ``f(node, pod, **parameters)`` and its declared node inputs.
 
-    arguments : the names of its parameters, in order
-    defaults  : the default of each parameter that has one, including those of `prepare`
+    arguments : the names of the function's parameters after the node and the pod, in order
+    defaults  : the default of each parameter that has one, including the parameters of `prepare`
     node, pod : the attributes that it reads
     prepare, chooses_gpu : see `node_score`
     """
@@ -59,21 +59,25 @@ class NodeFunction:
         prepare: Prepare | None = None,
         chooses_gpu: bool = False,
     ) -> None:
-        function = getattr(function, "py_func", function)
+        function = getattr(function, "py_func", function)  # unwrap a function that numba has compiled
         if not isinstance(function, types.FunctionType):
             raise PluginError(f"{function!r} is not a Python function; expected a function of (node, pod)")
         self.function = function
         self.name = name or function.__name__
         self.declared = dict(declared)
         arguments = list(inspect.signature(function).parameters.values())
-        if len(arguments) < 2 or any(item.kind > item.POSITIONAL_OR_KEYWORD for item in arguments[:2]):
+        if len(arguments) < 2 or any(argument.kind > argument.POSITIONAL_OR_KEYWORD for argument in arguments[:2]):
             raise PluginError(f"plugin {self.name!r} must take a node and a pod, as in def {self.name}(node, pod)")
         self.prepare = prepare
         self.chooses_gpu = chooses_gpu
-        self.arguments = [item.name for item in arguments[2:]]
-        given = [item for item in arguments[2:] if prepare is None or item.default is not item.empty]
-        self.defaults = {item.name: self._default(item) for item in (*self.prepare_parameters, *given)}
-        self.node, self.pod = (_reads(function, item.name) for item in arguments[:2])
+        self.arguments = [argument.name for argument in arguments[2:]]
+        with_defaults = [
+            argument for argument in arguments[2:] if prepare is None or argument.default is not argument.empty
+        ]
+        self.defaults = {
+            argument.name: self._default(argument) for argument in (*self.prepare_parameters, *with_defaults)
+        }
+        self.node, self.pod = (_reads(function, argument.name) for argument in arguments[:2])
         for key, value in self.declared.items():
             if not isinstance(value, NodeInput | PodCounts):
                 raise PluginError(
@@ -111,7 +115,7 @@ class NodeFunction:
             return float(value)
         with suppress(ValueError):  # rows of different lengths
             array = np.asarray(value)
-            if array.ndim and array.dtype.kind in "biuf" and np.isfinite(array).all():
+            if array.ndim and array.dtype.kind in "biuf" and np.isfinite(array).all():  # bool, integer or float
                 return to_read(array.astype(np.float64))
         raise PluginError(
             f"plugin {self.name!r}: parameter {name}={value!r} is not a finite number, or an array of finite numbers"
@@ -146,6 +150,7 @@ def _restore(data: bytes) -> NodeFunction:
 
 
 def _reads(function: types.FunctionType, argument: str) -> Reads:
+    """Find the attributes of an argument in the bytecode. An argument escapes if it is used in any other way."""
     lines: dict[str, int] = {}
     escapes = False
     for code in code_objects(function.__code__):
@@ -177,7 +182,7 @@ def _attribute_names(function: types.FunctionType, seen: set[types.FunctionType]
 
 
 def _definition_line(code: types.CodeType) -> int:
-    """Return the line of a function's `def`. Its first line is that of its first decorator."""
+    """Return the line of a function's `def`. For a decorated function, `co_firstlineno` is the first decorator."""
     lines = linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :]
     if not lines or not lines[0].lstrip().startswith("@"):
         return code.co_firstlineno

@@ -176,13 +176,15 @@ class PodTopologySpread:
         return not (may_be_hard and self._state_for(decision).hard)
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:
-        """Reject the nodes that lack a topology key, and those where the pod would exceed maxSkew."""
+        """Reject the nodes that lack a topology key, and the nodes where the pod would exceed maxSkew."""
         missing_key, skewed = (np.zeros(len(decision.nodes), dtype=np.bool_) for _ in range(2))
         for spread in self._state_for(decision).hard:
             has_key = decision.at(spread.has_key)
+            # A node keeps the reason of the first constraint that rejects it.
             missing_key |= ~has_key & ~skewed
             constraint = spread.constraint
             counts = spread.counter.counts[spread.counter.layout.has_nodes]
+            # With fewer eligible domains than minDomains, the global minimum is 0.
             minimum = int(counts.min(initial=_NO_DOMAIN_MINIMUM)) if len(counts) >= constraint.min_domains else 0
             skew = decision.at(spread.per_node) + spread.self_match - minimum
             skewed |= has_key & ~missing_key & (skew > constraint.max_skew)
@@ -210,6 +212,7 @@ class PodTopologySpread:
             amount = decision.at(spread.per_node).astype(np.float64) * math.log(size + 2)
             amount += float(spread.constraint.max_skew - 1)
             total += np.where(decision.at(spread.has_key), amount, 0.0)
+        # Round halves up, as Go's math.Round does. np.round would round them to even.
         truncated = np.trunc(total)
         return np.where(candidates, truncated + (total - truncated >= 0.5), 0.0)
 
@@ -272,7 +275,7 @@ def _count(
 
 
 def _node_layouts(snapshot: SchedulingSnapshot) -> tuple[Layout, ...]:
-    """Return layouts with one domain per node: for the nodes that are alive, all nodes, and those with a hostname."""
+    """Return three layouts with one domain per node: for live nodes, for all nodes, and for nodes with a hostname."""
     rows = np.arange(len(snapshot.nodes), dtype=np.int32)
     masks: tuple[Mask | bool, ...] = snapshot.nodes.alive, True, snapshot.domains(HOSTNAME).codes >= 0
     return tuple(Layout(rows, len(rows), included) for included in masks)
@@ -300,6 +303,7 @@ def _domain_layouts(
             included &= matching_nodes(spec, snapshot.nodes)
         if tolerations is not None:
             included &= ~tainted(snapshot.nodes, tolerations)
+        # A slot is the domain's code plus 1, and Layout takes codes.
         return Layout(layout.slot - 1, layout.size, included), layout
 
     layouts: tuple[Layout, Layout] = snapshot.cached(("domain layouts", key, scope, affinity, tolerations), build)
