@@ -110,7 +110,7 @@ class KubernetesOrchestrator:
         Elects one leader among the orchestrators of a `storage`. The others serve reads and raise NotLeader for writes.
     resources : iterable of str, optional
         The resources besides CPU and memory that manifests may use, such as ``["nvidia.com/gpu"]``. A `storage`
-        remembers them. Those of a Raft cluster are fixed when it first starts.
+        remembers them. The resources of a Raft cluster are fixed when the cluster first starts.
 
     Attributes
     ----------
@@ -251,6 +251,7 @@ class KubernetesOrchestrator:
         AdmissionRefused
             If the pod violates a quota or limit range of its namespace.
         """
+        # Try with a single request to the store first. If the cache was out of date, repeat under the full lock.
         if (lock := self._coordinator.optimistic_lock()) is not None:
             with suppress(VersionConflict):
                 return self._schedule_pod(pod, lock)
@@ -300,7 +301,7 @@ class KubernetesOrchestrator:
             return self.nodes.get_node(node_id)
 
     def add_node(self, node: Node | Source, *, heartbeats: bool = True) -> Outcome:
-        """Add a node, or update the capacity, labels and taints of the one with its ID.
+        """Add a node, or update the capacity, labels and taints of the node with the same ID.
 
         An existing node keeps its pods, its state, and the taints that controllers have set.
 
@@ -309,8 +310,8 @@ class KubernetesOrchestrator:
         node : Node, path or mapping
             The node, or the manifest of one Node. Only a manifest can have GPUs and other `resources`.
         heartbeats : bool, default True
-            Whether it sends heartbeats automatically, like the default nodes, also after a restart. Otherwise, report
-            them to `health`.
+            Whether the node sends heartbeats automatically, like the default nodes, also after a restart. Otherwise,
+            report its heartbeats to `health`.
 
         Returns
         -------
@@ -320,16 +321,16 @@ class KubernetesOrchestrator:
         Raises
         ------
         InputError
-            If the node is invalid, or the manifest is not that of one Node.
+            If the node is invalid, or the manifest does not describe exactly one Node.
         """
-        entity, others = (node, {}) if isinstance(node, Node) else self._services.read(node).only_node()
+        entity, other_resources = (node, {}) if isinstance(node, Node) else self._services.read(node).only_node()
         with self._changing():
-            return self._services.add_node(entity, others, heartbeats)
+            return self._services.add_node(entity, other_resources, heartbeats)
 
     def remove_node(self, node_id: str) -> None:
         """Remove a node at once, like ``kubectl delete node``. To respect disruption budgets, `drain` it first.
 
-        Deployments replace the pods that were on it, and its other pods become pending.
+        Deployments replace their pods on the node, and the node's other pods become pending.
 
         Parameters
         ----------
@@ -464,15 +465,15 @@ class KubernetesOrchestrator:
         template : Pod, path or mapping, optional
             The template for its pods, or the manifest of one Deployment.
         replicas : int, optional
-            The number of pods. By default, that of the manifest, or else the current number, or else 1.
+            The number of pods. By default, the number in the manifest, or else the current number, or else 1.
         max_surge, max_unavailable : int or str, optional
-            The extra and the unavailable pods that a rollout allows, such as 1 or "10%". By default, those of the
+            The extra and the unavailable pods that a rollout allows, such as 1 or "10%". By default, the values in the
             manifest, or else the current values, or else 25%.
 
         Returns
         -------
         {"created", "configured", "unchanged"} or dict
-            What the call did. For manifests alone, a dict of these by ``"Kind/name"``.
+            What the call did. For manifests alone, a dict of these outcomes by ``"Kind/name"``.
 
         Raises
         ------
@@ -939,7 +940,7 @@ class KubernetesOrchestrator:
         with self._reading():
             nodes = self.nodes.list_nodes()
             pods = self.pods.list_pods()
-            (role, term) = self.consensus.standing
+            role, term = self.consensus.standing
             events = self.healer.get_healing_events(EVENTS_KEPT)
         return {
             "total_nodes": len(nodes),
@@ -1011,6 +1012,7 @@ def _coordinator(
     storage: StoragePort | None,
     consensus: ElectionPort | None,
 ) -> Coordinator:
+    # The first three resources of a schema are the standard ones.
     cache = open_cache(storage, consensus, pods, nodes, peers, options.store, options.clock, options.schema.names[3:])
     if cache is not None:
         from k8slab.coordination.durable import DurableCoordinator

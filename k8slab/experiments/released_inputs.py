@@ -1,6 +1,6 @@
 """Restore the inputs of a manifest from an earlier release, whose readers skipped parts of them.
 
-The same file has another content hash if it contains such a part. Removing that again restores the recorded input.
+The same file has another content hash if it contains such a part. Removing the part restores the recorded input.
 Release 0.1.0 skipped claims, job columns and SWF jobs without run time. `ADDED_PARTS` lists what came later.
 """
 
@@ -69,9 +69,9 @@ def recorded_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Wor
     """Return each input as an earlier release read it if only that form matches the manifest, or else unchanged."""
     release = tuple(map(int, re.findall(r"\d+", str(manifest["versions"].get("k8slab")))))
     parts = [part for part in ADDED_PARTS if release < part.release]
-    cluster, of_cluster = _recorded_form(cluster, manifest["cluster"]["sha256"], parts)
-    workload, of_workload = _recorded_form(workload, manifest["workload"]["sha256"], parts)
-    if removed := list(dict.fromkeys([*of_cluster, *of_workload])):
+    cluster, removed_from_cluster = _recorded_form(cluster, manifest["cluster"]["sha256"], parts)
+    workload, removed_from_workload = _recorded_form(workload, manifest["workload"]["sha256"], parts)
+    if removed := list(dict.fromkeys([*removed_from_cluster, *removed_from_workload])):
         warn_of_input(
             f"The manifest was made without the {joined(removed)} that the input contains, so the comparison is "
             "repeated without them. Call compare() to include them."
@@ -105,6 +105,7 @@ def _with_pods(cluster: Cluster, change: Callable[[Workload], Any], **fields: An
 
 def _with_specs(pods: Workload, change: Callable[[PodSpec], PodSpec]) -> Workload:
     distinct = Codes.of(None if spec == PLAIN else spec for spec in map(change, pods.specs.values))
+    # The appended entry keeps code -1 (no spec) at -1.
     return replace(pods, specs=Codes(np.append(distinct.codes, np.int32(-1))[pods.specs.codes], distinct.values))
 
 

@@ -20,9 +20,10 @@ _DEFAULT: Final = (None,)
 
 
 def warm_up(commands: Sequence[str], policies: Sequence[Policy]) -> list[Path]:
-    """Compile what the examples of these commands need, by default of all. Return the folder of each new cache entry.
+    """Compile the kernels that the examples of these commands need. Return the folder of each new cache entry.
 
-    `policies` replace the default ones. Raises K8slabError if a kernel could not be saved.
+    Without `commands`, all examples run. `policies` replace the default policies. Raises K8slabError if a kernel could
+    not be saved.
     """
     for name in commands:
         if name not in EXAMPLES:
@@ -66,7 +67,7 @@ def _compare(policy: Policy | None) -> None:
 
 
 def _schedule(policy: Policy | None) -> None:
-    """Place plain pods, and the pods of a dump. So many pods are placed by compiled paths."""
+    """Place plain pods, and the pods of a dump. The runs are large enough to take the compiled paths."""
     dump = k8slab.datasets.example_snapshot()
     chosen = policy or "kube-default"
     running = k8slab.Workload.from_kubernetes(dump, "all")
@@ -95,7 +96,7 @@ def _pack(_: Policy | None) -> None:
     k8slab.pack(k8slab.Workload.synthetic(500), "cpu=16,memory=64Gi", iterations=1000)
 
 
-# The longest come first, so that the workers finish together.
+# The slowest examples come first, so that the workers finish together.
 EXAMPLES: Final[dict[str, Callable[[Policy | None], None]]] = {
     "compare": _compare, "simulate": _simulate, "schedule": _schedule, "scheduler": _scheduler, "replay": _replay,
     "what-if": _what_if, "pack": _pack,

@@ -14,7 +14,7 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 
 
 def with_current_pods(snapshot: SchedulingSnapshot) -> NodeColumns:
-    """Return the snapshot's nodes, with a `bound` that follows the pods that it adds and removes."""
+    """Return the snapshot's nodes, with a `bound` that follows the pods that the snapshot adds and removes."""
     return replace(snapshot.nodes, bound=partial(current_pods, snapshot))
 
 
@@ -29,7 +29,7 @@ def current_pods(snapshot: SchedulingSnapshot) -> PlacedPods:
 
 
 def _devices(snapshot: SchedulingSnapshot, rows: Ints) -> DeviceAllocations | None:
-    """Return the GPUs of some of the snapshot's pods, or None if it does not know those of all."""
+    """Return the GPUs of some of the snapshot's pods, or None if the snapshot does not know them for every pod."""
     if snapshot.devices is not None:
         parts = [snapshot.devices.held_by(pod_set, np.arange(len(pod_set.pods))) for pod_set in snapshot.pod_sets]
         return DeviceAllocations(*(np.concatenate(columns)[rows] for columns in zip(*parts, strict=True)))

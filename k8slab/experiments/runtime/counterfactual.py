@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 Pair = tuple["Metrics", "Metrics"]
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
-# Among equally certain changes, these come first.
+# Among equally certain changes, these metrics come first.
 _LEADING: Final = ("jobs_unfinished", "jct_mean", "cost", "pending_p95", "pods_never_placed", "unavailable_mean")
 
 
@@ -56,16 +56,21 @@ def run_counterfactual(
     base: Run, alternative: Simulation, seeds: Iterable[int] | int, workers: int | None, progress: bool
 ) -> Counterfactual:
     """Run `alternative` for the duration of `base`, then both for more seeds. See `Run.counterfactual`."""
-    first = base.simulation.seed
-    chosen = seed_list(seeds, first)
-    if chosen[0] != first:
-        raise InputError(f"seeds starts with {chosen[0]}; expected the run's own seed, {first}, or a number of seeds")
+    first_seed = base.simulation.seed
+    chosen_seeds = seed_list(seeds, first_seed)
+    if chosen_seeds[0] != first_seed:
+        raise InputError(
+            f"seeds starts with {chosen_seeds[0]}; expected the run's own seed, {first_seed}, or a number of seeds"
+        )
     until_ns = base.until_ns
-    runs = 2 * len(chosen) - 1
+    # Each seed has two runs, but the base run of the first seed exists already.
+    run_count = 2 * len(chosen_seeds) - 1
     queues_differ = base.simulation.queue != alternative.queue
     span = span_of(base)
-    label = f"simulating {runs} runs of" if runs > 1 else "simulating the alternative for"
-    tasks = [(side, side.seed + seed - first) for seed in chosen[1:] for side in (base.simulation, alternative)]
+    label = f"simulating {run_count} runs of" if run_count > 1 else "simulating the alternative for"
+    tasks = [
+        (side, side.seed + seed - first_seed) for seed in chosen_seeds[1:] for side in (base.simulation, alternative)
+    ]
 
     def measure(run: Run) -> Metrics:
         return run.metrics | run.job_metrics() if queues_differ else run.metrics
@@ -74,14 +79,15 @@ def run_counterfactual(
         simulation, seed = task
         return measure(repeat(simulation.replaced(seed=seed), span))
 
-    with progress_bar(f"{label} {format_duration(until_ns)}", runs * until_ns, show=progress, percent=True) as bar:
+    with progress_bar(f"{label} {format_duration(until_ns)}", run_count * until_ns, show=progress, percent=True) as bar:
         other = repeat(alternative, span, bar.set_completed)
         results: dict[int, Metrics] = {}
 
         def collect() -> Counterfactual:
-            complete = [at for at in range(0, len(tasks), 2) if at in results and at + 1 in results]
-            pairs = [(measure(base), measure(other)), *((results[at], results[at + 1]) for at in complete)]
-            return Counterfactual(base, other, pairs, [first, *(tasks[at][1] for at in complete)])
+            # The two runs of a pair are neighbors in `tasks`.
+            complete = [index for index in range(0, len(tasks), 2) if index in results and index + 1 in results]
+            pairs = [(measure(base), measure(other)), *((results[index], results[index + 1]) for index in complete)]
+            return Counterfactual(base, other, pairs, [first_seed, *(tasks[index][1] for index in complete)])
 
         try:
             for number, metrics in execute(run_task, tasks, workers, bar.tick):
@@ -89,7 +95,7 @@ def run_counterfactual(
                 bar.set_completed((1 + len(results)) * until_ns)
         except KeyboardInterrupt as error:
             partial = collect()
-            message = f"{error or 'interrupted'}, after {len(partial.pairs)} of {len(chosen)} pairs"
+            message = f"{error or 'interrupted'}, after {len(partial.pairs)} of {len(chosen_seeds)} pairs"
             raise Interrupted(message, partial=partial) from None
     return collect()
 
@@ -106,7 +112,7 @@ class Counterfactual(TrialResult):
     other : Run
         The run with the changed settings, for the first seed.
     pairs : sequence of (dict, dict), optional
-        The `Run.metrics` of both runs for each seed. By default, those of `base` and `other`.
+        The `Run.metrics` of both runs for each seed. By default, the metrics of `base` and `other`.
     seeds : sequence of int, optional
         The seed of each pair. By default they are consecutive.
 
@@ -199,10 +205,11 @@ class Counterfactual(TrialResult):
         partial_waits = FIRST_WAITS if waits_again(self.trials.runs) else ()
 
         def rank(row: Any) -> tuple[Any, ...]:
+            """Sort significant changes first, minor metrics last, and then by `_LEADING` and by relative size."""
             size = np.nan_to_num(abs(row.difference) / np.max(np.abs([row.base, row.other])), nan=1.0)
-            leading = (*_LEADING, row.metric).index(row.metric)
+            leading_position = (*_LEADING, row.metric).index(row.metric)
             is_minor = row.metric.endswith("_told") or row.metric in partial_waits
-            return row.verdict not in ("higher", "lower"), is_minor, leading, -size
+            return row.verdict not in ("higher", "lower"), is_minor, leading_position, -size
 
         return [str(row.metric) for row in sorted(rows.itertuples(), key=rank)]
 

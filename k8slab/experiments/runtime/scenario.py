@@ -141,10 +141,10 @@ def build_scenario(
     reader.check_keys(settings, TOP_LEVEL_KEYS, source)
     protect_named_files(table, reader.folder)
     # A path in the scenario is relative to the scenario; an override is relative to the working directory.
-    bases = {key: reader.folder if overrides.get(key) is None else Path() for key in ("policy", "queue")}
-    chosen = reader.checked("policy", _policy, settings.get("policy", "kube-default"), bases["policy"])
-    _load_settings(reader, settings, queue_folder=bases["queue"], reads_usage=overrides.get("usage") is None)
-    reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen]), *schedulers))))
+    base_folders = {key: reader.folder if overrides.get(key) is None else Path() for key in ("policy", "queue")}
+    chosen_policy = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base_folders["policy"])
+    _load_settings(reader, settings, queue_folder=base_folders["queue"], reads_usage=overrides.get("usage") is None)
+    reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen_policy]), *schedulers))))
     adoption = reader.adoption(settings)
     if adoption is None:
         cluster, traces = reader.cluster_and_traces(settings)
@@ -161,8 +161,8 @@ def build_scenario(
     autoscalers = reader.build_by_kind(settings, "autoscaler", AUTOSCALERS)
     check_faults(reader, settings, faults, cluster, autoscalers)
     namespaces = reader.namespaces(settings)
-    classes = reader.table(settings.get("priority_classes", {}), "[priority_classes]")
-    reader.checked("[priority_classes]" if classes else "", all_rules, namespaces, classes)
+    priority_classes = reader.table(settings.get("priority_classes", {}), "[priority_classes]")
+    reader.checked("[priority_classes]" if priority_classes else "", all_rules, namespaces, priority_classes)
     simulation = reader.checked(
         "",
         Simulation if adoption is None else partial(_continue_dump, adoption),
@@ -174,9 +174,9 @@ def build_scenario(
         reporters=[read_reporter(reader, *entry) for entry in reader.tables(settings, "reporter")],
         health=read_health(reader, settings, cluster, parts),
         store=reader.build(Store, settings["store"], "[store]") if "store" in settings else None,
-        policy=chosen,
+        policy=chosen_policy,
         namespaces=namespaces,
-        priority_classes=classes,
+        priority_classes=priority_classes,
         seed=settings.get("seed", 0),
         gpu_model=settings.get("gpu_model", "devices"),
         **{key: settings[key] for key in _ARGUMENT_KEYS if key in settings},
@@ -230,8 +230,8 @@ class _Reader:
         if "job_duration" in table:
             options["job_duration"] = self.distribution(table["job_duration"], "[cluster] job_duration")
         paths = self.paths(table["file"], "[cluster] file")
-        given = self.build_by_kind(settings, "autoscaler", AUTOSCALERS)
-        replacing = [item for item in given if isinstance(item, ClusterAutoscaler)]
+        autoscalers = self.build_by_kind(settings, "autoscaler", AUTOSCALERS)
+        replacing = [item for item in autoscalers if isinstance(item, ClusterAutoscaler)]
         loaded = settings.get("loads", ())
         adoption: Adoption = self.checked("[cluster] file", read_adoption, paths, replacing, loaded=loaded, **options)
         return adoption
@@ -241,6 +241,7 @@ class _Reader:
         nodes = self.cluster(settings)
         traces: list[Workload] = []
         manifests: list[Path] = []
+        # The pods of all manifests form one trace, which takes the position of the first [[trace]] with manifests.
         position = 0
         for table, where in self.tables(settings, "trace"):
             paths = self.paths(table["file"], f"{where} file") if table.keys() == {"file"} else []
@@ -366,17 +367,19 @@ class _Reader:
         count = table.get("count", 1)
         check_integer(count, f"{self.source}, {where}: count", 1)
         WORKLOAD_LIMIT.check(count, f"{self.source}, {where}, count")
-        rest = {key: value for key, value in table.items() if key != "count"}
+        arguments = {key: value for key, value in table.items() if key != "count"}
         converters: dict[str, Any] = {"usage": partial(self.build, Usage)}
         if kind in (Deployment, StatefulSet):
             converters["load"] = self.load
         if kind is Job:
             converters["durations"] = self.distribution
-        workload = self.build(kind, rest, where, extra=("count",), **converters)
+        workload = self.build(kind, arguments, where, extra=("count",), **converters)
         if "count" not in table:
             return [workload]
         PODS.check(count * initial_pods(workload, nodes=1), f"{self.source}, {where}, count")
-        return [self.build(kind, {**rest, "name": f"{workload.name}-{n}"}, where, **converters) for n in range(count)]
+        return [
+            self.build(kind, {**arguments, "name": f"{workload.name}-{n}"}, where, **converters) for n in range(count)
+        ]
 
     def shapes(self, value: Any, where: str, cluster: Cluster) -> Workload:
         """Read the pod templates that a stream draws from."""

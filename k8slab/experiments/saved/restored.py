@@ -266,10 +266,14 @@ class SavedReplay(QueueComparison, SavedTables):
             name = row["queue"]
             jobs = self.jobs[self.jobs["queue"] == row["queue"]].drop(columns="queue")
             self.metrics[name] = MetricDict({metric: (row[metric], unit) for metric, unit in saved["units"].items()})
-            views = SimpleNamespace(jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves))
+            queue_frames = SimpleNamespace(
+                jobs=jobs.reset_index(drop=True), share_curves=curves and ShareCurves(**curves)
+            )
             for key in frames.keys() & {"job_segments", "pod_intervals"}:
-                setattr(views, key, _rows_of(frames[key], name))
-            run: Any = _SavedQueueRun(frames=views, until_ns=queue["until_ns"], waiting_kind="job", wait_tables=None)
+                setattr(queue_frames, key, _rows_of(frames[key], name))
+            run: Any = _SavedQueueRun(
+                frames=queue_frames, until_ns=queue["until_ns"], waiting_kind="job", wait_tables=None
+            )
             if frames.keys() >= set(WaitTables._fields):
                 run.wait_tables = WaitTables(*(_rows_of(frames[key], name) for key in WaitTables._fields))
                 run.wait_evidence = decode_evidence(saved.get("wait_evidence", {}).get(name))

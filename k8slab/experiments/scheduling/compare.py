@@ -295,7 +295,7 @@ def rerun(
     ------
     InputError
         If the manifest is invalid, or an input or policy does not match it. For the manifest of another kind of
-        result, the message says how to repeat that.
+        result, the message says how to repeat that result.
     """
     recorded = manifests.read(manifest)
     if recorded.get("kind") == "suite":
@@ -388,7 +388,7 @@ def _check_runnable(cluster: Cluster, workload: Workload) -> None:
 
 
 def _default_policies(cluster: Cluster, workload: Workload, gpu_model: GpuModel) -> tuple[str, ...]:
-    """Return the default policies. Those for GPUs always place per device, so the pooled GPU model omits them."""
+    """Return the default policies. GPU policies always place per device, so the pooled GPU model omits them."""
     shares_gpus = gpu_model == "devices" and suits_fgd(cluster, workload)
     return (*policy_names(), "fgd", "least-stranded") if shares_gpus else policy_names()
 

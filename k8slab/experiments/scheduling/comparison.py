@@ -146,8 +146,8 @@ class Comparison(TrialResult):
     def headline(self) -> str:
         """The metric that ranks the policies: the allocation of the dominant resource.
 
-        It is the number of nodes used if all pods fit, if they already run in the cluster, or if the runs differ in
-        node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
+        The metric is the number of nodes used instead if all pods fit, if they already run in the cluster, or if the
+        runs differ in node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
         """
         frame = self.frame
         allocated = percent_column(self.dominant, "allocated")
@@ -387,7 +387,7 @@ class Comparison(TrialResult):
     def save(self, folder: str | Path) -> list[Path]:
         """Write runs.csv, curves.csv, summary.csv, differences.csv, manifest.json and what `k8slab.load` needs.
 
-        That includes the inputs, and the results of the few additional runs that the report shows.
+        The folder also gets the inputs, and the results of the few additional runs that the report shows.
 
         Parameters
         ----------
@@ -471,8 +471,10 @@ class Comparison(TrialResult):
         pods takes precedence, because a policy could otherwise win by leaving pods unscheduled.
         """
         means = self._summary.pivot_table("mean", "policy", "metric", sort=False)
-        first = "placed" if self.headline in NODE_COUNTS else self.headline
-        return [str(name) for name in means.sort_values([first, self._node_metric], ascending=[False, True]).index]
+        primary_metric = "placed" if self.headline in NODE_COUNTS else self.headline
+        return [
+            str(name) for name in means.sort_values([primary_metric, self._node_metric], ascending=[False, True]).index
+        ]
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return means and confidence intervals as text, with one row per policy, best first.
@@ -491,14 +493,16 @@ class Comparison(TrialResult):
         shown = self.main_metrics if metrics is None else self.trials.select(metrics)
         ranked = self.ranked()
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
-        return TextTable({"policy": ranked, **{self.heading(m): [texts[name, m] for name in ranked] for m in shown}})
+        return TextTable(
+            {"policy": ranked, **{self.heading(metric): [texts[name, metric] for name in ranked] for metric in shown}}
+        )
 
     @property
     def _node_metric(self) -> str:
         return "workload_nodes" if set(CONSOLIDATION_METRICS) <= set(self.frame) else "nodes_used"
 
     def _current_if_named(self, name: str) -> Mapping[str, float] | None:
-        """Return `current` for its name and None for a policy's name. Raises UnknownName for any other."""
+        """Return `current` for the name CURRENT, and None for a policy's name. Raises UnknownName for other names."""
         known = self._names if self.current is None else [*self._names, CURRENT]
         if name not in known:
             raise UnknownName("policy", name, known, "in this comparison")

@@ -111,9 +111,9 @@ class Explanation(FrameResult):
         node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
         replayed = evaluation.chosen if preemption is None or evaluation.chosen >= 0 else preemption.node_row
         assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
-        policy = profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else "")
+        policy_title = profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else "")
         return replace(
-            explain_evaluation(placement.workload.names[row], policy, evaluation, names),
+            explain_evaluation(placement.workload.names[row], policy_title, evaluation, names),
             chosen=names[node] if node >= 0 else None,
             victims=tuple(victim.name for victim in preemption.victims) if preemption else (),
             preemption=preemption.message if preemption else "",
@@ -200,12 +200,12 @@ class Explanation(FrameResult):
 
 
 def explain_evaluation(pod: str, policy: str, evaluation: Evaluation, names: Names) -> Explanation:
-    """Return the explanation of a decision without preemption. `names` are those of the nodes."""
+    """Return the explanation of a decision without preemption. `names` are the names of the nodes."""
     node = evaluation.chosen
     totals = np.where(evaluation.feasible, evaluation.total, -np.inf)
     tied = int((totals == totals.max()).sum()) if node >= 0 else 0
     if node >= 0:
-        totals[node] = -np.inf
+        totals[node] = -np.inf  # so that the highest remaining total is the runner-up's
     return Explanation(
         pod=pod,
         policy=policy,
@@ -221,7 +221,7 @@ def explain_evaluation(pod: str, policy: str, evaluation: Evaluation, names: Nam
 
 def find_eviction(placement: Placement, row: int) -> Eviction | None:
     """Return the eviction of the pod in a workload row, or None if it was not preempted."""
-    return next((e for e in placement.evictions if not e.bound and e.row == row), None)
+    return next((eviction for eviction in placement.evictions if not eviction.bound and eviction.row == row), None)
 
 
 def _replay_preemption(
@@ -258,6 +258,7 @@ def _node_frame(evaluation: Evaluation, names: Any) -> pd.DataFrame:
 
 def _rejections(evaluation: Evaluation, nodes: int) -> tuple[Objects, Objects]:
     """Return the rejecting plugin and its reasons for each node: object[N] each, None if not rejected."""
+    # A node that no filter rejected has the index -1, which selects the final None.
     rejected_by = np.array([*evaluation.filters, None], dtype=object)[evaluation.refused_by]
     reasons = np.full(nodes, None, dtype=object)
     for index, failure in evaluation.refusals:
@@ -329,7 +330,7 @@ class Difference(FrameResult):
         first_rows = one.node_rows[one.arrival]
         other_rows = other.node_rows[one.arrival]
         moved = np.flatnonzero(first_rows != other_rows)
-        nodes = np.array([*one.cluster.names, None], dtype=object)
+        nodes = np.array([*one.cluster.names, None], dtype=object)  # row -1 selects None
         frame = pd.DataFrame(
             {
                 "pod": one.workload.names.take(one.arrival[moved]).to_array(),
@@ -368,7 +369,7 @@ def _node_label(name: Any) -> str:
 def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str | None, str]:
     """Return the score plugin that caused a differing decision, if any, and the cause as text.
 
-    It is the plugin whose lead of the first node over the second differs most between the two policies.
+    The cause is the plugin whose lead of the first node over the second differs most between the two policies.
     """
     row = int(first.arrival[arrival])
     for placement in (first, second):

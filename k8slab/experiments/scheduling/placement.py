@@ -144,7 +144,7 @@ class Placement(PlacementOutput):
             The pods that were assigned.
         assignment : array-like of shape (pods,), mapping, Series or DataFrame
             The node name or node row of each pod; None or -1 if it has none. Or a mapping from pods to nodes, or a
-            frame with the columns pod and node. Pods that these omit have no node.
+            frame with the columns pod and node. Pods that a mapping or a frame omits have no node.
         name : str, default "assignment"
             The name to show in place of a policy's.
         gpu_model : {"devices", "pooled"}, default "devices"
@@ -255,13 +255,13 @@ class Placement(PlacementOutput):
 
     def _advance(self, snapshot: SchedulingSnapshot, before: int | None) -> SchedulingSnapshot:
         """Advance a new snapshot to just before arrival index `before`, or to the end if it is None."""
-        number = len(self) if before is None else before
+        arrived_count = len(self) if before is None else before
         if snapshot.devices is not None or snapshot.claims is not None:
             # A pod's devices and volumes depend on the pods that came and left before it, so replay in order.
-            return PlacementReplay(self, snapshot).before(number)
+            return PlacementReplay(self, snapshot).before(arrived_count)
         node_rows = self.node_rows.copy()
         for eviction in self.evictions:
-            if eviction.by < number:
+            if eviction.by < arrived_count:
                 charge_budgets(
                     snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row)
                 )
@@ -269,11 +269,12 @@ class Placement(PlacementOutput):
                 if eviction.bound:
                     snapshot.evict(eviction.row)
             elif not eviction.bound:
+                # The pod is preempted only later, so it still runs on its node.
                 node_rows[eviction.row] = eviction.node_row
-        snapshot.clear_nominations(self.arrival[[index for index in self.given_up if index < number]])
+        snapshot.clear_nominations(self.arrival[[index for index in self.given_up if index < arrived_count]])
         if self.departures is not None:
-            node_rows[(self.departures >= 0) & (self.departures <= number)] = -1
-        arrived = self.arrival[:number]
+            node_rows[(self.departures >= 0) & (self.departures <= arrived_count)] = -1
+        arrived = self.arrival[:arrived_count]
         is_running = node_rows[arrived] >= 0
         running = arrived[is_running]
         removed = arrived[~is_running & (self.first_rows[arrived] >= 0)]
@@ -358,7 +359,7 @@ class Placement(PlacementOutput):
         """
         import pandas as pd
 
-        names = np.array([*self.cluster.names, None], dtype=object)
+        names = np.array([*self.cluster.names, None], dtype=object)  # row -1 selects None
         frame = {
             "pod": self.workload.names.to_array(),
             "node": names[self.node_rows],
@@ -404,7 +405,11 @@ class Placement(PlacementOutput):
                 "unplaced": counts,
                 "first_pod": self.workload.names.take(rows).to_array(),
                 "first_arrival": arrival,
-                **{c: shapes[:, r] for r, c in enumerate(schema.columns) if schema.names[r] != PODS},
+                **{
+                    column: shapes[:, resource_row]
+                    for resource_row, column in enumerate(schema.columns)
+                    if schema.names[resource_row] != PODS
+                },
                 "message": np.array(list(self._messages(rows)), dtype=object),
             }
         )
@@ -413,8 +418,8 @@ class Placement(PlacementOutput):
     def reasons(self) -> npt.NDArray[np.object_]:
         """Explain why each pod has no node.
 
-        If more than 1,000 pods failed, only the first of each group in `unschedulable` is replayed. The others get
-        its message, followed by its name.
+        If more than 1,000 pods failed, only the first of each group in `unschedulable` is replayed. The other pods
+        get the first pod's message, followed by the first pod's name.
 
         Returns
         -------
@@ -425,6 +430,7 @@ class Placement(PlacementOutput):
         names = self.workload.names
         reasons = np.full(len(self), None, dtype=object)
         failed, kinds = self._failures()
+        # With few failures, each pod is a group of its own.
         kinds = kinds if len(failed) > _MAX_REPLAYED_FAILURES else np.arange(len(failed))[:, None]
         _, first, group = np.unique(kinds, axis=0, return_index=True, return_inverse=True)
         replayed = failed[np.sort(first)]
@@ -437,9 +443,9 @@ class Placement(PlacementOutput):
         reasons[failed[others]] = shared[group.ravel()[others]]
         for eviction in self.evictions:
             if not eviction.bound:
-                by = names[int(self.arrival[eviction.by])]
+                preemptor = names[int(self.arrival[eviction.by])]
                 node = self.cluster.names[eviction.node_row]
-                reasons[eviction.row] = f"Preempted by {by} on node {node}."
+                reasons[eviction.row] = f"Preempted by {preemptor} on node {node}."
         return reasons
 
     def _failures(self) -> tuple[Ints, Ints]:
@@ -756,9 +762,9 @@ class Placement(PlacementOutput):
     @cached_property
     def _arrival_of(self) -> Ints:
         """int64[P]: the arrival index of each workload row."""
-        before = np.empty(len(self), dtype=np.int64)
-        before[self.arrival] = np.arange(len(self))
-        return before
+        arrival_index = np.empty(len(self), dtype=np.int64)
+        arrival_index[self.arrival] = np.arange(len(self))
+        return arrival_index
 
     @property
     def _nodes(self) -> NodeColumns:

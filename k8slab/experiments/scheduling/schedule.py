@@ -121,26 +121,28 @@ def schedule(
     <Placement kube-default: 100 of 100 pods on 10 nodes, 10 running at the end>
     """
     check_inputs(cluster, workload)
-    chosen = following_cluster(as_policy(policy), cluster.objects)
+    chosen_policy = following_cluster(as_policy(policy), cluster.objects)
     seed = check_seed(seed)
     gpu_model = check_gpu_model(gpu_model)
-    rule = chosen.ties if ties is None else check_ties(ties)
+    tie_rule = chosen_policy.ties if ties is None else check_ties(ties)
     if not len(cluster):
         raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
-    emit_warnings([*mismatch_notices([chosen], cluster, workload), *ignored_pod_groups(workload.labels)])
+    emit_warnings([*mismatch_notices([chosen_policy], cluster, workload), *ignored_pod_groups(workload.labels)])
     cluster = order_nodes(cluster, node_order, seed)
     arrival = checked_order(order, len(workload))
     departs_at = checked_departures(departures, arrival, len(workload))
-    shown = progress is not False
-    with progress_bar("placing pods", len(workload), show=shown and not callable(progress), announce=shown) as bar:
+    shows_progress = progress is not False
+    with progress_bar(
+        "placing pods", len(workload), show=shows_progress and not callable(progress), announce=shows_progress
+    ) as bar:
         report = progress if callable(progress) else bar.set_completed
         return place_columns(
             cluster,
             workload,
-            chosen,
+            chosen_policy,
             build_columns(cluster, workload, arrival),
             seed=seed,
-            ties=rule,
+            ties=tie_rule,
             arrival=arrival,
             path=path,
             progress=report,
@@ -206,6 +208,9 @@ def in_workload_order(decisions: Decisions, arrival: Ints | None) -> tuple[Ints,
         node_rows = np.empty_like(node_rows)
         node_rows[arrival] = decisions.node_rows
         devices = None if devices is None else devices[np.argsort(arrival)]
-        evictions = tuple(e if e.bound else e._replace(row=int(arrival[e.row])) for e in evictions)
+        # The row of a bound victim refers to the cluster's pods, which the arrival order does not affect.
+        evictions = tuple(
+            eviction if eviction.bound else eviction._replace(row=int(arrival[eviction.row])) for eviction in evictions
+        )
     node_rows.setflags(write=False)
     return node_rows, evictions, devices

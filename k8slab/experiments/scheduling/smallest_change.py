@@ -90,8 +90,8 @@ class Change:
     def where(self) -> str:
         """The nodes that become feasible as text, best first, such as "3 nodes (a, b, c)"."""
         names = dict.fromkeys([self.best, *self.nodes])
-        shown_names = [*names][:_MAX_SHOWN]
-        return f"{counted(len(names), 'node')} ({', '.join(shown_names)}{', ...' if len(names) > len(shown_names) else ''})"
+        few = [*names][:_MAX_SHOWN]
+        return f"{counted(len(names), 'node')} ({', '.join(few)}{', ...' if len(names) > len(few) else ''})"
 
 
 @dataclass(frozen=True, eq=False)

@@ -31,7 +31,7 @@ def no_wait_notice(names: Sequence[str], input_count: int) -> Notice:
 
 
 def starvation_notice(longest_s: Mapping[str, Floats], leader: str, baseline: str) -> Notice | None:
-    """Say if the leader doubles the baseline's longest wait, or else that of another policy.
+    """Return a notice if the leader doubles the longest wait of the baseline, or else of another policy.
 
     longest_s : for each policy, float64[inputs]  the longest wait of a job, or NaN if it is unknown
     """
@@ -45,7 +45,7 @@ def starvation_notice(longest_s: Mapping[str, Floats], leader: str, baseline: st
 
 
 def _starving_inputs(own_s: Floats, other_s: Floats) -> int:
-    """Count the inputs on which the longest wait is doubled. Return 0 unless that is frequent or holds on average."""
+    """Count the inputs on which the longest wait is doubled. Return 0 unless doubling is frequent or the average."""
     has_waits = own_s + other_s > 0
     own_s = own_s[has_waits]
     other_s = other_s[has_waits]

@@ -49,6 +49,7 @@ def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
 
 
 def _compares_queues(name: str, labeled: Mapping[Label, Any]) -> bool:
+    """Return whether a parameter's values are queue policies. Functions count only beside a queue, or as `queue`."""
     others = [value for value in labeled.values() if not _is_queue(value)]
     if name == "queue":
         return all(callable(value) or type(value) is str for value in others)
@@ -56,7 +57,7 @@ def _compares_queues(name: str, labeled: Mapping[Label, Any]) -> bool:
 
 
 def _is_queue(value: object) -> bool:
-    # Released programs use these later names for their own values, and their sweeps must be analyzed as before.
+    # Released programs use "wfp3" and "f1" for their own values, and their sweeps must be analyzed as before.
     is_name = type(value) is str and value in QUEUES and value not in ("wfp3", "f1")
     return is_name or isinstance(value, QueuePolicy)
 
@@ -77,6 +78,7 @@ def _labeled_values(name: str, values: Any) -> dict[Label, Any]:
     if isinstance(values, str | bytes) or not isinstance(values, Iterable):
         raise InputError(f"the values of {name!r} must be a list, as in {{{name!r}: [{_label(values)!r}]}}")
     if isinstance(values, set | frozenset):
+        # A set has no stable order. Numbers come before strings, because the two cannot be compared.
         values = sorted(values, key=lambda value: (isinstance(_label(value), str), _label(value)))
     listed = list(islice(values, limits.RUNS.maximum + 1))
     limits.RUNS.check(len(listed), f"the values of {name!r}")

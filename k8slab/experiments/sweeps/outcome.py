@@ -53,10 +53,12 @@ class Outcome:
     featured : the metrics that tables and the report prefer
     sources  : the origins of the input data
     files    : the hash of each file that the function read through k8slab
+    seconds  : the wall-clock time of the run
     error    : the type and message of the exception if the run failed, else empty
+    traceback : the traceback of that exception
     assumptions : the sentences of the run's reporters for the methods paragraph
-    setup_sentences : those on its size and its main settings, which the grid states if they vary
-    input_sentences : those on its inputs, policies and settings
+    setup_sentences : the sentences on the run's size and main settings, which the grid states if they vary
+    input_sentences : the sentences on the run's inputs, policies and settings
     cautions : the warnings for a table of the results
     """
 
@@ -79,7 +81,7 @@ WORKER_DIED: Final = Outcome(error="the worker process died: it crashed, ran out
 
 
 def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False) -> Outcome:
-    """Make one run and measure it; with `jobs`, also its jobs. An exception becomes the outcome's error."""
+    """Make one run and measure it. With `jobs`, add its job metrics. An exception becomes the outcome's error."""
     started = time.perf_counter()
     try:
         with hidden_progress(), observed_inputs() as files:
@@ -87,8 +89,8 @@ def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False
             outcome = _measure(result, jobs, has_custom_metrics=bool(custom))
             for name, metric in custom.items():
                 outcome.metrics[name] = _number(name, metric(result))
-        of_jobs = [name for name in _FEATURED_JOB_METRICS if jobs and name in outcome.metrics]
-        outcome.featured = list(dict.fromkeys([*custom, *of_jobs, *outcome.featured]))
+        job_metrics = [name for name in _FEATURED_JOB_METRICS if jobs and name in outcome.metrics]
+        outcome.featured = list(dict.fromkeys([*custom, *job_metrics, *outcome.featured]))
         outcome.files = {path: file_digest(path) for path in sorted(files)}
     except KeyboardInterrupt:  # first, because k8slab's Interrupted is also an Exception
         raise

@@ -10,7 +10,7 @@ from k8slab.analysis.sweeps.labels import Label, describe_combination
 from k8slab.experiments.execution.job import Product
 from k8slab.experiments.sweeps.outcome import Outcome
 
-# With more sentences that vary over the grid, the paragraph gives those of one combination as an example.
+# If more sentences than this vary over the grid, the paragraph gives the sentences of one combination as an example.
 _MAX_VARYING: Final = 6
 # A sweep can have a different warning in each of a million runs.
 _MAX_CAUTIONS: Final = 100
@@ -31,7 +31,7 @@ class SweepRecord:
         self._cautions: dict[str, int] = {}
 
     def add(self, run: int, outcome: Outcome) -> None:
-        """Record a run. Those that failed have no sentences."""
+        """Record a run. A failed run has no sentences."""
         if outcome.error:
             return
         setup = outcome.setup_sentences if self._shared_setup is None else self._shared_setup
@@ -45,18 +45,18 @@ class SweepRecord:
             self._cautions[caution] = min(run, self._cautions.get(caution, run))
 
     def input_sentences(self) -> list[str]:
-        """Return the sentences on the inputs. Those that vary over the grid name their combinations."""
-        lists = [self._sentences[combination] for combination in sorted(self._sentences)]
-        if not any(lists):
+        """Return the sentences on the inputs. A sentence that varies over the grid names its combinations."""
+        sentence_lists = [self._sentences[combination] for combination in sorted(self._sentences)]
+        if not any(sentence_lists):
             return self._shared_setup or []
-        shared = set(lists[0]).intersection(*lists)
-        varying = set[str]().union(*lists) - shared
+        shared = set(sentence_lists[0]).intersection(*sentence_lists)
+        varying = set[str]().union(*sentence_lists) - shared
         if len(varying) <= _MAX_VARYING:
             by_name = {self._name(combination): self._sentences[combination] for combination in sorted(self._sentences)}
             sentences = merged_sentences(by_name, "With")
         else:
             example = next(number for number in sorted(self._sentences) if varying & set(self._sentences[number]))
-            sentences = [sentence for sentence in lists[0] if sentence in shared]
+            sentences = [sentence for sentence in sentence_lists[0] if sentence in shared]
             sentences.append(f"The following varied over the grid, and is given for {self._name(example)}.")
             sentences += [sentence for sentence in self._sentences[example] if sentence in varying]
         if self._varies_by_seed:

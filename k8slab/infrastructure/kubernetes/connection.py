@@ -96,6 +96,7 @@ class Connection:
             self._streams.add(response)
             try:
                 rest = b""
+                # `rest` is the start of a line whose end has not arrived yet.
                 while chunk := response.read1(2**16):
                     *lines, rest = (rest + chunk).split(b"\n")
                     yield from map(_decode, filter(bytes.strip, lines))
@@ -139,7 +140,7 @@ class Connection:
         self._renew_ns = login.expires_ns if login.expires_ns > now_ns else now_ns + int(_RELOAD_INTERVAL_S * SECOND_NS)
 
     def _reload(self, rejected: Login) -> bool:
-        """Read rejected credentials again, in case they were rotated. Return whether there are others to try."""
+        """Read rejected credentials again, in case they were rotated. Return whether there are new ones to try."""
         with self._lock:
             if self._login is rejected and monotonic() - self._loaded_s >= _RELOAD_INTERVAL_S:
                 self._loaded_s = monotonic()

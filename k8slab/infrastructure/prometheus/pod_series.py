@@ -14,19 +14,25 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.infrastructure.prometheus.responses import WORKLOAD_LABELS, LabeledSeries
 
-# Series of one container that differ in one of these are of two attempts to run it, or of two scrapes of one attempt.
+# Series of one container that differ in one of these labels belong to two attempts to run it, or to two scrapes.
 _COPY_LABELS: Final = (
     "id", "name", "uid", "image", "container_id", "node", "instance", "job", "service", "endpoint", "metrics_path",
     "prometheus", "prometheus_replica", "replica",
 )  # fmt: skip
-# Series that differ in one of these are never copies of each other.
+# Series that differ in one of these labels are never copies of each other.
 _SOURCE_LABELS: Final = ("__name__", "cluster")
 # A container has one series for each GPU or MIG instance, and in old versions of cAdvisor for each core.
 _DEVICE_LABELS: Final = ("UUID", "gpu", "GPU_I_ID", "cpu")
 
 
 class ContainerSeries(NamedTuple):
-    """The samples of one container, or of a whole pod if `container` is "". `name` is NAMESPACE/NAME or NAME."""
+    """The samples of one container or of a whole pod.
+
+    name      : the pod or workload, as NAMESPACE/NAME or NAME
+    container : the container, or "" for a whole pod
+    seconds   : the time of each sample
+    values    : the value of each sample
+    """
 
     name: str
     container: str
@@ -35,7 +41,12 @@ class ContainerSeries(NamedTuple):
 
 
 class QueriedUsage(NamedTuple):
-    """The series of a query, what their names stand for, and what was skipped."""
+    """The usage that a query returned.
+
+    subject : whether the names of the series are pods or workloads
+    series  : one series for each container
+    notices : the notices about skipped series
+    """
 
     subject: Literal["pod", "workload"]
     series: list[ContainerSeries]
@@ -80,7 +91,7 @@ def _first(labels: Mapping[str, Any], keys: Iterable[str]) -> str:
 
 
 def _merged(group: list[LabeledSeries], name: str, origin: str) -> tuple[Floats, Floats]:
-    """Return the times and the values of a container: the sum over its devices, of the highest of their copies.
+    """Return the times and the values of a container. Take the highest copy for each device, and sum over devices.
 
     Prometheus repeats the last value of a container for five minutes after a restart, so its attempts overlap.
     """
@@ -95,15 +106,16 @@ def _merged(group: list[LabeledSeries], name: str, origin: str) -> tuple[Floats,
         are_copies = len({_values(item, _COPY_LABELS) for item in copies}) == len(copies)
         are_copies &= len({_values(item, _SOURCE_LABELS) for item in copies}) == 1
         for item in copies:
-            at = np.searchsorted(seconds, item.seconds)
-            if not are_copies and (np.abs(row[at] - item.values) > 0).any():
+            positions = np.searchsorted(seconds, item.seconds)
+            # A time without an earlier value holds NaN, for which the comparison is False.
+            if not are_copies and (np.abs(row[positions] - item.values) > 0).any():
                 pairs = [{(key, str(value)) for key, value in copy.labels.items()} for copy in copies]
                 keys = {key for key, _ in set.union(*pairs) - set.intersection(*pairs)}
                 raise InputError(
                     f"{origin}: {name!r} has different values at the same time, in series that differ in "
                     f"{', '.join(sorted(keys))}. Select one of them in the query."
                 )
-            row[at] = np.fmax(row[at], item.values)
+            row[positions] = np.fmax(row[positions], item.values)
     return seconds, np.where(np.isnan(highest).all(axis=0), np.nan, np.nansum(highest, axis=0))
 
 

@@ -45,7 +45,7 @@ POD: Final = "Pod"
 NODE: Final = "Node"
 # IDs are unique in the whole cluster, so all objects have the same namespace in their keys.
 _NAMESPACE: Final = ""
-# Optimistic transactions begin after this many in a row have found no changes of other processes.
+# Optimistic transactions begin after this many consecutive transactions have found no changes of other processes.
 _QUIET_TRANSACTIONS: Final = 16
 
 
@@ -76,6 +76,8 @@ class SqlCache:
         self._head = Head(0, 0, 0)
         self._versions: dict[str, dict[str, int]] = defaultdict(dict)
         self._stored: dict[str, Mapping[str, Any]] = defaultdict(dict)
+        # What the next transaction must do first: reload the objects of a failed write (undo), have the services
+        # rebuild what they derive from the state (rebuild), or read all objects instead of the recent changes (list).
         self._must_undo = self._must_rebuild = False
         self._was_interrupted = False
         self._must_list = True
@@ -95,6 +97,7 @@ class SqlCache:
         self._parts = parts
         self._on_loaded = on_loaded
         self.start()
+        # Taking the lock starts a transaction, which loads the stored objects.
         with self._state.lock:
             pass
 
@@ -141,6 +144,7 @@ class SqlCache:
         self._head = head
 
     def _end(self, mode: Mode, error: BaseException | None) -> None:
+        # KeyboardInterrupt and SystemExit are not Exceptions, and may have stopped a mutation halfway.
         if error is not None and not isinstance(error, Exception) and (mode is not Mode.READ or self._must_list):
             self._must_list = self._must_rebuild = self._was_interrupted = True
         if self._must_undo or self._must_list:  # interrupted, or `_begin` has failed
@@ -172,6 +176,7 @@ class SqlCache:
         except (VersionConflict, StoreUnavailable) as error:
             self._quiet_transactions = 0
             self._must_rebuild = False
+            # A quick failure is taken for a dropped connection, and a slow one for a timeout.
             if isinstance(error, StoreUnavailable) and time.monotonic() - started < self._store.timeout_s / 2:
                 raise VersionConflict(str(error)) from None
             raise
@@ -253,29 +258,30 @@ class SqlCache:
         since = self._head.revision
         entities = self._entities
         entities.collect_changes()
-        lists = self._must_list or not head.pruned <= since <= head.revision
+        # All objects are read if the store no longer has every change since the cached revision.
+        lists_all = self._must_list or not head.pruned <= since <= head.revision
         rows: Sequence[Row] = ()
-        if not lists:
+        if not lists_all:
             rows = self._rows_to_load(since)
-            lists = self._store.head().pruned > since
-        if lists:
+            lists_all = self._store.head().pruned > since
+        if lists_all:
             rows = self._store.changes(0)
         by_kind: dict[str, list[Row]] = defaultdict(list)
         for row in sorted(rows, key=itemgetter(CREATED)):
             by_kind[row[KIND]].append(row)
         # An object that was expected in the result but has no row does not exist.
         expected = {POD: set(entities.changed_pods), NODE: set(entities.changed_nodes)}
-        if lists:
+        if lists_all:
             expected = {kind: names.union(self._versions[kind]) for kind, names in expected.items()}
-        self._must_rebuild |= lists and since > 0
+        self._must_rebuild |= lists_all and since > 0
         self._must_list = True  # stays set if loading fails halfway
-        self._load(by_kind, expected, lists)
+        self._load(by_kind, expected, lists_all)
         entities.mark_clean()
         self._must_list = self._must_undo = self._must_rebuild = False
         return head._replace(revision=max(head.revision, max(map(itemgetter(VERSION), rows), default=0)))
 
     def _rows_to_load(self, since: int) -> list[Row]:
-        """Return the rows of the objects that this process changed in vain, and of those that others changed."""
+        """Return the rows of the objects whose change this process did not commit, or that other processes changed."""
         rows = [
             *self._store.rows(NODE, _NAMESPACE, self._versions[NODE].keys() & self._entities.changed_nodes),
             *self._store.rows(POD, _NAMESPACE, self._versions[POD].keys() & self._entities.changed_pods),
@@ -295,6 +301,7 @@ class SqlCache:
         self._entities.load(nodes, pods)
         loaded: list[StoredPartPort] = []
         for part in self._parts:
+            # A part may depend on the earlier parts, so it is loaded whenever one of them was.
             if loaded or self._must_undo or lists or rows[part.kind]:
                 known = set(self._versions[part.kind]) if lists else set()
                 found = self._decode(part.kind, part.value_type, rows[part.kind], known)

@@ -29,7 +29,8 @@ class Part(NamedTuple):
 class AppliedJob(NamedTuple):
     """One workload.
 
-    pod_sets : by name, the parts that make up each. They have equal pod templates
+    title    : the name of the job in messages
+    pod_sets : by name, the parts that make up each pod set. The parts of one pod set have equal pod templates
     refusal  : why Kueue's webhook refuses the manifest, or ""
     """
 
@@ -39,7 +40,7 @@ class AppliedJob(NamedTuple):
 
     @property
     def controllers(self) -> list[ApiObject]:
-        """The controllers of its pods, each of which has the labels of the job."""
+        """The controllers of the job's pods. Each controller has the labels of the job."""
         return [part.controller for parts in self.pod_sets.values() for part in parts]
 
 
@@ -53,7 +54,7 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
             continue
         title = source_title(obj)
         if obj.kind == "Deployment" and title == obj.title:
-            continue
+            continue  # A Deployment is a job only if it stands for an object of another kind.
         is_plain_new_job = old is None and title == obj.title
         if not obj.labels.get(QUEUE_LABEL) and is_plain_new_job and scope.has_default_queue(obj.namespace):
             labeled = replace(obj, content=merged(obj.content, {"metadata": {"labels": {QUEUE_LABEL: DEFAULT_QUEUE}}}))
@@ -65,7 +66,7 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
 
 
 def source_title(controller: ApiObject) -> str:
-    """Return the title of a controller, or that of the object for which it stands."""
+    """Return the title of the object that a controller stands for, or else the controller's own title."""
     kind, _, name = controller.metadata.inside("annotations").text(EXPANDED_FROM).partition("/")
     return f"{kind} {controller.namespace}/{name}" if name else controller.title
 
@@ -96,10 +97,10 @@ def _kubeflow_rank(controller: ApiObject) -> int:
 
 
 def _groups(title: str, source: ApiObject, controllers: list[ApiObject]) -> Iterator[AppliedJob]:
-    groups = source.spec.integer("replicas", 1, _INT32, 1)
-    parts = [Part(obj, _size(obj) // groups) for obj in controllers]
+    group_count = source.spec.integer("replicas", 1, _INT32, 1)
+    parts = [Part(obj, _size(obj) // group_count) for obj in controllers]
     pod_sets = {"main": parts}
     if source.spec.inside("leaderWorkerTemplate").get("leaderTemplate"):
         pod_sets = {part.controller.name: [part] for part in parts}
-    for number in range(groups):
-        yield AppliedJob(f"{title} (group {number})" if groups > 1 else title, pod_sets)
+    for number in range(group_count):
+        yield AppliedJob(f"{title} (group {number})" if group_count > 1 else title, pod_sets)

@@ -1,7 +1,7 @@
 """Compare Kueue's objects before and after an apply, and report the changes whose effect is not simulated.
 
-The other changes take effect in the admission: quotas, cohorts, policies, flavors, stop policies, and the activity and
-priority of Workloads.
+The simulated admission covers all other changes: quotas, cohorts, policies, flavors, stop policies, and the activity
+and priority of Workloads.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _NOT_CONTENT: Final = ("metadata", "status")
 
 
 class Applied(NamedTuple):
-    """An applied object of Kueue, and the one that it replaces."""
+    """An applied object of Kueue (`new`), and the object that it replaces (`old`), if there is one."""
 
     new: ApiObject
     old: ApiObject | None

@@ -23,7 +23,7 @@ _WORKLOAD: Final = "kueue.x-k8s.io/workload"
 
 
 def read_nodes(dump: Dump, config: KueueConfig) -> NodeUsage:
-    """Return the nodes with the usage of all pods but those of topology assignments."""
+    """Return the nodes with the usage of all pods, except the pods of Workloads with a topology assignment."""
     objects = ExtendedResources(dump.copy()).nodes()
     table = node_table(objects)
     resources = table.schema.names
@@ -43,19 +43,21 @@ def read_nodes(dump: Dump, config: KueueConfig) -> NodeUsage:
 
 
 def _is_ready(node: ApiObject) -> bool:
-    """A node that was written by hand may have no conditions, and counts as ready."""
-    conditions = [item for item in node.status.items("conditions") if item.text("type") == "Ready"]
-    return not node.spec.flag("unschedulable") and all(item.get("status") in ("True", True) for item in conditions)
+    """Return whether a node is ready and not cordoned. A node written by hand without conditions counts as ready."""
+    conditions = [condition for condition in node.status.items("conditions") if condition.text("type") == "Ready"]
+    return not node.spec.flag("unschedulable") and all(
+        condition.get("status") in ("True", True) for condition in conditions
+    )
 
 
 def _assignments(obj: ApiObject, config: KueueConfig) -> Mapping[str, tuple[str, Fields]]:
     """Return by pod set the flavor and the topologyAssignment of an admitted Workload."""
     found = {}
     topologies = config.topologies
-    for item in obj.status.inside("admission").items("podSetAssignments"):
-        flavors = [name for name in (item.pairs("flavors") or {}).values() if name in topologies]
-        if flavors and item.get("topologyAssignment"):
-            found[item.text("name") or "main"] = flavors[0], item.inside("topologyAssignment")
+    for pod_set in obj.status.inside("admission").items("podSetAssignments"):
+        flavors = [name for name in (pod_set.pairs("flavors") or {}).values() if name in topologies]
+        if flavors and pod_set.get("topologyAssignment"):
+            found[pod_set.text("name") or "main"] = flavors[0], pod_set.inside("topologyAssignment")
     return found
 
 
@@ -68,6 +70,7 @@ def held_nodes(obj: ApiObject, workload: Workload, config: KueueConfig, nodes: N
             assignment.owner.spec.fail("podSets", ",".join(needs), f"the admitted pod set {name} among them")
         rows: list[int] = []
         for selector, count in assigned_domains(assignment):
+            # `node_for` returns a list, which is empty if the domain no longer exists.
             rows += nodes.node_for(flavor, selector) * count
         placement[name] = Assigned(flavor, needs[name], np.array(rows, dtype=np.int64))
     return placement

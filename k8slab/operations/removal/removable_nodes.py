@@ -57,6 +57,7 @@ MISSING = "missing objects"
 EMPTY = ""
 _MAX_HTML_ROWS: Final = 50
 _MAX_NAMED: Final = 10
+_NODES_PER_KERNEL_CALL: Final = 256
 
 
 def removable_nodes(
@@ -155,11 +156,11 @@ class RemovableNodes(FrameResult):
 
     def _hint(self) -> str:
         """Return advice about bare pods, which block every node of a workload that has no controllers."""
-        bare = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
-        if not bare:
+        blocked_nodes = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
+        if not blocked_nodes:
             return ""
         advice = "pass bare_pods_move=True to move them"
-        return f"; {counted(bare, 'node')} blocked by pods without a built-in controller ({advice})"
+        return f"; {counted(blocked_nodes, 'node')} blocked by pods without a built-in controller ({advice})"
 
     @property
     def text(self) -> str:
@@ -207,8 +208,8 @@ class _DrainSimulator:
     def __init__(self, state: ClusterStatePort, policy: Policy, blockers: DrainBlockers) -> None:
         self._state = state
         self._policy = policy
-        none = np.full(state.node_count, -1, dtype=np.int32)
-        self._feasibility = FeasibilityCache(policy, state, [], lambda: none)
+        no_groups = np.full(state.node_count, -1, dtype=np.int32)
+        self._feasibility = FeasibilityCache(policy, state, [], lambda: no_groups)
         self._blockers = blockers
         self._rows = blockers.rows
         self._nodes = blockers.nodes
@@ -229,6 +230,7 @@ class _DrainSimulator:
     # -- blockers that do not depend on capacity -------------------------------------------
 
     def _static_blockers(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
+        """Return for each node the kind of its first blocker, the reason, and the row of the blocking pod or -1."""
         index_of = np.full(self._state.node_count, -1, dtype=np.int64)
         index_of[nodes] = np.arange(len(nodes))
         held_by = [EMPTY] * len(nodes)
@@ -285,11 +287,12 @@ class _DrainSimulator:
         target = np.full(len(self._rows), -1, dtype=np.int64)
         unplaced = np.full(len(nodes), -1, dtype=np.int64)
         uses_scores = bool(self._policy.scores)
+        # The kernel knows neither inter-pod constraints nor scores, so nodes that need them run the plugins instead.
         relational = feasibility.relational[classes[movers]] | uses_scores
         plugin_nodes = np.unique(self._nodes[movers][relational])
         use_kernel = ~np.isin(nodes, plugin_nodes)
-        for first in range(0, len(nodes), 256):
-            part = np.arange(first, min(first + 256, len(nodes)))
+        for first in range(0, len(nodes), _NODES_PER_KERNEL_CALL):
+            part = np.arange(first, min(first + _NODES_PER_KERNEL_CALL, len(nodes)))
             batch = part[use_kernel[part]]
             failed = np.empty(len(batch), dtype=np.int64)
             simulate_each_drain(
@@ -306,7 +309,7 @@ class _DrainSimulator:
             )
             unplaced[batch] = failed
             report(len(batch))
-        # A pod with claims needs the NumPy form, which the other nodes are spared.
+        # Pods with claims need the NumPy trial. Their nodes form a separate group, so that the other nodes avoid it.
         claim_nodes = self._nodes[movers][has_claims(state.pod_columns(self._rows[movers]).specs)]
         with_claims = np.isin(nodes, claim_nodes)
         trials = TrialPlacement(self._policy, state)
@@ -345,9 +348,9 @@ class _DrainSimulator:
         state = self._state
         feasibility = self._feasibility
         pod_class = int(feasibility.class_of(self._rows[index : index + 1])[0])
-        others = feasibility.is_open() & feasibility.on_node()[pod_class]
-        others[node] = False
-        if not others.any():
+        other_nodes = feasibility.is_open() & feasibility.on_node()[pod_class]
+        other_nodes[node] = False
+        if not other_nodes.any():
             has_model = model_codes(state.pod_columns(self._rows[index : index + 1]))[0] >= 0
             rules = "selectors, affinity and GPU models" if has_model else "selectors and affinity"
             return AFFINITY, f"no other node that its tolerations, {rules} allow"
@@ -355,18 +358,19 @@ class _DrainSimulator:
             return blocker
         request = feasibility.request[pod_class]
         is_requested = request > 0
-        free = (state.allocatable - state.requested)[:, others]
+        free = (state.allocatable - state.requested)[:, other_nodes]
         fitting = free >= request[:, None]
         if fitting[is_requested].all(axis=0).any():
             pod_rows = self._rows[index : index + 1]
-            if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[others]).any():
+            if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[other_nodes]).any():
                 return CAPACITY, "no other node has enough free GPU devices"
             only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
-            others[others] = fitting[is_requested].all(axis=0)
+            # Keep only the nodes on which the pod would fit before the drain.
+            other_nodes[other_nodes] = fitting[is_requested].all(axis=0)
             if (
                 feasibility.relational[pod_class]
                 and not only_devices
-                and self._constraints_block(index, others, target)
+                and self._constraints_block(index, other_nodes, target)
             ):
                 return AFFINITY, "no other node satisfies the inter-pod constraints"
             return CAPACITY, "other pods of this node take the remaining capacity"

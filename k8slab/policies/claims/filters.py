@@ -24,12 +24,19 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 _ONCE_POD_IN_USE: Final = (
     "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
 )
+# The most pods that can share one ResourceClaim.
 _MAX_CONSUMERS: Final = 256
 
 
 @dataclass(frozen=True)
 class _Input:
-    """A pod with claims, and the nodes to evaluate for it, which have these `rows` in the snapshot."""
+    """A pod with claims, and the nodes to evaluate for it.
+
+    pod   : the pod
+    view  : the claims as the snapshot sees them
+    nodes : the nodes to evaluate
+    rows  : the rows of these nodes in the snapshot
+    """
 
     pod: ClaimingPod
     view: SnapshotClaims
@@ -153,6 +160,7 @@ class VolumeBinding(ClaimFilter):
         ledger = given.ledger
         nodes = given.nodes
         reachable = given.every_node()
+        # A node keeps the reason of the first volume that rejects it: a missing volume, or the volume's node affinity.
         absent = ~given.every_node()
         unbound: dict[str, VolumeClaim] = {}
         for key, claim, _ in ledger.pod_volumes(given.pod):
@@ -193,6 +201,7 @@ class VolumeZone(ClaimFilter):
 
         allowed = given.every_node()
         for key, values in rules:
+            # A node without a deprecated zone or region label can match by the label that replaced it.
             by_successor = matching(key, "DoesNotExist") & matching(TOPOLOGY_LABELS[key], "In", values)
             allowed &= matching(key, "In", values) | by_successor
         # A node without any zone or region label accepts every volume.
@@ -201,14 +210,14 @@ class VolumeZone(ClaimFilter):
 
     @staticmethod
     def _volume_names(given: _Input) -> list[str]:
-        """Return the volumes to check. As in kube-scheduler, ephemeral volumes are not among them."""
+        """Return the volumes to check. As in kube-scheduler, ephemeral volumes are not checked."""
         volumes = given.ledger.pod_volumes(given.pod)
         return [claim.volume for _, claim, ephemeral in volumes if claim and claim.volume and not ephemeral]
 
 
 @dataclass(frozen=True)
 class DynamicResources(ClaimFilter):
-    """Rejects nodes that cannot use the pod's allocated resource claims, or have no devices for its other ones."""
+    """Rejects nodes that cannot use the pod's allocated resource claims, or lack devices for its unallocated claims."""
 
     name: str = "DynamicResources"
 
@@ -249,12 +258,14 @@ CLAIM_FILTERS: Final = (*VOLUME_FILTERS, DynamicResources)
 
 
 def _bare(key: str) -> str:
+    """Return the name of a claim without the namespace in its key."""
     return key.partition("/")[2].replace("/", "-")
 
 
 def _zone_rules(volume: Volume) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield a volume's zone and region labels with their values. A label with an empty value is ignored."""
     for key, text in volume.labels:
+        # A volume in several zones joins their names with "__".
         values = tuple(value.strip() for value in text.split("__"))
         if key in TOPOLOGY_LABELS and all(values):
             yield key, values

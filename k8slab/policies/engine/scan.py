@@ -73,18 +73,19 @@ class Scan:
 
     def segments(self) -> Sequence[tuple[int, int]]:
         """Return the (start, stop) ranges of pods whose static tables fit in memory together."""
-        limit = max(1, STATIC_TABLE_BYTES // (25 * max(self._problem.nodes, 1)))
-        pods = len(self._problem.pod_class)
-        if len(self._samples) <= limit:
-            return [(0, pods)]
+        # A class takes 25 bytes per node: one bool table and three float64 tables.
+        max_classes = max(1, STATIC_TABLE_BYTES // (25 * max(self._problem.nodes, 1)))
+        pod_count = len(self._problem.pod_class)
+        if len(self._samples) <= max_classes:
+            return [(0, pod_count)]
         starts = [0]
         in_segment = set[int]()
         for pod, constraint_class in enumerate(self._constraint_class[self._problem.pod_class].tolist()):
-            if constraint_class not in in_segment and len(in_segment) == limit:
+            if constraint_class not in in_segment and len(in_segment) == max_classes:
                 starts.append(pod)
                 in_segment.clear()
             in_segment.add(constraint_class)
-        return list(zip(starts, [*starts[1:], pods], strict=True))
+        return list(zip(starts, [*starts[1:], pod_count], strict=True))
 
     def load_segment(self, start: int, stop: int) -> None:
         """Compute the static tables for the pods of one segment."""
@@ -96,6 +97,7 @@ class Scan:
         rows, self._static = static_tables(self._run.policy, snapshot, self._problem.bonus, samples)
         class_rows = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
         class_rows[:, present] = rows
+        # The first four keys of a pod class are its rows in the static tables.
         self._classes.key[:4] = class_rows[:, self._constraint_class]
 
     # -- Placement -----------------------------------------------------------------
@@ -124,10 +126,11 @@ class Scan:
     def _place_among(self, pod: int, nodes: Mask) -> None:
         """Place one pod, on these nodes only."""
         allowed = self._allowed_nodes(pod)
-        static = allowed.copy()
+        # `allowed` is a view of the kernel's table, so narrow it for this pod and restore it afterwards.
+        original = allowed.copy()
         allowed &= nodes
         self.place((pod, pod + 1))
-        allowed[:] = static
+        allowed[:] = original
 
     def _allowed_nodes(self, pod: int) -> Mask:
         """Return the row of the static table, bool[N], from which the kernel reads a pod's feasible nodes."""
@@ -207,9 +210,9 @@ class Scan:
         lists = ((HARD_SPREAD, selector_class), (AFFINITY, selector_class), (CONFLICTING_PORTS, port))
         if any(start[table, index] < start[table, index + 1] for table, index in lists):
             return False
-        anti_affinity = self._inter_pod.rows[
-            start[ANTI_AFFINITY, selector_class] : start[ANTI_AFFINITY, selector_class + 1], 0
-        ]
+        first_row = start[ANTI_AFFINITY, selector_class]
+        stop_row = start[ANTI_AFFINITY, selector_class + 1]
+        anti_affinity = self._inter_pod.rows[first_row:stop_row, 0]  # column 0 holds the counter
         return not self._usage.totals[anti_affinity].any()
 
     def _count_pod(self, pod_set: PodSet, row: int, node: int, sign: int) -> list[tuple[int, int]]:
@@ -219,6 +222,7 @@ class Scan:
         usage.nonzero[:, node] += sign * (pod_set.nonzero(row) // self._problem.units[:, 0])
         usage.ports[self._snapshot.port_rows(pod_set.pods.spec(row)), node] = sign > 0
         for number, slot, increment in self._counts_of(pod_set, row, node):
+            # Column 1 of the counter table is the counter's first slot.
             usage.counts[self._inter_pod.counter[number, 1] + slot] += sign * increment
             usage.totals[number] += sign * increment
             slots.append((number, slot))
@@ -228,8 +232,9 @@ class Scan:
         """Yield the counter, the slot and the increment of each count to which a pod on a node contributes."""
         increments = self._encoder.increments(int(pod_set.selector_class[row])) if len(self._usage.totals) else ()
         for number, increment in increments:
+            # Column 0 of the counter table is the counter's layout.
             slot = int(self._inter_pod.layout[self._inter_pod.counter[number, 0], node])
-            if slot > 0:
+            if slot > 0:  # slot 0 means that the node has no domain
                 yield number, slot, increment
 
     def _read_usage(self) -> NodeUsage:
@@ -249,7 +254,7 @@ class Scan:
 
 
 def _logs(count: int) -> Floats:
-    """Return log(size + 2) for the first sizes, with the rounding of `math.log`."""
+    """Return log(size + 2) for each size below `count`, with the rounding of `math.log`."""
     return _log_table(count.bit_length())[:count].copy()
 
 
@@ -356,18 +361,20 @@ class InterPodEncoder:
     # -- Constraints by selector class ------------------------------------------------
 
     def _states(self, items: Iterable[Any], kind: Any) -> list[Any]:
-        """Return the state of each selector class with pods to schedule under a type of plugin; [] without one."""
-        for item in items:
-            if type(item) is kind and (states := self._snapshot.prepared(item)) is not None:
+        """Return a plugin's state for each selector class with pods to schedule; [] if no plugin is of this kind."""
+        for plugin in items:
+            if type(plugin) is kind and (states := self._snapshot.prepared(plugin)) is not None:
                 return [states[class_id] for class_id in self._snapshot.incoming_classes]  # `counters` has built them
         return []
 
     def _hard(self, spread: SpreadCount) -> Row:
+        """Return the row of a hard constraint: counter, layout, allowed skew, minDomains and eligible domains."""
         limit = spread.constraint.max_skew - spread.self_match
         eligible = int(np.count_nonzero(spread.counter.layout.has_nodes))
         return (*self._counter_and_layout(spread), limit, spread.constraint.min_domains, eligible)
 
     def _soft(self, spread: SpreadCount, scored: Layout) -> Row:
+        """Return the row of a soft constraint: counter, keyed layout, domain layout, maxSkew - 1 and scored layout."""
         domain_layout = -1 if spread.constraint.topology_key == HOSTNAME else self._layout(spread.layout)
         skew = spread.constraint.max_skew - 1
         return self._numbers[spread.counter], self._layout(spread.keyed), domain_layout, skew, self._layout(scored)
@@ -411,6 +418,7 @@ class InterPodEncoder:
         return counts, np.add.reduceat(counts, first[:-1])
 
     def _counter(self) -> tuple[Ints, Mask]:
+        """Return each counter's layout, first slot and domain count, int64[T, 3], and which slots contain a node."""
         layouts = [counter.layout for counter in self._numbers]
         rows = [(self._layout(layout), self._first_slot[k], layout.size) for k, layout in enumerate(layouts)]
         seen = np.concatenate([np.zeros(0, dtype=np.bool_), *(layout.has_nodes for layout in layouts)])
@@ -430,9 +438,9 @@ def _flatten(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
     sizes = np.zeros((len(tables), longest + 1), dtype=np.int64)
     for number, table in enumerate(tables):
         sizes[number, : len(table)] = [*map(len, table)]
-    rows = np.zeros((sizes.sum(), 5), dtype=np.int64)
+    rows = np.zeros((sizes.sum(), 5), dtype=np.int64)  # the rows of spread constraints are the widest, with 5 columns
     start = np.cumsum(sizes).reshape(sizes.shape) - sizes
     for first, table in zip(start[:, 0].tolist(), tables, strict=True):
-        if listed := [row for each in table for row in each]:
+        if listed := [row for class_rows in table for row in class_rows]:
             rows[first : first + len(listed), : len(listed[0])] = listed
     return start, rows

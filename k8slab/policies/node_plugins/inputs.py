@@ -89,9 +89,11 @@ def _standard_node_fields(schema: ResourceSchema) -> Mapping[str, Field]:
     count = len(schema)
     fields: dict[str, Field] = {}
     for amount, (expression, blocks) in _AMOUNTS.items():
-        each = [Field(expression, tuple(block * count + r for block in blocks)) for r in range(count)]
-        fields |= {f"{amount}_{name}": field for name, field in zip(_identifiers(schema), each, strict=True)}
-        fields[amount] = _vector(each, schema)
+        per_resource = [
+            Field(expression, tuple(block * count + resource_row for block in blocks)) for resource_row in range(count)
+        ]
+        fields |= {f"{amount}_{name}": field for name, field in zip(_identifiers(schema), per_resource, strict=True)}
+        fields[amount] = _vector(per_resource, schema)
     return fields | {
         "pod_count": fields[f"requested_{PODS}"],
         GPU_FREE: Field("carray(gpus, (i + 1) * gpu_stride)[i * gpu_stride :][: int({})]", (3 * count,), -1),
@@ -124,7 +126,10 @@ def _declared_counts(function: NodeFunction) -> dict[str, PodCounts]:
 
 
 def _pod_sources(function: NodeFunction, pods: PodColumns) -> dict[str, PodSource]:
-    """Return the source of each pod attribute except `request`. In a user's function, an array hides a derived one."""
+    """Return the source of each pod attribute except `request`.
+
+    In a user's function, a workload array hides a derived attribute of the same name.
+    """
     arrays: dict[str, PodSource] = {name: name for name in pods.arrays}
     resources = {name: r for r, name in enumerate(_identifiers(pods.schema))}
     custom = {**arrays, **_DERIVED} if function.is_shipped else {**_DERIVED, **arrays}
@@ -133,7 +138,7 @@ def _pod_sources(function: NodeFunction, pods: PodColumns) -> dict[str, PodSourc
 
 
 def workload_of(snapshot: SchedulingSnapshot) -> PodColumns:
-    """Return the pods that `prepare` sees: those seen so far if the state tracks them, or else those to schedule."""
+    """Return the pods that `prepare` sees: the pods seen so far if the state tracks them, or else the pending pods."""
     return snapshot.nodes.pods_seen() or snapshot.pods
 
 
@@ -194,12 +199,13 @@ class WorkloadInputs:
 
 def _named_models(pods: PodColumns) -> tuple[str, ...]:
     column = pods.labels.get(SPEC_LABEL) or Codes.none(0)
+    # Keep the values that some pod has. The shift by 1 makes room for code -1, a pod without the label.
     specs = compress(column.values, np.bincount(column.codes + 1)[1:].tolist())
     return tuple(sorted({model for spec in specs for model in spec.split("|") if model}))
 
 
 def _model_indices(nodes: NodeColumns, named: tuple[str, ...]) -> Ints:
-    """Return int64[N]: the index of each node's GPU model in `named`, or its length for any other model."""
+    """Return int64[N]: the index of each node's GPU model in `named`, or `len(named)` for any other model."""
     if not named:
         return np.zeros(len(nodes), dtype=np.int64)
     models = model_of_nodes(nodes)
@@ -229,6 +235,7 @@ class Layout:
         self.node_fields: list[dict[str, Field]] = []
         self.pod_fields = [self._pod_fields(function, pods) for function in functions]
         standard = _standard_node_fields(pods.schema)
+        # The functions' own inputs follow the three blocks of amounts and the row with the number of GPUs.
         row = 3 * len(pods.schema) + 1
         for function in functions:
             for name in function.declared.keys() & standard.keys():

@@ -21,7 +21,12 @@ _NONE: Final = -1
 
 @dataclass(frozen=True)
 class PodCounts:
-    """The input that `pod_counts` declares, for K workloads."""
+    """The input that `pod_counts` declares.
+
+    workloads : the K values of `label` whose pods are counted
+    by        : the node label that defines the domains, or None to count per node
+    label     : the pod label that names the workload
+    """
 
     workloads: tuple[str, ...]
     by: str | None
@@ -33,10 +38,11 @@ class PodCounts:
         return f"pod_counts({list(self.workloads)!r}, by={self.by!r}, label={self.label!r})"
 
     def workload_of(self, pods: PodColumns, rows: Ints | slice = slice(None)) -> Floats:
-        """Return float64[n]: the index of each pod's workload, or -1 for any other."""
+        """Return float64[n]: the index of each pod's workload, or -1 for a workload that is not counted."""
         column = pods.labels.get(self.label)
         if column is None:
             return np.full(len(pods.priority[rows]), float(_NONE))
+        # The extra entry is for code -1, a pod without the label.
         index = np.full(len(column.values) + 1, float(_NONE))
         for position, name in enumerate(self.workloads):
             if name in column.values:
@@ -53,7 +59,7 @@ class PodCounts:
     def count(self, nodes: NodeColumns, parts: Iterable[PlacedPods]) -> Floats:
         """Return float64[K, N]: the pods of each workload in each node's domain. A node row of -1 means no node."""
         domains = self.domains(nodes)
-        # The last column stays 0, and is that of the nodes without a domain.
+        # The last column stays 0. Nodes without a domain read it, through their domain -1.
         counts = np.zeros((len(self.workloads), domains.max(initial=_NONE) + 2))
         for part in parts:
             rows = np.flatnonzero(part.node_rows >= 0)
@@ -64,7 +70,7 @@ class PodCounts:
         return counts[:, domains]
 
     def count_current(self, snapshot: SchedulingSnapshot) -> Floats:
-        """Return `count` with the pods that a snapshot has assumed, and without those that it has evicted."""
+        """Return `count` with the pods that a snapshot has assumed, and without the pods that it has evicted."""
         parts = [PlacedPods(pod_set.pods, snapshot.nodes_of(pod_set)) for pod_set in snapshot.pod_sets]
         return self.count(snapshot.nodes, parts)
 

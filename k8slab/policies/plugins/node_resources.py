@@ -61,8 +61,8 @@ class ResourceScore(ABC):
 
     def __post_init__(self) -> None:
         for resource, weight in (self.resources or {}).items():
-            integral = is_integer(weight)
-            if not integral or not 0 <= weight <= MAX_WEIGHT:
+            is_whole = is_integer(weight)
+            if not is_whole or not 0 <= weight <= MAX_WEIGHT:
                 raise InputError(
                     f"{self.name}: weight of {resource!r} is {weight!r}; expected an integer from 0 to {MAX_WEIGHT:,}"
                 )
@@ -214,6 +214,7 @@ class RequestedToCapacityRatio(_Strategy):
         """Evaluate the piecewise linear function."""
         percent = np.where(used > allocatable, 100, truncated_divide(used * 100, allocatable))
         x, y = self.shape[0]
+        # The shape's scores run from 0 to 10, and node scores from 0 to 100.
         line = np.full(percent.shape, 10 * y, dtype=np.int64)
         for next_x, next_y in self.shape[1:]:
             step = truncated_divide(10 * (next_y - y) * (percent - x), np.asarray(next_x - x))
@@ -222,10 +223,12 @@ class RequestedToCapacityRatio(_Strategy):
         return line
 
     def _in_mean(self, resource_score: Ints) -> Mask | bool:
+        # As in kube-scheduler, a resource with the score 0 does not count in the mean.
         return resource_score > 0
 
     def _mean(self, total: Ints, weights: Ints) -> Floats:
         mean = total.astype(np.float64) / np.maximum(weights, 1).astype(np.float64)
+        # Round halves up, as Go's math.Round does. np.round would round them to even.
         return np.asarray(np.floor(mean + 0.5))
 
     def arguments(self) -> dict[str, Any]:
@@ -316,7 +319,7 @@ class BalancedAllocation(ResourceScore):
     Parameters
     ----------
     resources : mapping of str to int, optional
-        The resources to balance: those with a nonzero weight. By default cpu and memory.
+        The resources to balance, each with a nonzero weight. By default cpu and memory.
     """
 
     name = "NodeResourcesBalancedAllocation"
@@ -346,6 +349,7 @@ class BalancedAllocation(ResourceScore):
         for row, present in zip(fractions, has_resource, strict=True):
             squares += np.where(present, (row - mean) * (row - mean), 0.0)
         deviation = np.sqrt(squares / np.maximum(count, 1))
+        # As in kube-scheduler, two resources use half their difference, which can round differently from the root.
         deviation = np.where(count == 2, np.abs(difference / 2.0), np.where(count < 2, 0.0, deviation))
         return np.asarray(np.trunc((1.0 - deviation) * 100.0), dtype=np.float64)
 
@@ -359,7 +363,7 @@ class BalanceImprovement(BalancedAllocation):
     Parameters
     ----------
     resources : mapping of str to int, optional
-        The resources to balance: those with a nonzero weight. By default cpu and memory.
+        The resources to balance, each with a nonzero weight. By default cpu and memory.
     """
 
     def raw(self, decision: Decision) -> Floats:

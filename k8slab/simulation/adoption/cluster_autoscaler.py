@@ -30,7 +30,12 @@ _DEFAULTS_BEFORE_1_33: Final = {"expander": "random", "blocking_system_pod_timeo
 
 
 class _Installation(NamedTuple):
-    """The autoscaler in a dump. A managed one has no workload there, so its flags are unknown."""
+    """The autoscaler in a dump.
+
+    workload : the object that runs it. None for a managed autoscaler, of which the dump has only the status
+    flags    : its command-line flags, or None if they are unknown
+    status   : its status ConfigMap, if the dump has it
+    """
 
     workload: ApiObject | None
     flags: Flags | None
@@ -41,30 +46,30 @@ def adopt_cluster_autoscaler(
     dump: Dump, cluster: Cluster, catalogue: InstanceCatalogue | None
 ) -> tuple[list[ClusterAutoscaler], Cluster]:
     """Return the dump's autoscaler, if it has one with a usable group, and the cluster with its nodes labeled."""
-    found = _find_installation(dump)
-    if found is None:
+    installation = _find_installation(dump)
+    if installation is None:
         return [], cluster
-    if found.workload is not None and found.workload.spec.get("replicas") == 0:
-        dump.report.add("autoscaler-off", f"{found.workload.title} has no replicas")
+    if installation.workload is not None and installation.workload.spec.get("replicas") == 0:
+        dump.report.add("autoscaler-off", f"{installation.workload.title} has no replicas")
         return [], cluster
     if dump.of("NodePool"):
         dump.report.add("autoscaler-off", "a run has one node autoscaler, and the dump has NodePools of Karpenter")
         return [], cluster
-    listed, members = _groups_and_members(dump, found)
+    listed, members = _groups_and_members(dump, installation)
     reader = GroupReader(cluster, catalogue, dump.report)
     groups: list[NodeGroup] = []
-    for item in listed:
-        if item.name in members and (group := reader.read(item, members[item.name])):
+    for listed_group in listed:
+        if listed_group.name in members and (group := reader.read(listed_group, members[listed_group.name])):
             groups.append(group)
-            booting = max((item.target or 0) - group.first_size, 0)
-            dump.report.add("booting-node", item.name, booting)
+            booting = max((listed_group.target or 0) - group.first_size, 0)
+            dump.report.add("booting-node", listed_group.name, booting)
         else:
-            dump.report.add("group-without-nodes", item.name)
+            dump.report.add("group-without-nodes", listed_group.name)
     if not groups:
         dump.report.add("autoscaler-off", "no node belongs to a known node group")
         return [], cluster
     members = {group.name: members[group.name] for group in groups}
-    autoscaler = _configured(ClusterAutoscaler(groups=groups), dump, found, GROUP_LABEL in cluster.labels)
+    autoscaler = _configured(ClusterAutoscaler(groups=groups), dump, installation, GROUP_LABEL in cluster.labels)
     for group in groups:
         dump.report.add("autoscaler-group", f"{group.name} ({group.min_size} to {group.max_size} nodes)")
     managed = {node.name for nodes in members.values() for node in nodes}
@@ -80,7 +85,7 @@ def has_cluster_autoscaler(dump: Dump) -> bool:
 
 
 def label_members(dump: Dump, cluster: Cluster, given: ClusterAutoscaler) -> Cluster:
-    """Return the cluster with the nodes labeled whose group in the dump has the name of one in `given`."""
+    """Return the cluster with a group label on each node whose group in the dump is also a group of `given`."""
     found = _find_installation(dump)
     if found is None:
         return cluster
@@ -94,6 +99,7 @@ def label_members(dump: Dump, cluster: Cluster, given: ClusterAutoscaler) -> Clu
 def _find_installation(dump: Dump) -> _Installation | None:
     candidates = (item for kind in components.COMPONENT_KINDS if kind != "Job" for item in dump.of(kind))
     workloads = [item for item in candidates if _runs_autoscaler(item)]
+    # A bare pod counts only if no controller runs the autoscaler. Controllers with replicas come first.
     controllers = [item for item in workloads if item.kind != "Pod"] or workloads[:1]
     controllers.sort(key=lambda item: item.spec.get("replicas") == 0)
     for other in controllers[1:]:
@@ -113,7 +119,7 @@ def _runs_autoscaler(item: ApiObject) -> bool:
 
 
 def _config_map(dump: Dump, full_name: str) -> ApiObject | None:
-    """Return a ConfigMap, or else the only one of its name in another namespace."""
+    """Return a ConfigMap, or else the only ConfigMap of the same name in another namespace."""
     name = full_name.partition("/")[2]
     named = [item for item in dump.config_maps() if item.name == name]
     exact = [item for item in named if item.full_name == full_name] or named
@@ -121,7 +127,10 @@ def _config_map(dump: Dump, full_name: str) -> ApiObject | None:
 
 
 def _groups_and_members(dump: Dump, found: _Installation) -> tuple[list[ListedGroup], dict[str, list[ApiObject]]]:
-    """Return the groups of the status, or else of the flags, or else one for each pool, and the nodes of each."""
+    """Return the node groups, and the nodes of each group.
+
+    The groups come from the status, or else from the flags. Without either, each node pool is a group.
+    """
     listed: list[ListedGroup] = []
     try:
         listed = read_status(found.status) if found.status else []
@@ -130,7 +139,7 @@ def _groups_and_members(dump: Dump, found: _Installation) -> tuple[list[ListedGr
     if not listed and found.flags is not None:
         listed = [ListedGroup(*bounds) for bounds in found.flags.groups]
     if listed:
-        listed = [*{group.name: group for group in listed}.values()]
+        listed = [*{group.name: group for group in listed}.values()]  # the last entry of each name counts
         return listed, find_members(dump.of("Node"), listed, dump.report)
     members = {pool: nodes for pool, nodes in nodes_by_pool(dump.of("Node")).items() if pool}
     for pool in members:
@@ -140,7 +149,7 @@ def _groups_and_members(dump: Dump, found: _Installation) -> tuple[list[ListedGr
 
 def _with_members(cluster: Cluster, members: Mapping[str, Sequence[ApiObject]]) -> Cluster:
     group_of = {node.name: name for name, nodes in members.items() for node in nodes}
-    # Pods may select a label of the usual name, so one that the nodes already have keeps its values.
+    # Pods may select GROUP_LABEL, so it keeps its values if the nodes already have it.
     key = MEMBER_LABEL if GROUP_LABEL in cluster.labels else GROUP_LABEL
     return replace(cluster, labels={**cluster.labels, key: Codes.of(group_of.get(name) for name in cluster.names)})
 
@@ -148,7 +157,7 @@ def _with_members(cluster: Cluster, members: Mapping[str, Sequence[ApiObject]]) 
 def _configured(
     autoscaler: ClusterAutoscaler, dump: Dump, found: _Installation, has_group_label: bool
 ) -> ClusterAutoscaler:
-    """Apply the flags and the priorities. An invalid one is reported, so that the rest of the dump can be used."""
+    """Apply the flags and the priorities. An invalid value is reported, so that the rest of the dump can be used."""
     flags = found.flags or Flags()
     if found.flags is None:
         dump.report.add(

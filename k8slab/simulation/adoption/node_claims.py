@@ -12,14 +12,14 @@ from k8slab.domain.instants import SECOND_NS
 
 # The first release that consolidates as the model does.
 _MODELED_VERSION: Final = (1, 14)
-# These follow from the NodePool, which a question may edit.
+# These drift reasons follow from the NodePool, which a what-if question may edit.
 _POOL_DRIFT_REASONS: Final = ("NodePoolDrifted", "RequirementsDrifted")
 _IMAGE: Final = re.compile(r"karpenter(?:/controller|-controller)?:v?([0-9]+)\.([0-9]+)\.")
 _VERSION_LABEL: Final = re.compile(r"v?([0-9]+)\.([0-9]+)\.")
 
 
 def pod_event_ages(dump: Dump, nodes: Collection[str]) -> dict[str, float]:
-    """Return the seconds since the last pod event, for those of these nodes whose NodeClaim has a time."""
+    """Return the seconds since the last pod event, for each of these nodes whose NodeClaim records such a time."""
     times_ns = {claim.status.text("nodeName"): _last_pod_event_ns(claim) for claim in dump.of("NodeClaim")}
     known = {name: at_ns for name in nodes if (at_ns := times_ns.get(name)) is not None}
     now_ns = max([dump.taken_ns or 0, *known.values()])
@@ -27,7 +27,7 @@ def pod_event_ages(dump: Dump, nodes: Collection[str]) -> dict[str, float]:
 
 
 def _last_pod_event_ns(claim: ApiObject) -> int | None:
-    """Return the time from which consolidateAfter counts. Without a pod event, it is that of the initialization."""
+    """Return the time from which consolidateAfter counts: the last pod event, or else the initialization."""
     initialized = _true_condition(claim, "Initialized")
     if initialized is None:
         return None
@@ -46,7 +46,12 @@ def drifted_by_provider(dump: Dump) -> set[str]:
 def _true_condition(claim: ApiObject, name: str) -> Fields | None:
     conditions = claim.status.items("conditions")
     return next(
-        (item for item in conditions if item.get("type") == name and item.get("status") in ("True", True)), None
+        (
+            condition
+            for condition in conditions
+            if condition.get("type") == name and condition.get("status") in ("True", True)
+        ),
+        None,
     )
 
 
@@ -58,7 +63,7 @@ def report_booting_nodes(dump: Dump) -> None:
 
 
 def report_older_version(dump: Dump) -> None:
-    """Report it if the dump's Karpenter is older than the one that is modeled."""
+    """Add a notice if the dump's Karpenter is older than the modeled version."""
     versions = {_version(deployment) for deployment in dump.of("Deployment")}
     for major, minor in sorted(version for version in versions if version and version < _MODELED_VERSION):
         dump.report.add("karpenter-version", f"{major}.{minor}")

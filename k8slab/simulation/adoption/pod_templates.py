@@ -26,9 +26,10 @@ _ADDED_FIELDS: Final = ("affinity", "topologySpreadConstraints", "runtimeClassNa
 class NextPod(NamedTuple):
     """A pod like the next one of a controller.
 
-    rejection : why admission rejects it; "" if it does not
-    injected  : the names of its containers that come from an admission webhook
-    resized   : where its requests come from; "" if from the template
+    pod       : the pod
+    rejection : why admission rejects the pod; "" if the pod is admitted
+    injected  : the names of the containers that come from an admission webhook
+    resized   : where the requests come from; "" if from the template
     """
 
     pod: ApiObject
@@ -57,7 +58,7 @@ def next_pod(
     """Return the next pod of a template.
 
     model          : an existing pod of the workload, which shows what admission webhooks do
-    model_template : the template that it was created from, if that is known
+    model_template : the template that `model` was created from, if it is known
     autoscaler     : the VerticalPodAutoscaler of the workload
     """
     on_server = admission_of(template)
@@ -109,7 +110,7 @@ def _like_model(
 
 
 def _in_revision_of(pod: ApiObject, model: ApiObject) -> ApiObject:
-    """Give a pod the hash and the owner of an existing one. Default topology spreading needs a ReplicaSet."""
+    """Give a pod the hash and the owner of an existing pod. Default topology spreading needs a ReplicaSet."""
     labels: dict[str, str] = {key: model.labels[key] for key in HASH_LABELS if key in model.labels}
     owners = model.metadata.get("ownerReferences") or pod.metadata.get("ownerReferences")
     return templates.with_metadata(pod, labels, ownerReferences=owners)
@@ -123,14 +124,14 @@ def _admitted(next_one: NextPod, admission: Admission) -> NextPod:
 
 def _injected(model: ApiObject, model_template: ApiObject | None, template: ApiObject) -> dict[str, list[Fields]]:
     """Return the containers of a pod that neither template has, unless the new template turns injection off."""
-    own = _container_names(model_template or template)
+    template_names = _container_names(model_template or template)
     settings = {**template.labels, **template.metadata.inside("annotations").content}
     turned_off = model_template is not template and any(
         str(key).endswith("inject") and str(value).lower() in ("false", "disabled") for key, value in settings.items()
     )
-    if turned_off or not own & _container_names(model):
+    if turned_off or not template_names & _container_names(model):
         return {key: [] for key in CONTAINER_LISTS}
-    known = own | _container_names(template)
+    known = template_names | _container_names(template)
     return {key: [item for item in model.spec.items(key) if item.text("name") not in known] for key in CONTAINER_LISTS}
 
 
@@ -147,8 +148,8 @@ def _with_additions(
     spec = dict(template.spec.content)
     is_daemon = template.controller is not None and template.controller.kind == "DaemonSet"
     for key in _ADDED_FIELDS:
-        is_own = key == "affinity" and is_daemon  # The controller pins each daemon pod to its node.
-        if model.spec.get(key) and not (earlier.spec.get(key) or template.spec.get(key) or is_own):
+        is_node_pin = key == "affinity" and is_daemon  # The controller pins each daemon pod to its node.
+        if model.spec.get(key) and not (earlier.spec.get(key) or template.spec.get(key) or is_node_pin):
             spec[key] = model.spec.get(key)
     if selector := _without(model.spec.pairs("nodeSelector") or {}, earlier.spec.pairs("nodeSelector") or {}):
         spec["nodeSelector"] = {**selector, **(template.spec.pairs("nodeSelector") or {})}
@@ -184,7 +185,7 @@ def _named_resources(container: Fields) -> list[str]:
 
 
 def copy_of(pod: ApiObject, template: ApiObject) -> ApiObject:
-    """Return a pod without what belongs to it alone: its name, node, claims and status."""
+    """Return a copy of a pod without its individual parts: the name, node, claims and status."""
     kind = template.controller.kind if template.controller is not None else ""
     metadata = {
         **template.metadata.content,

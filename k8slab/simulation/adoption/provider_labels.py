@@ -17,7 +17,7 @@ _PROVIDER_PREFIXES: Final = ("karpenter.k8s.", "karpenter.azure.", "eks.amazonaw
 TYPE_PROPERTY: Final = re.compile(r"(?:karpenter\.(?:k8s\.\w+|azure\.com)|eks\.amazonaws\.com)/(instance|sku)-(.+)")
 _AWS_NAME: Final = re.compile(r"(?P<family>(?P<category>[a-z]+)(?:-\d+tb)?(?P<generation>\d+)[\w-]*)\.(?P<size>.+)")
 _AZURE_NAME: Final = re.compile(r"(?P<name>Standard_(?P<family>[A-Z])\w+?(?:_v(?P<version>\d+))?)")
-# By the family of a type in the example catalog: the category on AWS, and the family on Azure.
+# By the family of a type in the example catalog, two letters: the category on AWS, and the family on Azure.
 _CATEGORIES: Final = {"general": "mD", "compute": "cF", "memory": "rE", "gpu": "gN"}
 
 
@@ -27,7 +27,7 @@ def is_provider_label(key: str) -> bool:
 
 
 def lacks_label(instance_type: InstanceType, key: str) -> bool:
-    """Return whether a type certainly lacks a provider label, because it describes GPUs and the type has none."""
+    """Return whether a type certainly lacks a provider label, because the label describes GPUs and it has none."""
     match = TYPE_PROPERTY.fullmatch(key)
     return match is not None and match[2].startswith("gpu-") and not gpu_count(instance_type.amounts())
 
@@ -51,15 +51,16 @@ def _properties(instance_type: InstanceType, scheme: str) -> dict[str, str]:
     name = type_name(instance_type)
     is_azure = scheme == "sku"
     if parts := (_AZURE_NAME if is_azure else _AWS_NAME).fullmatch(name):
-        return found | parts.groupdict("1")  # an Azure size without a version is of the first
+        return found | parts.groupdict("1")  # an Azure size without a version is version 1
     if letters := _CATEGORIES.get(instance_type.family):
-        found["family" if is_azure else "category"] = letters[is_azure]
+        found["family" if is_azure else "category"] = letters[is_azure]  # the second letter is Azure's
     size = {1: "medium", 2: "large", 4: "xlarge"}.get(cores, f"{cores // 4}xlarge")
     return found | {"size": name.partition(".")[2] or size}
 
 
 def _nominal_mib(capacity_mib: float, cores: int) -> int:
     """Estimate the memory that a machine is sold with. Its operating system reports up to a fifth less."""
+    # The usual sizes are powers of two per core, from 256 MiB to 64 GiB. Any other size is rounded up to whole GiB.
     usual = (max(cores, 1) * 2**power for power in range(8, 17))
     return next((mib for mib in usual if 0.8 * mib <= capacity_mib <= mib), math.ceil(capacity_mib / 1024) * 1024)
 

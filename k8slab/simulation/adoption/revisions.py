@@ -27,7 +27,8 @@ _STATUS_COUNTS: Final = {"DaemonSet": ("currentNumberScheduled", "updatedNumberS
 class Revision:
     """The pods of one template.
 
-    name        : the hash in their labels
+    name        : the hash in the labels of the pods
+    pods        : the existing pods
     replica_set : the ReplicaSet, if the input has it
     """
 
@@ -37,7 +38,7 @@ class Revision:
 
     @cached_property
     def template(self) -> ApiObject | None:
-        """A pod of the template, or None if the input does not have it. That of an old ReplicaSet is rarely read."""
+        """A pod of the template, or None if the input lacks it. It is lazy, because old templates are rarely read."""
         return None if self.replica_set is None else templates.template_pod(self.replica_set)
 
     @property
@@ -62,9 +63,9 @@ class RevisionFinder:
 
     def __init__(self, dump: Dump) -> None:
         self.replica_sets: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
-        for item, owner in deployments_by_replica_set(dump).items():
-            if _has_template(item):
-                self.replica_sets[owner].append(item)
+        for replica_set, owner in deployments_by_replica_set(dump).items():
+            if _has_template(replica_set):
+                self.replica_sets[owner].append(replica_set)
 
     def find(self, controller: ApiObject, pods: list[ApiObject]) -> tuple[list[Revision], Revision]:
         """Return the earlier revisions that are in use, oldest first, and the current one, which may be new."""
@@ -72,22 +73,26 @@ class RevisionFinder:
         live = controller.previous or controller
         revisions = self._revisions(controller, pods)
         if controller.previous is None and is_applied(controller, pods):
-            current = next((item for item in reversed(revisions) if item.matches(template)), None)
+            current = next((revision for revision in reversed(revisions) if revision.matches(template)), None)
         elif controller.kind in ROLLING_KINDS and live.is_live:
             current = _current_of_live(live, revisions)
         else:
+            # Without rollouts or a live status, all pods count as one revision.
             revisions = [Revision(revisions[-1].name, pods)] if revisions else []
             current = next(iter(revisions), None)
         if controller.previous is not None and controller.kind != "Job":
             earlier = templates.template_pod(controller.previous)
+            # An applied template that differs from the live one starts a rollout, or returns to an earlier revision.
             if not templates.same_template(template, earlier):
                 if current is not None:
                     current.template = current.template or earlier
                 current = _rolled_back(template, earlier, revisions)
         if current is None:
-            current = Revision(digest([controller.full_name, *(item.name for item in revisions)]))
+            current = Revision(digest([controller.full_name, *(revision.name for revision in revisions)]))
         current.template = template
-        return [item for item in revisions if item is not current and (item.pods or item.size)], current
+        return [
+            revision for revision in revisions if revision is not current and (revision.pods or revision.size)
+        ], current
 
     def _revisions(self, controller: ApiObject, pods: list[ApiObject]) -> list[Revision]:
         found: dict[str, Revision] = {}
@@ -115,32 +120,34 @@ def _has_template(replica_set: ApiObject) -> bool:
 def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | None:
     """Return the revision that has the template of a live controller, or None if it has no pods yet."""
     template = templates.template_pod(live)
-    used = [item for item in revisions if item.pods or item.size]
+    used = [revision for revision in revisions if revision.pods or revision.size]
     if updated := live.status.text("updateRevision"):
-        return next((item for item in used if item.name in (updated, "")), None)
+        return next((revision for revision in used if revision.name in (updated, "")), None)
     generation = str(live.metadata.inside("annotations").get(DAEMON_GENERATION) or "")
-    for item in (*used, *revisions):
-        if item.template is not None and templates.same_template(item.template, template):
+    for revision in (*used, *revisions):
+        if revision.template is not None and templates.same_template(revision.template, template):
             # Pods without a hash label cannot be told apart.
-            return item if item.pods or all(other.name for other in used) else used[0]
-        if generation and any(pod.labels.get("pod-template-generation") == generation for pod in item.pods):
-            return item
+            return revision if revision.pods or all(other.name for other in used) else used[0]
+        if generation and any(pod.labels.get("pod-template-generation") == generation for pod in revision.pods):
+            return revision
     # Webhooks change pods, so a difference alone does not show a rollout. The status must confirm it.
     total, updated = _STATUS_COUNTS.get(live.kind, ("replicas", "updatedReplicas"))
     none_updated = live.spec.flag("paused") or (live.status.get(total) and not live.status.get(updated))
     if len(used) == 1 and not none_updated:
         return used[0]
-    candidates = [item for item in used if item.template is None and not generation and item.matches(template)]
+    candidates = [
+        revision for revision in used if revision.template is None and not generation and revision.matches(template)
+    ]
     return candidates[-1] if candidates else None
 
 
 def _rolled_back(template: ApiObject, replaced: ApiObject, revisions: list[Revision]) -> Revision | None:
     """Return the earlier revision that an applied template returns to, if there is one."""
-    for item in revisions:
-        if item.template is not None and templates.same_template(item.template, template):
-            return item
-        if item.template is None and item.matches(template) and not item.matches(replaced):
-            return item
+    for revision in revisions:
+        if revision.template is not None and templates.same_template(revision.template, template):
+            return revision
+        if revision.template is None and revision.matches(template) and not revision.matches(replaced):
+            return revision
     return None
 
 

@@ -1,4 +1,4 @@
-"""The labels of nodes: their platform, those that an autoscaler can launch, and whether pods select them."""
+"""The labels of nodes: their platform, the labels that an autoscaler can launch, and whether pods select them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OS: Final = "kubernetes.io/os"
 ARCH: Final = "kubernetes.io/arch"
 REGION: Final = "topology.kubernetes.io/region"
 LINUX: Final = PLATFORM_LABELS[OS]
-# Each of these labels marks a node that is no machine: one of Fargate, or of a virtual kubelet as on AKS.
+# Each of these labels marks a node that is not a machine: a Fargate node, or a virtual kubelet as on AKS.
 VIRTUAL_LABELS: Final = {"eks.amazonaws.com/compute-type": "fargate", "type": "virtual-kubelet"}
 # The taints of a node's condition, its startup or its removal, which a new node does not keep.
 TRANSIENT_TAINTS: Final = (
@@ -35,7 +35,7 @@ TRANSIENT_TAINTS: Final = (
 
 
 class Platform(NamedTuple):
-    """What the images and the features of a pod must suit."""
+    """The operating system and architecture of a node, and whether it is virtual. A pod must suit all three."""
 
     os: str
     architecture: str
