@@ -1012,7 +1012,7 @@ def _coordinator(
     storage: StoragePort | None,
     consensus: ElectionPort | None,
 ) -> Coordinator:
-    # The first three resources of a schema are the standard ones.
+    # The first three resources of a schema are cpu, memory and pods.
     cache = open_cache(storage, consensus, pods, nodes, peers, options.store, options.clock, options.schema.names[3:])
     if cache is not None:
         from k8slab.coordination.durable import DurableCoordinator

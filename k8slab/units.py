@@ -182,8 +182,10 @@ def format_duration(span_ns: int) -> str:
     seconds = abs(int(span_ns)) / 10**9
     sign = "-" if span_ns < 0 else ""
     if seconds < 60:
+        # The largest unit in which the value is at least 1.
         unit, scale = next(((u, s) for u, s in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)) if seconds * s >= 1), ("ns", 1e9))
         return f"{sign}{_format_number(seconds * scale)}{unit}" if seconds else "0s"
+    # From one day on, round to whole minutes.
     remaining = round(seconds) if seconds < 86_400 else 60 * round(seconds / 60)
     parts: list[str] = []
     for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
@@ -310,6 +312,7 @@ def _parse_duration(quantity: object) -> int | None:
     if isinstance(quantity, Integral):
         return int(quantity) * _NANO
     if isinstance(quantity, float):
+        # The product can overflow to infinity, which `round` rejects. `duration_ns` rejects the clamped value.
         return round(max(-1e30, min(quantity * _NANO, 1e30))) if math.isfinite(quantity) else None
     return _parse_duration_text(quantity) if isinstance(quantity, str) else None
 

@@ -113,7 +113,7 @@ class _Buffer:
     def value(self) -> Any:
         """Consume one complete value."""
         self.peek()
-        # Read ahead if the value may be cut off. Growing copies the buffer, so wait until much of it is consumed.
+        # Read ahead if little text is left and much has been consumed, so that the value is rarely cut off.
         if len(self._text) - self._position < _LOOKAHEAD < self._position:
             self._grow()
         while True:

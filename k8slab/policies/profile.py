@@ -257,6 +257,7 @@ class _PluginSet:
             name = _plugin_name(item, item_path)
             if name in enabled:
                 reject_field(f"{item_path}.name", name, "each plugin at most once")
+            # A weight of 0 or a missing weight means 1.
             enabled[name] = expect_integer(item.get("weight") or 0, f"{item_path}.weight", 0, _INT32_MAX) or 1
         disabled = []
         for item_path, item in iter_objects(content.get("disabled"), f"{path}.disabled"):
@@ -295,7 +296,7 @@ class _EnabledPlugins:
         content = expect_mapping({} if raw is None else raw, path)
         check_known_keys(content, path, _POINT_NAMES, "extension point")
         sets = {point: _PluginSet.parse(content.get(point), f"{path}.{point}") for point in _POINT_NAMES}
-        for point in _POINT_NAMES[:-1]:
+        for point in _POINT_NAMES[:-1]:  # all except multiPoint, which accepts any plugin
             for name in sets[point].enabled:
                 if point not in _KNOWN_PLUGINS[name]:
                     reject_field(f"{path}.{point}.enabled", name, f"a plugin that implements {point}")
@@ -311,7 +312,7 @@ class _EnabledPlugins:
         multi_point = [
             name for name in self.multi_point if point in _KNOWN_PLUGINS[name] and name not in plugin_set.disabled
         ]
-        # Plugins listed both here and in multiPoint run first, in this point's order. Those listed only here run last.
+        # Plugins listed here and in multiPoint run first, in this point's order. Plugins listed only here run last.
         overriding = [name for name in plugin_set.enabled if name in multi_point]
         rest = [name for name in multi_point if name not in plugin_set.enabled]
         return [*overriding, *rest, *(name for name in plugin_set.enabled if name not in multi_point)]
@@ -379,11 +380,11 @@ def _arguments(name: str, raw: object, path: str) -> dict[str, Any]:
     provided = {key: value for key, value in args.items() if key not in ("apiVersion", "kind") and value is not None}
     if name in IGNORED_PLUGINS:
         return {}
-    known, read = _READERS.get(name, ((), _no_arguments))
+    known, parse = _READERS.get(name, ((), _no_arguments))
     if provided and not known:
         reject_field(path, dict(raw) if isinstance(raw, Mapping) else raw, f"nothing: {name} takes no arguments")
     check_known_keys(provided, path, known, f"argument of {name}")
-    return read(provided, path)
+    return parse(provided, path)
 
 
 def _no_arguments(args: Object, path: str) -> dict[str, Any]:
@@ -422,8 +423,8 @@ def _strategy(raw: object, path: str) -> Any:
         return plugins.LeastAllocated(resources)
     if kind == "MostAllocated":
         return plugins.MostAllocated(resources)
-    ratio = f"{path}.requestedToCapacityRatio"
-    return plugins.RequestedToCapacityRatio(resources, _shape(content.get("requestedToCapacityRatio"), ratio))
+    ratio_path = f"{path}.requestedToCapacityRatio"
+    return plugins.RequestedToCapacityRatio(resources, _shape(content.get("requestedToCapacityRatio"), ratio_path))
 
 
 def _resources(raw: object, path: str, max_weight: int) -> Weighted | None:
@@ -446,11 +447,11 @@ def _shape(raw: object, path: str) -> tuple[tuple[int, int], ...]:
         check_known_keys(item, item_path, ("utilization", "score"))
         minimum = points[-1][0] + 1 if points else 0
         # Go omits zero values from JSON.
-        x, y = (item.get(key, 0) for key in ("utilization", "score"))
+        utilization, score = (item.get(key, 0) for key in ("utilization", "score"))
         points.append(
             (
-                expect_integer(x, f"{item_path}.utilization", minimum, 100),
-                expect_integer(y, f"{item_path}.score", 0, 10),
+                expect_integer(utilization, f"{item_path}.utilization", minimum, 100),
+                expect_integer(score, f"{item_path}.score", 0, 10),
             )
         )
     if not points:

@@ -86,6 +86,7 @@ class PodSet:
         self.pods = pods
         self.selector_class: npt.NDArray[np.int32] = np.zeros(0, dtype=np.int32)
         table = spec_table(pods.specs.values)
+        # Three tables of offsets by spec code, in the order held, nonzero and scored.
         self._tables = table.adjustments(schema)
         # Whether any pod is charged an amount other than its request.
         self.adjusted = bool(table.adjusted) and bool(self._tables.any())
@@ -168,14 +169,16 @@ class SchedulingSnapshot:
         self.ports = self._used_ports()
         requested, self.nonzero = self._charged(nodes.requested)
         self.nodes = replace(nodes, requested=requested)
-        stateful = dict.fromkeys(item for item in plugins if hasattr(item, "prepare"))
-        active = [item for item in stateful if not item.idle(self)]
-        if selecting := [item for item in active if getattr(item, "__k8slab_selects_pods__", True)]:
-            self.selector_classes = self._build_classes({key for item in selecting for key in item.label_keys(self)})
+        stateful = dict.fromkeys(plugin for plugin in plugins if hasattr(plugin, "prepare"))
+        active = [plugin for plugin in stateful if not plugin.idle(self)]
+        if selecting := [plugin for plugin in active if getattr(plugin, "__k8slab_selects_pods__", True)]:
+            self.selector_classes = self._build_classes(
+                {key for plugin in selecting for key in plugin.label_keys(self)}
+            )
             bound = RowsByCode(self.bound.selector_class, len(self.selector_classes), self.placed.node_rows)
             self.placements = ClassPlacements(bound)
-        for item in active:
-            self._prepared[item] = item.prepare(self)
+        for plugin in active:
+            self._prepared[plugin] = plugin.prepare(self)
 
     def _start(self, nodes: NodeColumns, pods: PodColumns) -> None:
         """Set the attributes that `without_nodes` does not share."""
@@ -195,12 +198,13 @@ class SchedulingSnapshot:
     def without_nodes(self, remaining: NodeColumns, pods: Ints) -> SchedulingSnapshot:
         """Return a snapshot in which some nodes are removed, for some of the pods to schedule.
 
-        It shares the selector classes, so its cost does not depend on the number of pods. This snapshot must be
+        The result shares the selector classes, so its cost does not depend on the number of pods. This snapshot must be
         unchanged, and have neither nominated pods nor `devices`.
 
         remaining : the same nodes, of which fewer are alive; see `trials.inputs.without_nodes`
         """
         other = copy(self)
+        # Drop the cached properties that depend on the nodes or on the pods to schedule.
         for name in ("allowed", "counters", "incoming_classes", "search_order"):
             vars(other).pop(name, None)
         other._start(replace(remaining, requested=self.nodes.requested.copy()), self.pods.take(pods))
@@ -209,7 +213,7 @@ class SchedulingSnapshot:
         if self.placements is not None:
             other.incoming.selector_class = self.incoming.selector_class[pods]
             other.placements = ClassPlacements(self.placements.bound)
-        other._prepared = {item: item.prepare(other) for item in self._prepared}
+        other._prepared = {plugin: plugin.prepare(other) for plugin in self._prepared}
         return other
 
     # -- pod sets -------------------------------------------------------------
@@ -276,7 +280,8 @@ class SchedulingSnapshot:
         return self._prepared.get(plugin)
 
     def cached(self, key: Hashable, compute: Callable[[], Any]) -> Any:
-        """Return the result of `compute`, which is called once per key. It must not depend on assumed pods."""
+        """Return the result of `compute`, which is called once per key and must not depend on assumed pods."""
+        # The snapshot itself marks a missing entry, because a result may be None.
         if (result := self._cached.get(key, self)) is self:
             result = self._cached[key] = compute()
         return result
@@ -294,7 +299,7 @@ class SchedulingSnapshot:
         return self.nodes.labels.get(key) or Codes.none(len(self.nodes))
 
     def layout(self, key: str, *, alive: bool = False) -> Layout:
-        """Return the layout of a label's values, on all nodes or only on those that are alive."""
+        """Return the layout of a label's values, on all nodes or only on the nodes that are alive."""
         if (layout := self._cached.get((Layout, key, alive))) is None:
             column = self.domains(key)
             layout = Layout(column.codes, len(column.values), self.nodes.alive if alive else True)
@@ -304,10 +309,10 @@ class SchedulingSnapshot:
     @cached_property
     def counters(self) -> tuple[DomainCounter, ...]:
         """The counters that the pods to schedule depend on."""
-        for item in self._prepared:
-            if hasattr(item, "class_state"):
+        for plugin in self._prepared:
+            if hasattr(plugin, "class_state"):
                 for class_id in self.incoming_classes:
-                    item.class_state(self, class_id)
+                    plugin.class_state(self, class_id)
         return tuple(self._counters.values())
 
     # -- initial amounts and ports --------------------------------------------------

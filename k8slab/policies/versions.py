@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 _FORMAT: Final = re.compile(r"v?1\.(\d{1,3})(?:\.(\d{1,3})(?:[-+][\w.+-]+)?)?", re.ASCII)
 _MINORS: Final = range(34, 38)
+# The patch number that stands for the newest patch of a minor release.
 _NEWEST_PATCH: Final = 999
 _NEW_EVENT_TEXT: Final = (34, 2)  # kubernetes/kubernetes#134740 and #135023
 _CLAIMS_PLUGIN: Final = "DynamicResources"
@@ -35,7 +36,7 @@ class LaterPlugins(NamedTuple):
     """The plugins that a profile gains in releases after 1.34.
 
     checks_features : whether it gains the filter NodeDeclaredFeatures
-    device_weight : the weight of the score DynamicResources; 0 if it does not gain that
+    device_weight : the weight of the score DynamicResources; 0 if it does not gain that score
     """
 
     checks_features: bool = False
@@ -86,7 +87,7 @@ class KubernetesVersion(NamedTuple):
         return rejection
 
     def preemption_message(self, message: str, evaluation: Evaluation) -> str:
-        """Return the message of a failed preemption, after that of the DynamicResources plugin, which runs first."""
+        """Return the message of a failed preemption, after the message of DynamicResources, which runs first."""
         if not message or self < _NEW_EVENT_TEXT:
             return message
         prefilter = evaluation.prefilter
@@ -102,7 +103,7 @@ _NEWEST: Final = KubernetesVersion(_MINORS[-1], _NEWEST_PATCH)
 
 
 def at_release(profile: Policy, release: KubernetesVersion | None) -> Policy:
-    """Return one profile with the plugins of a release, or of the default one. It keeps its name."""
+    """Return one profile with the plugins of a release, or of the default release. The profile keeps its name."""
     if release == profile.kubernetes_version:
         return profile
     version = release or _DEFAULT
@@ -122,7 +123,7 @@ def at_release(profile: Policy, release: KubernetesVersion | None) -> Policy:
 
 
 def following_cluster(policy: Policy, objects: ApiObjects, *, warn: bool = True) -> Policy:
-    """Return a policy at the version of a cluster if it `follows_cluster`. Its summary then says which, and why."""
+    """Return a policy at a cluster's version if the policy `follows_cluster`. Its summary then gives the reason."""
     if not policy.follows_cluster or not (objects.kubernetes_version or policy.kubernetes_version):
         return policy
     release, reason = _closest_release(objects)

@@ -21,7 +21,7 @@ _MIN_BUFFER: Final = 512
 
 
 class BoundRows:
-    """A superset of the bound pods: those sorted by node at the last rebuild, and those bound since."""
+    """A superset of the bound pods: the pods sorted by node at the last rebuild, and the pods bound since."""
 
     def __init__(self, bound: npt.ArrayLike = ()) -> None:
         """Start with the pods that were bound before the journal's first entry."""
@@ -47,6 +47,7 @@ class BoundRows:
             rows = np.concatenate([self.all(), recent])
             # Sort one combined (node, row) key. np.unique with an argsort takes ten times as long.
             keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
+            # Drop duplicates, and the pods that have left, whose node -1 makes the key negative.
             keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
             self._rows = keys & 0xFFFF_FFFF
             self._nodes = keys >> 32

@@ -130,7 +130,7 @@ class DeviceLedger:
         explicit : int[n, D]  units of each device, which override the default rule
 
         Raises InputError if `explicit` assigns devices to a pod that requests none. Unless `force` is set, raises
-        NotEnoughCapacity if it exceeds a device's free units.
+        NotEnoughCapacity if `explicit` exceeds a device's free units.
         """
         if not self._any:
             return None
@@ -140,11 +140,10 @@ class DeviceLedger:
         requested = device_requests(self._names, requests)
         if not requested.any() or not self._capacity.width:
             return None
-        assigned = (
-            None
-            if explicit is None
-            else self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
-        )
+        if explicit is None:
+            assigned = None
+        else:
+            assigned = self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
         if assigned is not None and slicings is None:
             return DeviceAllocations(assigned, np.zeros_like(assigned))
         # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
@@ -209,6 +208,7 @@ class DeviceLedger:
         padded = np.zeros((len(nodes), width), dtype=np.int64)
         padded[:, : amounts.shape[1]] = amounts
         np.add.at(used, inverse, padded)
+        # A device that was already overcommitted is an error only if these pods add to it.
         over = (used > capacity) & (used > self._used.view[touched])
         if over.any() and not force:
             index, device = np.argwhere(over)[0].tolist()
@@ -254,10 +254,10 @@ class DeviceLedger:
         """Like `release`, for one pod."""
         if not self._held.width:
             return
-        for of_nodes, of_pods in ((self._used, self._held), (self._slots, self._held_slots)):
-            held = of_pods.view[pod]
+        for node_grid, pod_grid in ((self._used, self._held), (self._slots, self._held_slots)):
+            held = pod_grid.view[pod]
             if any(held.tolist()):
-                of_nodes.view[node] -= held
+                node_grid.view[node] -= held
                 held[:] = 0
 
     def release(self, pods: Ints, nodes: Ints) -> None:
@@ -316,7 +316,7 @@ def _milli_units(names: tuple[str, ...]) -> list[int]:
 
 
 def _best_fit(free: list[int], capacity: list[int], request: int) -> list[int] | None:
-    """Return `allocate_best_fit` for lists."""
+    """Like `allocate_best_fit`, for lists: a share takes the fullest device that fits, and whole GPUs idle devices."""
     size = max(capacity)
     units = [0] * len(free)
     if request < size:

@@ -253,7 +253,7 @@ class StateQueries(StateColumns):
     def estimate_workload(self) -> None:
         """Make policies that depend on the workload estimate it from the pods that exist now or arrive later.
 
-        By default they take each batch of pods for the workload.
+        By default, such policies treat each batch of pods as the workload.
         """
         with self.lock:
             self._seen_pods = self._seen_pods or SeenPods(self)
@@ -269,7 +269,7 @@ class StateQueries(StateColumns):
         Returns
         -------
         int
-            Its row, or -1 if there is none, or if `estimate_workload` has not been called.
+            The pod's row, or -1 if there is no such pod, or if `estimate_workload` has not been called.
         """
         with self.lock:
             return -1 if self._seen_pods is None else self._seen_pods.first_to_renew(self, pod_rows)
@@ -316,20 +316,20 @@ class StateQueries(StateColumns):
             rows = self.pending_rows() if pod_rows is None else self._check_pod_rows(pod_rows)
             # A fresh run usually selects all rows in order. A slice then avoids copying every column.
             all_rows = len(rows) == self.pod_count and bool((rows == np.arange(len(rows))).all())
-            take = slice(None) if all_rows else rows
+            selection = slice(None) if all_rows else rows
             names = self.pod_names if all_rows else self._pod_names.take(rows)
             return PodColumns(
                 schema=self.schema,
                 names=names,
-                requests=self.pod_request[take],
+                requests=self.pod_request[selection],
                 rows=rows,
-                namespaces=self._pod_namespace.take(take),
-                tolerations=self._pod_tolerations.take(take),
-                priority=self.pod_priority[take],
-                labels=self._pod_labels.take(take),
-                specs=self._pod_specs.take(take),
-                leaving=self._pod_leaving.view[take],
-                started_ns=self._pod_started.view[take],
+                namespaces=self._pod_namespace.take(selection),
+                tolerations=self._pod_tolerations.take(selection),
+                priority=self.pod_priority[selection],
+                labels=self._pod_labels.take(selection),
+                specs=self._pod_specs.take(selection),
+                leaving=self._pod_leaving.view[selection],
+                started_ns=self._pod_started.view[selection],
                 arrays={} if self._pod_arrays is None else self._pod_arrays.get(rows),
                 duration_ns=None if self._measurements is None else self._measurements.duration_ns(rows),
                 time_left_s=None if self._measurements is None else self._measurements.time_left_s,
@@ -369,10 +369,13 @@ class StateQueries(StateColumns):
         """
         with self.lock:
             specs = self._pod_specs.get()
-            known = len(self._plain_specs) - 1  # the last entry serves code -1: pods without a spec
-            if known < len(specs.values):
-                new = [spec.looks_at_room_alone and not PLACEMENT.unsupported([spec]) for spec in specs.values[known:]]
-                self._plain_specs = np.array([*self._plain_specs[:known], *new, True], dtype=np.bool_)
+            known_count = len(self._plain_specs) - 1  # the last entry serves code -1: pods without a spec
+            if known_count < len(specs.values):
+                new = [
+                    spec.looks_at_room_alone and not PLACEMENT.unsupported([spec])
+                    for spec in specs.values[known_count:]
+                ]
+                self._plain_specs = np.array([*self._plain_specs[:known_count], *new, True], dtype=np.bool_)
             return np.asarray(self._plain_specs.take(specs.codes[pod_rows]))
 
     # A negative row is a valid NumPy index, so every mutation calls these checks before it touches a column.

@@ -201,6 +201,7 @@ def _place_with_node_plugins(
         why_not_tree = why_not_tree or "its built-in scores exceed 32 bits"
     if any(counts_pods(item.source) for item in node_plugins_of(run.policy)):
         why_not_tree = why_not_tree or "a plugin counts pods"
+    # The path "groups" never supports per-node plugins.
     if path and (refusal := {"tree": why_not_tree, "scan": reason}.get(path, "it has per-node plugins")):
         raise InputError(f"policy {run.policy.name!r} cannot use path {path!r}: {refusal}. Leave path unset.")
     if problem is None:

@@ -314,7 +314,7 @@ class InterPodEncoder:
         index = (
             np.searchsorted(self._selector_classes, selector_class[self._first])
             if len(selector_class)
-            else np.zeros_like(self._first)
+            else np.zeros_like(self._first)  # no plugin needs selector classes
         )
         return np.array([index, self._ports])
 

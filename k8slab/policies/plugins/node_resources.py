@@ -319,7 +319,7 @@ class BalancedAllocation(ResourceScore):
     Parameters
     ----------
     resources : mapping of str to int, optional
-        The resources to balance, each with a nonzero weight. By default cpu and memory.
+        Each resource with a nonzero weight is balanced. By default cpu and memory.
     """
 
     name = "NodeResourcesBalancedAllocation"
@@ -363,7 +363,7 @@ class BalanceImprovement(BalancedAllocation):
     Parameters
     ----------
     resources : mapping of str to int, optional
-        The resources to balance, each with a nonzero weight. By default cpu and memory.
+        Each resource with a nonzero weight is balanced. By default cpu and memory.
     """
 
     def raw(self, decision: Decision) -> Floats:

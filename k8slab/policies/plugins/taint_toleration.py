@@ -18,8 +18,11 @@ def tainted(nodes: NodeColumns, tolerations: Tolerations) -> Mask:
     """Return the nodes, bool[N], that have an untolerated NoSchedule or NoExecute taint."""
 
     def has_untolerated(taints: Taints) -> bool:
-        return any(taint.hard and not any(item.tolerates(taint) for item in tolerations) for taint in taints)
+        return any(
+            taint.hard and not any(toleration.tolerates(taint) for toleration in tolerations) for taint in taints
+        )
 
+    # The final False is for code -1, a node without taints.
     return np.array([*map(has_untolerated, nodes.taints.values), False], dtype=np.bool_)[nodes.taints.codes]
 
 
@@ -37,7 +40,7 @@ class TaintToleration:
         taints = decision.nodes.taints
         for code, taint_set in enumerate(taints.values):
             for taint in taint_set:
-                if taint.hard and not any(item.tolerates(taint) for item in tolerations):
+                if taint.hard and not any(toleration.tolerates(taint) for toleration in tolerations):
                     reason = f"node(s) had untolerated taint {taint}"
                     nodes = taints.codes == code
                     rejected[reason] = rejected[reason] | nodes if reason in rejected else nodes
@@ -50,14 +53,14 @@ class TaintToleration:
 
     def raw(self, decision: Decision) -> Floats:
         """Return each node's number of untolerated PreferNoSchedule taints."""
-        soft = [item for item in decision.tolerations if item.effect in ("", "PreferNoSchedule")]
+        soft = [toleration for toleration in decision.tolerations if toleration.effect in ("", "PreferNoSchedule")]
 
         def is_untolerated(taint: Taint) -> bool:
-            return taint.effect == "PreferNoSchedule" and not any(item.tolerates(taint) for item in soft)
+            return taint.effect == "PreferNoSchedule" and not any(toleration.tolerates(taint) for toleration in soft)
 
         taints = decision.nodes.taints
         counts = [sum(map(is_untolerated, taint_set)) for taint_set in taints.values]
-        return np.array([*counts, 0], dtype=np.float64)[taints.codes]
+        return np.array([*counts, 0], dtype=np.float64)[taints.codes]  # code -1, no taints, selects the final 0
 
     def idle(self, snapshot: SchedulingSnapshot) -> bool:
         """Return whether no node has a PreferNoSchedule taint."""

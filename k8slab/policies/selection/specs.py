@@ -22,6 +22,7 @@ _T = TypeVar("_T")
 _R = TypeVar("_R")
 # A term with its field in the spec, and with its weight, which is negative for anti-affinity and 1 if it is required.
 ListedTerm = tuple[Literal["anti", "near", "far", "hard"], int, PodTerm]
+# The number of results that `cached_by_identity` keeps for each function.
 _KEPT: Final = 8
 
 

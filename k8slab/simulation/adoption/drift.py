@@ -40,11 +40,13 @@ def _violates(node: ApiObject, rule: Requirement) -> bool:
 
 
 def _has_earlier_hash(node: ApiObject, pool: ApiObject) -> bool:
-    of_node = node.metadata.inside("annotations")
-    of_pool = pool.metadata.inside("annotations")
-    if not (of_node.get(_HASH) and of_pool.get(_HASH)) or of_node.get(_HASH_VERSION) != of_pool.get(_HASH_VERSION):
+    node_annotations = node.metadata.inside("annotations")
+    pool_annotations = pool.metadata.inside("annotations")
+    if not (node_annotations.get(_HASH) and pool_annotations.get(_HASH)) or node_annotations.get(
+        _HASH_VERSION
+    ) != pool_annotations.get(_HASH_VERSION):
         return False
-    return bool(of_node.get(_HASH) != of_pool.get(_HASH))
+    return bool(node_annotations.get(_HASH) != pool_annotations.get(_HASH))
 
 
 def _hashed_fields(pool: ApiObject) -> dict[str, Any]:

@@ -78,23 +78,29 @@ class Adoption:
         return {item.part.name: item for item in self.workloads}
 
     def merged_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Add the dump's autoscalers, namespaces and priority classes to arguments of `Simulation`, which prevail."""
-        own = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
+        """Add the dump's autoscalers, namespaces and priority classes to arguments of `Simulation`.
+
+        The caller's settings prevail over the dump's.
+        """
+        given_autoscalers = expect_list(settings.get("autoscalers", ()), "autoscalers", "autoscalers")
         namespaces = expect_list(settings.get("namespaces", ()), "namespaces", "Namespaces", Namespace)
-        overridden = {_scaled_by(item) for item in own}
+        overridden = {_scaled_by(item) for item in given_autoscalers}
         names = {namespace.name for namespace in namespaces}
         overridden.discard(None)
         return {
             **settings,
-            "autoscalers": (*(item for item in self.autoscalers if _scaled_by(item) not in overridden), *own),
+            "autoscalers": (
+                *(item for item in self.autoscalers if _scaled_by(item) not in overridden),
+                *given_autoscalers,
+            ),
             "namespaces": (*(item for item in self.namespaces if item.name not in names), *namespaces),
             "priority_classes": {**self.priority_classes, **(settings.get("priority_classes") or {})},
         }
 
 
 def _scaled_by(autoscaler: object) -> str | None:
-    """Return the workload whose replicas an autoscaler sets, "" if it scales nodes, and otherwise None."""
-    if isinstance(autoscaler, Descheduler):  # Any descheduler replaces that of the dump.
+    """Return what an autoscaler controls: a workload's name, "" for nodes, "/descheduler", or else None."""
+    if isinstance(autoscaler, Descheduler):  # Any descheduler replaces the dump's descheduler.
         return "/descheduler"
     if isinstance(autoscaler, HorizontalAutoscaler | ThresholdAutoscaler):
         return autoscaler.deployment
@@ -120,10 +126,10 @@ def adopt(
     """Convert a dump, which is changed in the process. Raises InputError if an object is invalid or no node exists.
 
     delays     : whether to read startup times, grace periods and running timers, which a steady state does not need
-    loaded     : the workloads whose CPU demand the caller gives, so that nothing is assumed about it
-    usage      : measurements, which give that demand as well
+    loaded     : the workloads whose CPU demand the caller gives, so that no demand is assumed for them
+    usage      : measurements, which also give the CPU demand of workloads
     node_pools : whether to read Karpenter's NodePools and the configuration of cluster-autoscaler
-    descheduler : whether to read the descheduler's policy, and the ages and restarts of pods that it depends on
+    descheduler : whether to read the descheduler's policy, and the pod ages and restarts that the policy depends on
     earlier    : the result for the dump before an edit. Only the workloads that the edit affects are converted again
     progress   : receives the approximate share of the work that is done
     """
@@ -168,8 +174,8 @@ def adopt(
         karpenter, cluster = adopt_node_pools(dump, cluster, parts, catalogue)
         autoscalers += karpenter
     if node_pools:
-        found, cluster = adopt_cluster_autoscaler(dump, cluster, catalogue)
-        autoscalers += found
+        cluster_autoscalers, cluster = adopt_cluster_autoscaler(dump, cluster, catalogue)
+        autoscalers += cluster_autoscalers
     superseded = set(_SUPERSEDED)
     if descheduler:
         autoscalers += adopt_descheduler(dump)
@@ -321,8 +327,8 @@ class _PodMarker:
             CONTAINERS: Codes.of(None if pod.full_name in self.workload_of else containers_label(pod) for pod in pods),
         }
         delays = [self.delays.get(pod.full_name, {}) for pod in pods]
-        for key in sorted({key for own in delays for key in own}):
-            added[key] = Codes.of(own.get(key) for own in delays)
+        for key in sorted({key for pod_labels in delays for key in pod_labels}):
+            added[key] = Codes.of(pod_labels.get(key) for pod_labels in delays)
         return {key: column for key, column in added.items() if column.values}
 
     def _specs_with_limits(self, columns: Pods, pods: list[ApiObject]) -> list[PodSpec | None]:
@@ -343,6 +349,7 @@ class _PodMarker:
 
 
 def _may_own(controller: ApiObject, pod: ApiObject) -> bool:
+    """Return False for a pod of a StatefulSet that is not named NAME-ORDINAL, and True for any other pod."""
     prefix, _, ordinal = pod.name.rpartition("-")
     return controller.kind != "StatefulSet" or (prefix == controller.name and ordinal.isdecimal())
 
@@ -362,7 +369,7 @@ def _marked_pods(names: Names, columns: dict[str, Any], marker: _PodMarker) -> W
 
 
 def _waiting_parts(pods: list[ApiObject], marker: _PodMarker, source: str) -> list[Workload]:
-    """Return the pods without a node: those that exist, and those of Pod manifests, which must pass admission."""
+    """Return the pods without a node, as two parts: existing pods, and Pod manifests that must pass admission."""
     pods = selection.in_arrival_order(pod for pod in pods if not pod.metadata.get("deletionTimestamp"))
     is_new = np.array([not pod.is_live and pod.full_name not in marker.workload_of for pod in pods], dtype=np.bool_)
     parts: list[Workload] = []

@@ -1,4 +1,4 @@
-"""Give new pods the requests that admission gives them: a VerticalPodAutoscaler's, or those of the running pods."""
+"""Give new pods the requests that admission would: a VerticalPodAutoscaler's, or the requests of the running pods."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def _is_off(mode: object) -> bool:
 
 
 def with_recommendation(pod: ApiObject, autoscaler: ApiObject, ranges: Sequence[LimitRangeItem] = ()) -> ApiObject:
-    """Return a pod with the requests that a VerticalPodAutoscaler recommends, or the same pod if it has none for it.
+    """Return a pod with the requests that a VerticalPodAutoscaler recommends; the same pod without a recommendation.
 
-    ranges : the entries of the LimitRanges in its namespace
+    ranges : the entries of the LimitRanges in the pod's namespace
     """
     if only_recommends(autoscaler):
         return pod
@@ -67,7 +67,7 @@ def _controls(policy: Fields, resource: str) -> bool:
 
 
 def _size(resources: Fields, resource: str, ranges: Sequence[LimitRangeItem]) -> Size:
-    """Return a container's amounts. A pod that is older than a LimitRange lacks its default limit."""
+    """Return a container's amounts. A pod that is older than a LimitRange lacks the range's default limit."""
     defaults = (item.default[resource] for item in ranges if item.type == "Container" and resource in item.default)
     limit = resources.quantities("limits").get(resource) or next(defaults, 0)
     return Size(effective_requests(resources).get(resource, Fraction()), Fraction(limit))
@@ -86,9 +86,9 @@ def _recommended(resources: Fields, target: ExactAmounts, policy: Fields) -> dic
 
 
 def with_running_requests(template: ApiObject, running: ApiObject, earlier: ApiObject, has_defaults: bool) -> ApiObject:
-    """Return a template with the requests by which a running pod differs from `earlier`, its own template.
+    """Return a template with the requests by which a running pod differs from `earlier`, the running pod's template.
 
-    Returns the same template if there are none.
+    Returns the same template if no request differs.
 
     has_defaults : a LimitRange fills in the requests that a template lacks, and may have changed since the pod started
     """
@@ -105,7 +105,7 @@ def with_running_requests(template: ApiObject, running: ApiObject, earlier: ApiO
 
 
 def _mutated(new: Fields, running: Fields, earlier: Fields, has_defaults: bool) -> dict[str, Any] | None:
-    """Return the resources of a new container, or None if they are those of its template."""
+    """Return the resources of a new container, or None if the resources in its template apply."""
     if running.get("resources") == earlier.get("resources"):
         return None
     written = effective_requests(new.inside("resources"))
@@ -139,6 +139,8 @@ def _with_resources(pod: ApiObject, resources: Mapping[str, Mapping[str, Any]]) 
     for key in CONTAINER_LISTS:
         spec[key] = []
         for container in pod.spec.items(key):
-            own = container.inside("resources").content
-            spec[key].append({**container.content, "resources": {**own, **resources.get(container.text("name"), {})}})
+            current = container.inside("resources").content
+            spec[key].append(
+                {**container.content, "resources": {**current, **resources.get(container.text("name"), {})}}
+            )
     return replace(pod, content={**pod.content, "spec": spec})

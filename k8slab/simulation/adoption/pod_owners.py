@@ -18,16 +18,18 @@ if TYPE_CHECKING:
 
 
 def workloads_of_pods(names: Iterable[str], dump: Dump, workloads: Sequence[AdoptedWorkload]) -> dict[str, str]:
-    """Return the `part.name` of the workload of each pod, also of pods that no longer exist. Others are left out.
+    """Return the `part.name` of the workload of each pod, even if the pod no longer exists.
+
+    Pods without a workload are left out.
 
     names     : NAMESPACE/NAME or NAME, such as `RecordedUsage.names`
-    workloads : `Adoption.workloads`. The pods of a CronJob's earlier Jobs belong to its latest Job among them
+    workloads : `Adoption.workloads`. The pods of a CronJob's earlier Jobs belong to its latest Job in this list
     """
     owners = [
         PodOwner(item.part.name, item.controller.kind, item.controller.namespace, item.controller.name)
         for item in workloads
     ]
-    # A finished pod of a controller is matched by its name, like one that is gone.
+    # A finished pod of a controller is matched by its name, like a pod that no longer exists.
     others = (pod for pod in dump.of("Pod") if owner_of(pod) is None or not is_finished(pod))
     known: dict[str, str | None] = {pod.full_name: None for pod in others}
     known |= {pod.full_name: item.part.name for item in workloads for pod in item.pods}
@@ -38,6 +40,7 @@ def with_measured_cpu(usage: RecordedUsage, dump: Dump, workloads: Sequence[Adop
     """Return the `part.name` of each workload whose CPU was measured, by pod or by workload."""
     if CPU not in usage._tracks or usage.subject == "job":
         return set()
+    # A series has samples if the next series starts at a later row.
     names = {usage.names[number] for number in np.flatnonzero(np.diff(usage._tracks[CPU].first)).tolist()}
     if usage.subject == "pod":
         return set(workloads_of_pods(names, dump, workloads).values())

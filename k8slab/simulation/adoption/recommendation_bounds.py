@@ -17,13 +17,13 @@ from k8slab.domain.resources import CPU
 
 
 class Size(NamedTuple):
-    """A container's request and limit for one resource, with 0 for one that is not set."""
+    """A container's request and limit for one resource. 0 means that the value is not set."""
 
     request: Fraction
     limit: Fraction
 
     def limit_for(self, request: Fraction) -> Fraction:
-        """Return the limit that keeps its ratio to another request."""
+        """Return the limit for another request that keeps the ratio of limit to request."""
         if not self.limit:
             return Fraction()
         return request * self.limit / (self.request or self.limit)
@@ -38,9 +38,9 @@ class Bounds(NamedTuple):
     @classmethod
     def of_limit_ranges(cls, items: Sequence[LimitRangeItem], kind: str, resource: str) -> Bounds:
         """Return the tightest bounds of the entries of one type."""
-        own = [item for item in items if item.type == kind]
-        minimum = max((item.min.get(resource, 0) for item in own), default=0)
-        maximum = min((item.max[resource] for item in own if resource in item.max), default=0)
+        entries = [item for item in items if item.type == kind]
+        minimum = max((item.min.get(resource, 0) for item in entries), default=0)
+        maximum = min((item.max[resource] for item in entries if resource in item.max), default=0)
         return cls(Fraction(minimum), Fraction(maximum))
 
     @classmethod
@@ -77,8 +77,8 @@ def within_container_range(target: Fraction, size: Size, bounds: Bounds, resourc
     if not size.limit:
         return max(target, bounds.minimum)
     scale = _units_per_whole(resource)
-    most = Fraction(math.floor(bounds.maximum / size.limit_for(Fraction(1)) * scale), scale)
-    return Bounds(bounds.minimum, most).clamp(target)
+    max_request = Fraction(math.floor(bounds.maximum / size.limit_for(Fraction(1)) * scale), scale)
+    return Bounds(bounds.minimum, max_request).clamp(target)
 
 
 def _units_per_whole(resource: str) -> int:

@@ -24,8 +24,8 @@ class ServerAdmission:
     """The result of a dry run. It holds only differences, so that a later edit of the template still takes effect.
 
     sent, returned : the fields of the pod's spec that admission has changed, before and after
-    volumes, labels : those that it has added
-    rejection      : why it refuses the pod, or ""
+    volumes, labels : the volumes and labels that admission has added
+    rejection      : why admission refuses the pod, or ""
     requested      : if a quota is full, so that no pod is returned, the pod's amounts of the exceeded quota resources
     """
 
@@ -66,19 +66,19 @@ class ServerAdmission:
         return with_metadata(replace(template, content={**template.content, "spec": spec}), self.labels)
 
     def enlarged(self, pod: ApiObject) -> ApiObject:
-        """Return a pod with a further container for what it lacks of `requested`, or else the same pod."""
+        """Return the pod with an extra container that raises its amounts to `requested`, or else the same pod."""
         limits = {name: Fraction(value, 1000 if unit_of(name) == "milli" else 1) for name, value in limits_of(pod)}
-        own = {"requests": pod_total(pod), "limits": limits}
+        amounts = {"requests": pod_total(pod), "limits": limits}
         lacking: dict[str, dict[str, Fraction]] = {"requests": {}, "limits": {}}
         for key, text in self.requested.items():
             side = "limits" if key.startswith("limits.") else "requests"
             name = key.removeprefix(f"{side}.")
-            shortfall = parse_quantity(text) - own[side].get(name, 0)
+            shortfall = parse_quantity(text) - amounts[side].get(name, 0)
             if shortfall > 0 and name not in (PODS, "count/pods") and is_tracked_resource(name):
                 lacking[side][name] = shortfall
         if not any(lacking.values()):
             return pod
-        # Without a request, a limit would also become one.
+        # A limit without a request would also become the request, so request 0 explicitly.
         requests = dict.fromkeys(lacking["limits"], Fraction()) | lacking["requests"]
         added = {"name": "admission", "resources": {"requests": requests, "limits": lacking["limits"]}}
         containers = [*(container.content for container in pod.spec.items("containers")), added]

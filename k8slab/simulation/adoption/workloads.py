@@ -63,9 +63,9 @@ class AdoptedWorkload(NamedTuple):
     """A controller object, the simulated workload for it, and its unfinished pods in the input.
 
     revisions : during a rollout, the revision of each pod by name
-    inputs    : everything that it was converted from; objects compare by identity
-    injected  : what admission adds to its pods
-    resized   : where the requests of its new pods come from; "" if from the template
+    inputs    : everything that the workload was converted from; objects compare by identity
+    injected  : the containers that admission adds to the workload's pods
+    resized   : where the requests of new pods come from; "" if from the template
     """
 
     controller: ApiObject
@@ -101,7 +101,7 @@ def adopt_workloads(
             created[pod.controller].append(pod)
     converter = _Converter(dump, job_duration, job_deadlines, delays)
     adopted: dict[str, AdoptedWorkload] = {}
-    known = {item.controller: item for item in earlier}
+    earlier_by_controller = {workload.controller: workload for workload in earlier}
     controllers = pods_by_controller(dump, [pod for pod in pods if pod.controller is None])
     for number, (controller, owned) in enumerate(controllers.items()):
         progress(number / len(controllers))
@@ -110,14 +110,14 @@ def adopt_workloads(
         name = controller.full_name
         name = f"{name}.{controller.kind.lower()}" if name in adopted else name
         inputs = converter.inputs(name, controller, owned, created[controller])
-        item = known.get(controller)
-        if item is None or item.inputs != inputs:
-            item = converter.convert(name, controller, owned, created[controller])._replace(inputs=inputs)
-        if item.injected:
-            dump.report.add("injected", f"{controller.title} ({', '.join(item.injected)})")
-        if item.resized:
-            dump.report.add("resized", f"{controller.title} ({item.resized})")
-        adopted[name] = item
+        workload = earlier_by_controller.get(controller)
+        if workload is None or workload.inputs != inputs:
+            workload = converter.convert(name, controller, owned, created[controller])._replace(inputs=inputs)
+        if workload.injected:
+            dump.report.add("injected", f"{controller.title} ({', '.join(workload.injected)})")
+        if workload.resized:
+            dump.report.add("resized", f"{controller.title} ({workload.resized})")
+        adopted[name] = workload
     return list(adopted.values())
 
 
@@ -137,14 +137,14 @@ class _Converter:
         self._job_deadlines = job_deadlines
         self._reader = PodReader(keep_node=True)
         self._autoscalers = {}
-        for item in dump.of("HorizontalPodAutoscaler"):
-            target = item.spec.inside("scaleTargetRef")
-            self._autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
+        for autoscaler in dump.of("HorizontalPodAutoscaler"):
+            target = autoscaler.spec.inside("scaleTargetRef")
+            self._autoscalers[target.text("kind"), autoscaler.namespace, target.text("name")] = autoscaler
         self._vertical_autoscalers = {}
-        for item in dump.of("VerticalPodAutoscaler"):
-            target = item.spec.inside("targetRef")
-            if not only_recommends(item):
-                self._vertical_autoscalers[target.text("kind"), item.namespace, target.text("name")] = item
+        for autoscaler in dump.of("VerticalPodAutoscaler"):
+            target = autoscaler.spec.inside("targetRef")
+            if not only_recommends(autoscaler):
+                self._vertical_autoscalers[target.text("kind"), autoscaler.namespace, target.text("name")] = autoscaler
         shared = [dump.of(kind) for kind in API_VERSIONS if kind not in _LOCAL_KINDS]
         self._shared_inputs = self._now_ns, job_duration, job_deadlines, delays, shared
 
@@ -158,7 +158,7 @@ class _Converter:
     def convert(
         self, name: str, controller: ApiObject, owned: list[ApiObject], created: list[ApiObject]
     ) -> AdoptedWorkload:
-        """Build a workload from all its pods in the input, and those that the expansion has created for it."""
+        """Build a workload from all its pods in the input, and the pods that the expansion has created for it."""
         unfinished = [pod for pod in owned if not is_finished(pod)]
         old, current = self._finder.find(controller, unfinished)
         strategy = read_strategy(controller)
@@ -281,7 +281,7 @@ class _Converter:
 def _rollout(controller: ApiObject, old: list[Revision], current: Revision, number: int) -> Rollout:
     """Return the state of a rollout, without its templates."""
     live = controller.previous or controller
-    sizes = [item.size for item in (*old, current)]
+    sizes = [revision.size for revision in (*old, current)]
     replicas = live.spec.integer("replicas", 0, _INT32, sum(sizes)) if live.is_live else sum(sizes)
     if sum(map(bool, sizes)) == 1 and len(old) == 1 and old[0].replica_set is None and controller.previous:
         sizes = [replicas, 0]  # The controller replaces any missing pods.
@@ -291,7 +291,7 @@ def _rollout(controller: ApiObject, old: list[Revision], current: Revision, numb
         sizes=tuple(sizes) if controller.kind == "Deployment" else (),
         replicas=replicas,
         max_replicas=replicas + read_strategy(live).limits("Deployment", replicas)[0],
-        stable=stable if any(item.name == stable for item in (*old, current)) else old[0].name,
+        stable=stable if any(revision.name == stable for revision in (*old, current)) else old[0].name,
         number=number,
     )
 

@@ -26,8 +26,8 @@ NodeAutoscaler = ClusterAutoscaler | Karpenter
 def higher_maximum(simulation: RunInputs, factor: float) -> dict[str, Any]:
     """Multiply the limits on the number and the total size of autoscaled nodes.
 
-    These are the `max_size` of groups that do not scale atomically, `max_nodes_total`, `cores_total`, `memory_total`,
-    the `limits` of node pools and the `limit` of instance types.
+    The limits are the `max_size` of groups that do not scale atomically, `max_nodes_total`, `cores_total`,
+    `memory_total`, the `limits` of node pools and the `limit` of instance types.
 
     Parameters
     ----------

@@ -63,7 +63,7 @@ def without_constraint(simulation: RunInputs, constraint: str, workloads: Sequen
         "node selector", "node affinity", "pod affinity", "pod anti-affinity", "topology spread", "host ports",
         "scheduling gates" or "gang topology". Topology spread becomes ScheduleAnyway.
     workloads : sequence of str, optional
-        The Deployments, StatefulSets and Jobs to change. By default, all pods except those of DaemonSets.
+        The Deployments, StatefulSets and Jobs to change. By default, all pods except DaemonSet pods.
 
     Returns
     -------
@@ -104,7 +104,7 @@ def tolerate(simulation: RunInputs, key: str, workloads: Sequence[str] = ()) -> 
     key : str
         The key of the taint.
     workloads : sequence of str, optional
-        The Deployments, StatefulSets and Jobs to change. By default, all pods except those of DaemonSets.
+        The Deployments, StatefulSets and Jobs to change. By default, all pods except DaemonSet pods.
 
     Returns
     -------
@@ -123,7 +123,7 @@ def tolerate(simulation: RunInputs, key: str, workloads: Sequence[str] = ()) -> 
 
 
 def equal_priorities(simulation: RunInputs) -> dict[str, Any]:
-    """Give all pods except those of DaemonSets the priority 0, and no priority class of Kueue.
+    """Give all pods except DaemonSet pods the priority 0, and no priority class of Kueue.
 
     Parameters
     ----------
@@ -192,7 +192,7 @@ def _without_label(pods: Workload, chosen: Mask, key: str) -> Workload:
 def _mapped(column: Codes[V], chosen: Mask, change: Callable[[V], V]) -> Codes[V]:
     """Apply a function to the values of some rows."""
     count = len(column.values)
-    # The last entry keeps the code -1.
+    # The changed values follow the original ones, so a chosen row's code grows by `count`. The last entry is code -1.
     values = Codes.of([*column.values, *map(change, column.values), None])
     return values.take(np.where(chosen & (column.codes >= 0), column.codes + count, column.codes))
 

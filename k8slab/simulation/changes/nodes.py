@@ -80,7 +80,7 @@ def larger_nodes(simulation: RunInputs, factor: float) -> dict[str, Any]:
     simulation : Simulation
         The simulation to change.
     factor : float
-        At least 1. What is added is rounded up to whole cores and GPUs.
+        At least 1. The added amounts are rounded up to whole cores and GPUs.
 
     Returns
     -------

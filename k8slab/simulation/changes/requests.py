@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 def higher_memory_requests(simulation: RunInputs, factor: float) -> dict[str, Any]:
     """Multiply the memory requests of all pods, but keep what the pods use.
 
-    Usage that is a fraction of the requests is divided by the factor. A limit below the new request rises to it. A pod
-    of a trace for which a `RecordedUsage` has no samples still uses its whole request.
+    Usage that is a fraction of the requests is divided by the factor. A limit below the new request rises to the
+    request. A pod of a trace for which a `RecordedUsage` has no samples still uses its whole request.
 
     Parameters
     ----------
@@ -51,7 +51,7 @@ def higher_memory_requests(simulation: RunInputs, factor: float) -> dict[str, An
     if has_initial_pods(simulation):
         raise InputError("cannot raise the requests of the pods that run at the start. Change those in the dump")
     usage = simulation.usage
-    # Otherwise the pods of a trace use exactly their requests.
+    # Without such a usage, the pods of a trace use exactly their requests, so their requests must not change.
     covers_traces = isinstance(usage, Usage | RandomUsage | RecordedUsage)
     parts = [
         part if isinstance(part, Workload) and not covers_traces else _raised_part(part, factor)
@@ -97,7 +97,10 @@ def _lowered(usage: GivenUsage | None, factor: float) -> GivenUsage | None:
     if isinstance(usage, Usage | RandomUsage):
         return replace(usage, memory=usage.memory / factor)
     if isinstance(usage, dict):
-        return {name: replace(own, memory=own.memory / factor) for name, own in usage.items()}
+        return {
+            name: replace(workload_usage, memory=workload_usage.memory / factor)
+            for name, workload_usage in usage.items()
+        }
     if isinstance(usage, RecordedUsage) and "memory_fraction" in (frame := usage.frame):
         return RecordedUsage(frame.assign(memory_fraction=frame["memory_fraction"] / factor))
     return usage

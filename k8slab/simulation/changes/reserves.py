@@ -36,7 +36,7 @@ ON_DEMAND_PRICE_FACTOR: Final = 3
 
 
 def minimum_nodes(simulation: RunInputs, counts: Mapping[str, int]) -> dict[str, Any]:
-    """Keep autoscaled nodes running from the start, as spare capacity. They are billed like the others.
+    """Keep autoscaled nodes running from the start, as spare capacity. They are billed like all other nodes.
 
     Under cluster-autoscaler, a count becomes the `min_size` of its group. Karpenter has no minimum, so it gets a static
     NodePool with that many `replicas` of the group's nodes.
@@ -111,7 +111,7 @@ def _with_nodes(cluster: Cluster, nodes: Cluster) -> Cluster:
 
 
 def on_demand_fallback(simulation: RunInputs, price_factor: float = ON_DEMAND_PRICE_FACTOR) -> dict[str, Any]:
-    """Let the node autoscaler launch on-demand nodes where it has only spot nodes, if these are not available.
+    """Let the node autoscaler fall back to on-demand nodes where it has only spot nodes and these are unavailable.
 
     A NodePool with only spot types gets an on-demand type for each. A spot group of cluster-autoscaler gets an
     on-demand group, which the priority expander chooses last. Launches of the new types do not fail at random.
@@ -148,7 +148,10 @@ def on_demand_fallback(simulation: RunInputs, price_factor: float = ON_DEMAND_PR
 
 
 def spot_only_groups(autoscaler: NodeAutoscaler) -> list[NodeGroup]:
-    """Return the spot groups for which no on-demand group is in the same NodePool, or else has the same size."""
+    """Return the spot groups without an on-demand alternative.
+
+    Under Karpenter, an alternative is in the same NodePool. Under cluster-autoscaler, it has the same size.
+    """
 
     def family(group: NodeGroup) -> object:
         return group.labels[POOL_LABEL] if isinstance(autoscaler, Karpenter) else group.instance_type.amounts()
@@ -176,7 +179,7 @@ def _on_demand(kind: InstanceType, price_factor: float) -> InstanceType:
 def _with_fallback_types(pool: NodePool, catalogue: InstanceCatalogue, price_factor: float) -> NodePool:
     entries = pool.instance_types or list(catalogue.values())
     types = [catalogue[entry] if isinstance(entry, str) else entry for entry in entries]
-    # A spot label of the pool would apply to the new types too, so it moves to the present ones.
+    # A spot label of the pool would apply to the new types too, so the label moves to the existing types.
     moved = {key: value for key, value in pool.labels.items() if key in SPOT_LABELS}
     spot = [replace(kind, labels={**kind.labels, **moved}) for kind in types]
     on_demand = [_on_demand(kind, price_factor) for kind in types]
@@ -198,7 +201,7 @@ def _with_fallback_groups(
         )
         for group in spot
     ]
-    # Only the present groups get a priority above the lowest, even if a pattern of theirs matches a new name.
+    # The new groups get the lowest priority. Patterns become exact names, because they might match a new group too.
     by_priority = autoscaler.priorities or {1: [".*"]}
     priorities = {
         priority: _patterns([group for group in present if any(re.search(item, group.name) for item in patterns)])

@@ -29,7 +29,7 @@ PACKING_POLICIES: Final = ("most-allocated", "best-fit")
 
 
 def packing(simulation: RunInputs, like: str = "most-allocated", resources: Sequence[str] = ()) -> dict[str, Any]:
-    """Give the policy the score of a packing policy in place of its own. Its filters and its preemption remain.
+    """Replace the policy's scores with the score of a packing policy. The filters and the preemption remain.
 
     Parameters
     ----------
@@ -59,7 +59,7 @@ def packing(simulation: RunInputs, like: str = "most-allocated", resources: Sequ
 
 
 def queue_order(simulation: RunInputs, queue: str) -> dict[str, Any]:
-    """Use another queue policy with the topology of the present one.
+    """Use another queue policy, with the topology of the current queue policy.
 
     Parameters
     ----------
@@ -102,7 +102,7 @@ def more_quota(
     Returns
     -------
     dict
-        The argument `kueue`, and `cluster` or `autoscalers` if those grow too.
+        The argument `kueue`, and `cluster` or `autoscalers` if they grow too.
     """
     check_number(factor, "factor", 1)
     kueue = _copy_of_kueue(simulation)
@@ -134,8 +134,8 @@ def more_nodes_with_quota(
     like : sequence of str
         The nodes whose size, labels and taints the new ones take, in turn.
     queues : sequence of str, optional
-        The ClusterQueues that share the new quota equally. By default, all. A node counts toward the first flavor of
-        each that matches its labels.
+        The ClusterQueues that share the new quota equally. By default, all. In each ClusterQueue, a node counts toward
+        the first flavor that matches the node's labels.
 
     Returns
     -------
@@ -149,11 +149,13 @@ def more_nodes_with_quota(
     quotas = {name: list(config.cluster_queues[name].quotas) for name in names}
     for row in range(len(simulation.cluster), len(cluster)):
         flavors = flavors_of_node(config, cluster, row)
-        if not any(quota.flavor in flavors for own in quotas.values() for quota in own):
+        if not any(quota.flavor in flavors for queue_quotas in quotas.values() for quota in queue_quotas):
             raise InputError(f"like={like!r} has a node that matches no flavor of {', '.join(names)}")
         for resource, amount in _quota_amounts(config, cluster, row).items():
             _share_out(list(quotas.values()), flavors, resource, amount)
-    changed = {name: replace(config.cluster_queues[name], quotas=tuple(own)) for name, own in quotas.items()}
+    changed = {
+        name: replace(config.cluster_queues[name], quotas=tuple(queue_quotas)) for name, queue_quotas in quotas.items()
+    }
     kueue.config = replace(config, cluster_queues={**config.cluster_queues, **changed})
     return {"cluster": cluster, "kueue": kueue}
 
@@ -178,18 +180,20 @@ def _share_out(queues: list[list[Quota]], flavors: set[str], resource: str, amou
     """Add an equal part of an amount to the first quota of each queue that has the resource in one of the flavors."""
     positions = {}
     for number, quotas in enumerate(queues):
-        matching = [at for at, quota in enumerate(quotas) if quota.resource == resource and quota.flavor in flavors]
+        matching = [
+            position for position, quota in enumerate(quotas) if quota.resource == resource and quota.flavor in flavors
+        ]
         if matching:
             positions[number] = matching[0]
-    for number, at in positions.items():
-        quota = queues[number][at]
-        queues[number][at] = quota._replace(nominal=quota.nominal + amount // len(positions))
+    for number, position in positions.items():
+        quota = queues[number][position]
+        queues[number][position] = quota._replace(nominal=quota.nominal + amount // len(positions))
 
 
 def one_cohort(simulation: RunInputs) -> dict[str, Any]:
     """Put all ClusterQueues under one new cohort, so that each can borrow the unused quota of the others.
 
-    Present cohorts become its children. Borrowing limits, lending limits and preemption policies remain.
+    Existing cohorts become children of the new one. Borrowing limits, lending limits and preemption policies remain.
 
     Parameters
     ----------
@@ -214,7 +218,7 @@ def one_cohort(simulation: RunInputs) -> dict[str, Any]:
 
 
 def all_cohorts(config: KueueConfig) -> dict[str, Cohort]:
-    """Return the cohorts by name, with those that have no object and exist only as the name of a parent."""
+    """Return the cohorts by name, including cohorts that have no object and exist only as the name of a parent."""
     owners = (*config.cluster_queues.values(), *config.cohorts.values())
     return {owner.parent: Cohort(owner.parent) for owner in owners if owner.parent} | dict(config.cohorts)
 

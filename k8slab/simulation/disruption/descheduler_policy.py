@@ -28,7 +28,7 @@ from k8slab.units import configured_duration_ns
 
 _API_VERSION: Final = "descheduler/v1alpha2"
 _EVICTOR: Final = "DefaultEvictor"
-# It evicts only pods that have ended, which hold no resources.
+# This plugin evicts only pods that have ended, which hold no resources.
 _FAILED_PODS: Final = "RemoveFailedPods"
 _MAX: Final = 2**31 - 1
 _POLICY_FIELDS: Final = (
@@ -77,6 +77,7 @@ def read_policy(content: Mapping[str, Any], origin: str = "") -> DeschedulerPoli
         )
         raise InputError(f"{root.where('profiles')} enables no strategy. {remedy}")
     return DeschedulerPolicy(
+        # The sort is stable, and puts the deschedule plugins before the balance plugins.
         strategies=tuple(sorted(strategies, key=lambda strategy: strategy.name in names.BALANCE)),
         limits=EvictionLimits(
             per_node=_limit(root, "maxNoOfPodsToEvictPerNode"),
@@ -90,7 +91,7 @@ def read_policy(content: Mapping[str, Any], origin: str = "") -> DeschedulerPoli
 
 
 def report_left_out(policy: DeschedulerPolicy, report: Report) -> None:
-    """Record the parts of a policy that are not simulated, and those that the descheduler ignores."""
+    """Record the parts of a policy that are not simulated, and the parts that the descheduler ignores."""
     for part in policy.unmodeled:
         report.add("descheduler-setting", part)
     for path in policy.ignored:
@@ -168,11 +169,11 @@ def _unmodeled_part(name: str, arguments: Fields) -> str:
 
 
 def _read_protections(arguments: Fields, unmodeled: list[str]) -> Protections:
-    lists = arguments.inside("podProtections")
-    _check_keys(lists, "defaultDisabled extraEnabled config")
-    disabled = _choices(lists, "defaultDisabled", _DEFAULT_PROTECTIONS)
-    extra = _choices(lists, "extraEnabled", _EXTRA_PROTECTIONS)
-    if lists.get("config"):
+    pod_protections = arguments.inside("podProtections")
+    _check_keys(pod_protections, "defaultDisabled extraEnabled config")
+    disabled = _choices(pod_protections, "defaultDisabled", _DEFAULT_PROTECTIONS)
+    extra = _choices(pod_protections, "extraEnabled", _EXTRA_PROTECTIONS)
+    if pod_protections.get("config"):
         unmodeled.append("podProtections.config")
     threshold = arguments.inside("priorityThreshold")
     _check_keys(threshold, "name value")

@@ -61,23 +61,23 @@ class NodeTimelines:
         self._exhaustive = not heartbeats.trusts_healthy_nodes(detector)
         suspicions = heartbeats.suspicions(detector, exhaustive=self._exhaustive)
         self.suspicion_feed = SimulatedHeartbeats(_with_initial_suspicions(world, drawn, suspicions), world.until_ns)
-        # Node row -> ((name, join time), faults) for nodes whose faults were drawn in advance.
+        # By node row, the node's name and join time, and the faults that were drawn for it in advance.
         self._predrawn: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
         correlated = any(isinstance(fault, CorrelatedFailures) for fault in faults)
         self._can_predraw = not correlated and heartbeats.cause_no_suspicion(NO_FAULTS, detector)
         targets = targets_of(world)
         self._samplers = [
             make_fault_sampler(
-                fault, InitialFaults(targets, drawn.take(drawn.source == k), world.until_ns, world.streams)
+                fault, InitialFaults(targets, drawn.take(drawn.source == source), world.until_ns, world.streams)
             )
-            for k, fault in enumerate(self._enabled)
+            for source, fault in enumerate(self._enabled)
         ]
 
     # -- Faults and heartbeats so far -------------------------------------------------------
 
     @property
     def any_faults(self) -> bool:
-        """Whether any fault has been drawn so far, including those that have yet to start."""
+        """Whether any fault has been drawn so far, including faults that have yet to start."""
         return bool(self._enabled) and (len(self._drawn) > 1 or len(self._drawn[0].start_ns) > 0)
 
     @property
@@ -94,9 +94,11 @@ class NodeTimelines:
         initial = self._initial
         if not len(joined):
             return replace(initial, faults=faults)
-        none = np.zeros(len(joined), dtype=np.int64)
+        new_phases_ns = np.zeros(len(joined), dtype=np.int64)
         joined = np.concatenate([np.full(len(initial.phase_ns), -1), joined])
-        return Heartbeats(np.append(initial.phase_ns, none), faults, initial.until_ns, initial.interval_ns, joined)
+        return Heartbeats(
+            np.append(initial.phase_ns, new_phases_ns), faults, initial.until_ns, initial.interval_ns, joined
+        )
 
     def inject(self, fault: ListedFailures, node_faults: NodeFaults) -> None:
         """Add listed faults during the run. None of them may start in the past."""
@@ -156,10 +158,10 @@ class NodeTimelines:
         labels = self._world.state.node_labels(row) if labels is None else labels
         node = AddedNode(row, name, labels, at_ns, partial(self._neighbors, row))
         parts = []
-        for k, draw in enumerate(self._samplers):
+        for source, draw in enumerate(self._samplers):
             times = draw(node)
             if len(times.start_ns):
-                parts.append(times._replace(source=np.full(len(times.start_ns), k, dtype=np.int16)))
+                parts.append(times._replace(source=np.full(len(times.start_ns), source, dtype=np.int16)))
         return _by_start(parts)
 
     def _neighbors(self, row: int, label: str) -> list[tuple[int, str]]:
@@ -172,18 +174,22 @@ class NodeTimelines:
         """Recompute the detector's suspicions for these nodes only."""
         initial = self._initial
         initial_count = len(initial.phase_ns)
-        old = rows < initial_count
+        is_initial = rows < initial_count
         parts = [part for row in rows.tolist() for part in self._by_node.get(row, ())]
-        if old.any():
-            parts.append(self._drawn[0].take(np.isin(self._drawn[0].node_row, rows[old])))
+        if is_initial.any():
+            parts.append(self._drawn[0].take(np.isin(self._drawn[0].node_row, rows[is_initial])))
         faults = _by_start(parts)
         index = np.searchsorted(rows, faults.node_row)
         joined = np.array(
             [-1 if row < initial_count else self._joined[row - initial_count] for row in rows.tolist()], dtype=np.int64
         )
-        phase = np.where(old, initial.phase_ns[np.where(old, rows, 0)], 0) if initial_count else np.zeros_like(rows)
-        beats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
-        suspicions = beats.suspicions(self._detector, exhaustive=self._exhaustive)
+        phase = (
+            np.where(is_initial, initial.phase_ns[np.where(is_initial, rows, 0)], 0)
+            if initial_count
+            else np.zeros_like(rows)
+        )
+        heartbeats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
+        suspicions = heartbeats.suspicions(self._detector, exhaustive=self._exhaustive)
         self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
 
 

@@ -28,6 +28,7 @@ _POLL_NS: Final = 60 * SECOND_NS
 _HORIZON_GROWTH: Final = 4
 _HORIZONS: Final = 4
 _MAX_FUTILE_STOPS: Final = 200
+_STEPS_PER_RESTART_CHECK: Final = 64
 
 
 def last_arrival_ns(parts: Sequence[Part]) -> int:
@@ -51,7 +52,7 @@ def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
     """Yield growing time limits for a run to completion.
 
     Faults and streams are drawn in advance, up to the limit. A run that has them (`draws_ahead`) and reaches its limit
-    is repeated with the next one.
+    is repeated with the next limit.
     """
     timed = (part for part in parts if isinstance(part, Workload))
     has_times = any(part.arrival_ns is not None or part.duration_ns is not None for part in timed)
@@ -93,7 +94,7 @@ class _RestartCheck:
     def __init__(self, world: World) -> None:
         self._world = world
         self._last_arrival_ns = last_arrival_ns(world.workload_parts)
-        # The number of unfinished pods and their saved work, and each job's number of stops when those last changed.
+        # The number of unfinished pods and their saved work, and each job's number of stops when that pair changed.
         self._saved = (-1, 0.0)
         self._stops: Ints = np.zeros(0, dtype=np.int64)
 
@@ -121,7 +122,7 @@ def _has_only_traces(world: World) -> bool:
 
 
 def completion_targets(world: World) -> Generator[int, None, bool]:
-    """Yield the times to which the caller must advance the world. The result is that of `run_to_completion`."""
+    """Yield the times to which the caller must advance the world. Return what `run_to_completion` returns."""
     parts = world.workload_parts
     has_jobs = any(isinstance(part, Job) for part in parts)
     rows = _finite_trace_pods(world)
@@ -132,7 +133,7 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
     while True:
         yield min(target_ns, world.until_ns)
         steps += 1
-        if steps % 64 == 0:  # the check reads all pods
+        if steps % _STEPS_PER_RESTART_CHECK == 0:  # the check reads all pods
             check()
         now_ns = world.clock.now()
         active = _unfinished(world, rows)
@@ -206,7 +207,7 @@ class _Stall:
         return now_ns + step_ns
 
     def _last_chance_ns(self, now_ns: int) -> int | None:
-        """After the timeout, return when a queue that defers jobs, or Kueue, may still start one."""
+        """After the timeout, return when Kueue or a queue that defers jobs may still start a job, or None."""
         self._deferral = self._deferral or Deferral(self._world)
         if (retry_ns := self._deferral.next_ns()) is not None:
             return retry_ns
@@ -248,7 +249,7 @@ def _unfinished(world: World, rows: Ints) -> Ints:
 
 
 def _held(world: World, rows: Ints) -> Ints:
-    """Return those of the pods that wait for a parent."""
+    """Return the pods among `rows` that wait for a parent."""
     dependencies = world.parts.dependencies
     return rows[:0] if dependencies is None else rows[np.isin(rows, dependencies.held_rows)]
 
@@ -256,10 +257,11 @@ def _held(world: World, rows: Ints) -> Ints:
 def _latest_end_ns(world: World, rows: Ints) -> int:
     """Return the latest time at which one of these pods, if it runs, is due to finish; 0 if none runs."""
     if world.parts.progress is not None:
-        # Any event can change the end, so return the time of the next.
+        # Any event can change the end, so return the time of the next event.
         return world.calendar.next_ns() if (world.parts.progress.end_ns(rows) < NEVER).any() else 0
     start_ns = world.state.pod_runs_ns[rows]
     running = start_ns < NEVER
+    # The cap keeps the sum within int64.
     lifetime_ns = np.minimum(world.kubelets.lifetime(rows[running]), NEVER - start_ns[running])
     return int((start_ns[running] + lifetime_ns).max(initial=0))
 
@@ -269,11 +271,11 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
     traces = [part for part in world.workload_parts if isinstance(part, Workload)]
     now_ns = world.clock.now()
     times = [part.arrival_ns for part in traces if part.arrival_ns is not None]
-    absent = sum(int(np.count_nonzero(at_ns >= world.until_ns)) for at_ns in times)
+    not_arrived = sum(int(np.count_nonzero(at_ns >= world.until_ns)) for at_ns in times)
     rows = _finite_trace_pods(world)
     unfinished = np.concatenate([_unfinished(world, rows), _held(world, rows)])
     running = int(np.count_nonzero(world.state.pod_node[unfinished] >= 0))
-    if not absent and not running:
+    if not not_arrived and not running:
         return []
     total = sum(map(len, traces))
     remedy = "Check the faults and the capacity." if to_completion else 'Use until="completion" to run the whole trace.'
@@ -282,7 +284,7 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
     if to_completion and now_ns >= world.until_ns:
         remedy += " To simulate longer, pass a duration as until."
     message = (
-        f"The run ended at {format_duration(now_ns)}, before its trace: of {counted(total, 'pod')}, {absent:,} had not "
-        f"arrived and {len(unfinished):,} had not finished. {remedy}"
+        f"The run ended at {format_duration(now_ns)}, before its trace: of {counted(total, 'pod')}, "
+        f"{not_arrived:,} had not arrived and {len(unfinished):,} had not finished. {remedy}"
     )
-    return [Notice("early-end", message, absent + len(unfinished))]
+    return [Notice("early-end", message, not_arrived + len(unfinished))]

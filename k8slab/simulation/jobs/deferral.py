@@ -32,14 +32,14 @@ class Deferral:
         """Return the next time at which a deferred job may start, or None if the run should end."""
         world = self._world
         planned_ns = getattr(world.scheduler, "planned_ns", NEVER)
-        is_patient = world.clock.now() - self._since_ns < _PATIENCE_NS
+        keeps_waiting = world.clock.now() - self._since_ns < _PATIENCE_NS
         if planned_ns < NEVER:
             self._planned_ns.add(planned_ns)
-            is_patient |= len(self._planned_ns) <= _PATIENCE_CALLS
+            keeps_waiting |= len(self._planned_ns) <= _PATIENCE_CALLS
         elif not any(isinstance(item, NodeFilter) and TIME in item.source.node.names for item in _filters(world)):
             return None
         next_ns = world.calendar.next_ns()
-        return next_ns if is_patient and next_ns < NEVER and _has_room(world) else None
+        return next_ns if keeps_waiting and next_ns < NEVER and _has_room(world) else None
 
 
 def deferring_parts(world: World) -> str:
@@ -53,10 +53,10 @@ def deferring_parts(world: World) -> str:
 def _filters(world: World) -> list[Filter]:
     """Return the filters that the user wrote."""
     return [
-        item
+        plugin
         for profile in world.policy.profiles
-        for item in profile.filters
-        if isinstance(item, NodeFilter | UserFilter) or not type(item).__module__.startswith("k8slab.")
+        for plugin in profile.filters
+        if isinstance(plugin, NodeFilter | UserFilter) or not type(plugin).__module__.startswith("k8slab.")
     ]
 
 

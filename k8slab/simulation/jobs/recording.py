@@ -1,6 +1,6 @@
 """Record the NumPy operations of a queue's order or timer, so that a kernel can repeat them.
 
-The function is called once. The attributes that never change are real arrays of all jobs, and the others are symbols.
+The function is called once. Attributes that never change are real arrays of all jobs, and other attributes are symbols.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from k8slab.kernels.jobs import expressions
 from k8slab.kernels.jobs.accounts import INPUTS
 from k8slab.kernels.jobs.expressions import Program
 
+# The operations that the kernel lacks, in terms of the operations that it has.
 _DERIVED: Final[dict[str, Callable[..., Any]]] = {
     "greater": lambda a, b: np.less(b, a),
     "greater_equal": lambda a, b: np.less_equal(b, a),
@@ -47,6 +48,7 @@ class _Instruction(NamedTuple):
     @property
     def registers(self) -> tuple[int, ...]:
         """The registers that the instruction reads."""
+        # The operations are numbered so that loads come first, and operations with one operand begin at FLOOR.
         if self.operation <= expressions.COLUMN:
             return ()
         if self.operation == expressions.WHERE:
@@ -59,7 +61,7 @@ class _Instruction(NamedTuple):
 
 
 class _Recorder:
-    """The instructions so far. Equal ones share a register."""
+    """The instructions so far. Equal instructions share a register."""
 
     def __init__(self, jobs: int) -> None:
         self.jobs = jobs
@@ -73,7 +75,8 @@ class _Recorder:
     def register(self, value: Any) -> int:
         if isinstance(value, _Symbol):
             return value.register
-        if (array := np.asarray(value)).dtype.kind not in "biuf" or array.shape not in ((), (self.jobs,)):
+        array = np.asarray(value)
+        if array.dtype.kind not in "biuf" or array.shape not in ((), (self.jobs,)):
             raise TypeError("not one number per job")
         if not array.shape:
             return self.add(expressions.CONSTANT, self.constants.setdefault(float(array), len(self.constants)))
@@ -86,7 +89,7 @@ class _Recorder:
     def steady(self, results: list[int]) -> int:
         """Return the register for `Program.steady`, which says whether a job's results change while it waits."""
         code = list(self.code)
-        # For each register. Of a waiting job's attributes, only these two change.
+        # Whether each register changes while a job waits. Of the job's attributes, only wait_s and position change.
         changes: list[bool] = []
         for instruction in code:
             reads_change = any(changes[register] for register in instruction.registers)
@@ -171,7 +174,7 @@ def record(function: Callable[[Any], Any] | None, table: JobTable) -> Program | 
             job = _SymbolicJob(recorder, QueuedJob(inputs, np.arange(table.count)))
             values = () if function is None else function(job)
         results = [recorder.register(value) for value in (values if isinstance(values, tuple | list) else [values])]
-    except Exception:  # a pass in Python reports a real error
+    except Exception:  # The queue then runs in Python, which reports any real error.
         return None
     if inputs.read_share or (function is not None and not results):
         return None

@@ -1,4 +1,4 @@
-"""Give overcommit its consequences in a run with the argument `usage`."""
+"""Add limits, throttling and memory enforcement to a run that has the argument `usage`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 def build_overcommit(world: World, inputs: RunInputs) -> None:
-    """Let all readers of usage see what pods get, and enforce memory."""
+    """Make all readers of usage see what pods get instead of what they demand, and enforce memory."""
     state = world.state
     containers = PodContainers(world, inputs)
     cpu_limits, memory_limits = (PodLimits(world, inputs, resource, containers) for resource in (CPU, MEMORY))
@@ -41,7 +41,7 @@ def build_overcommit(world: World, inputs: RunInputs) -> None:
 
 def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits, containers: PodContainers) -> bool:
     """Return False if no pod can be killed or evicted. Without a `MemoryEnforcer`, a run keeps its compiled loops."""
-    if world.workloads.names:  # Their pods do not exist yet.
+    if world.workloads.names:  # The pods of workloads do not exist yet, so they cannot be checked.
         return True
     rows = np.arange(world.state.pod_count)
     column = world.state.schema.index(MEMORY)

@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 class Moments(NamedTuple):
     """n pods, each at some time. All fields are int64[n].
 
-    started_ns : when its containers last started
+    pod_rows   : the pods
+    at_ns      : the time for each pod
+    started_ns : when the pod's containers last started
     requests   : the pod's request of the resource in question at that time
     """
 
@@ -70,12 +72,13 @@ class ContainerShares:
 
         if self._series is None:
             return np.zeros((len(moments.pod_rows), 0))
+        # The flags are return_index and return_inverse, so `example` has one pod of each series.
         series, example, inverse = np.unique(self._series.of_pods[moments.pod_rows], True, True)
         listed = zip(series.tolist(), moments.pod_rows[example].tolist(), strict=True)
         first, counts = np.array([self._functions(*pair) for pair in listed], dtype=np.int64).reshape(-1, 2)[inverse].T
         shares = np.full((len(counts), counts.max(initial=0)), np.nan)
         pod, position = (np.arange(shares.shape[1]) < counts[:, None]).nonzero()
-        # The kernel takes one time for all, so each pod's own time becomes 0.
+        # The kernel takes one time for all pods, so shift each pod's origin to make its own time 0.
         origin_ns = (moments.started_ns if self._series.source.follows_age else 0) - moments.at_ns
         sample, until_ns = np.empty((2, len(pod)), dtype=np.int64)
         current_samples(
@@ -85,7 +88,7 @@ class ContainerShares:
         return shares
 
     def _functions(self, series: int, pod_row: int) -> tuple[int, int]:
-        """Return the first step function of a series, and their number. The pod is one that follows the series."""
+        """Return the index of the first step function of a series, and their number. The pod follows the series."""
         if series not in self._first_function:
             self._first_function[series] = len(self._first.view) - 1
             if (samples := self.samples(pod_row)) is not None:

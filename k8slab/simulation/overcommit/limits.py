@@ -44,12 +44,12 @@ class PodLimits:
         parts = world.workload_parts
         workloads = world.workloads
         self._imported = imported_workloads(world)
-        sized = {item.deployment for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)}
+        resized = {item.deployment for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)}
         # By workload with a vertical autoscaler, the request that belongs to its declared limit.
         self._scaled_from = {
             workloads.owner(part.name): amount(resource, part.requests[resource])
             for part in parts
-            if isinstance(part, Deployment) and part.name in sized and resource in part.requests
+            if isinstance(part, Deployment) and part.name in resized and resource in part.requests
         }
 
     def of(self, pod_rows: Ints, requests: Ints | Floats | None = None) -> Floats:
@@ -78,6 +78,7 @@ class PodLimits:
         if not len(rows):
             return
         specs = state.pod_specs(rows).compact()
+        # In this array and in `defaults`, the final 0 is for code -1.
         limits = np.array([*(dict(spec.limits).get(self._resource, 0) for spec in specs.values), 0.0])[specs.codes]
         if self._defaults:
             namespaces = state.pod_columns(rows).namespaces

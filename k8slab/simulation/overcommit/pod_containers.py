@@ -24,7 +24,11 @@ if TYPE_CHECKING:
 
 
 class Template(NamedTuple):
-    """The workload of a pod from a dump, and that workload with the pod's own template, which may be an earlier one."""
+    """The template of a pod from a dump.
+
+    workload : the pod's workload
+    own      : that workload with the template of the pod's revision, which may be an earlier revision
+    """
 
     workload: ImportedWorkload
     own: ImportedWorkload
@@ -54,7 +58,7 @@ class PodContainers:
 
     Arrays [n, C] list the containers that each pod's usage names, and are padded to the largest number.
 
-    shares : by resource, how the usage of pods divides
+    shares : by resource, how the usage of each pod divides among its containers
     """
 
     def __init__(self, world: World, inputs: RunInputs) -> None:
@@ -83,11 +87,11 @@ class PodContainers:
         return np.asarray(self._safe_demand[resource].view[pod_rows])
 
     def may_exceed(self, pod_rows: Ints, resource: str) -> Mask:
-        """Return bool[n]: the pods of which a container may exceed its own limit at some time."""
+        """Return bool[n]: the pods that have a container that may exceed its own limit at some time."""
         return np.isfinite(self.safe_demand(pod_rows, resource))
 
     def now(self, pod_rows: Ints, resource: str, now_ns: int) -> Moments:
-        """Return running pods at the current time."""
+        """Return the `Moments` of running pods at the current time."""
         state = self._state
         requests = state.pod_request[pod_rows, state.schema.index(resource)]
         return Moments(pod_rows, np.full(len(pod_rows), now_ns), state.pod_runs_ns[pod_rows], requests)
@@ -104,8 +108,8 @@ class PodContainers:
         limits = np.full((is_first.sum(), demand.shape[1]), np.inf)
         listed = zip(moments.pod_rows[is_first].tolist(), moments.requests[is_first].tolist(), strict=True)
         for index, (row, request) in enumerate(listed):
-            own = self._measured_limits(row, resource, request)
-            limits[index, : len(own)] = own
+            container_limits = self._measured_limits(row, resource, request)
+            limits[index, : len(container_limits)] = container_limits
         return np.asarray(np.fmax(demand - limits[is_first.cumsum() - 1], 0))
 
     def memory_by_name(self, pod_row: int, used: float, now_ns: int) -> dict[str, int]:
@@ -140,7 +144,7 @@ class PodContainers:
         return {item.name: round(item.requests[axis] * factor) for item in declared.containers} | (given or {})
 
     def limits(self, pod_row: int, resource: str, pod_request: int) -> dict[str, float]:
-        """Return the limits of those containers of a pod that have one. They follow the rules of `PodLimits`."""
+        """Return the limit of each container of a pod that has one. The limits follow the rules of `PodLimits`."""
         if pod_row not in self.declared:
             return {}
         requests = self.requests(pod_row, resource, pod_request)
@@ -164,7 +168,7 @@ class PodContainers:
         return known[resource, pod_request]
 
     def forget_limits(self, pod_row: int) -> None:
-        """Note that a pod's containers were resized. Their sum may be the same."""
+        """Drop the cached limits of a pod whose containers were resized, because the pod's request may be the same."""
         self._limits.pop(pod_row, None)
 
     def has_sized_limits(self, owner: int) -> bool:
@@ -172,11 +176,11 @@ class PodContainers:
         return owner in self._sized and owner in self._resized_owners
 
     def pod_limit(self, pod_row: int, resource: str, pod_request: int) -> float:
-        """Return the limit of a whole pod from a dump, or 0. A vertical autoscaler does not change a pod-level one."""
+        """Return the limit of a whole pod from a dump, or 0. A vertical autoscaler leaves a pod-level limit alone."""
         declared = self.declared[pod_row]
         limits = self.limits(pod_row, resource, pod_request)
-        if own := declared.limits[AXES[resource]]:
-            return own
+        if pod_level_limit := declared.limits[AXES[resource]]:
+            return pod_level_limit
         is_capped = all(item.name in limits for item in declared.running)
         return sum(limits[item.name] for item in declared.running) if is_capped else 0.0
 
@@ -215,7 +219,7 @@ class PodContainers:
             by_code = [DeclaredPod.from_label(text) for text in labels.values]
             found = {rows.item(index): by_code[labels.codes[index]] for index in np.flatnonzero(labels.codes >= 0)}
         for index, template in templates_of(self._world, self._imported, rows).items():
-            # Limits that the user has set for the whole pod replace those of the dump.
+            # Limits that the user has set for the whole pod replace the limits from the dump.
             if template.own.declared is not None and not template.workload.limits:
                 found[rows.item(index)] = template.own.declared
         return found
@@ -224,10 +228,11 @@ class PodContainers:
         names = self.shares[resource].names(row)
         axis = AXES[resource]
         by_name = {item.name: item.limits[axis] for item in declared.containers if item.limits[axis] > 0}
-        # The limit of an only container is that of its pod.
+        # The limit of a pod's only container is the pod's limit.
         if by_name.keys().isdisjoint(names) or len(names) == len(declared.containers) == 1:
             return math.inf
         owner = self._state.pod_owner.item(row)
+        # A vertical autoscaler can change the limits, so no demand is safe.
         if owner in self._resized_owners:
             return 0.0
         samples = self.shares[resource].samples(row)
@@ -236,5 +241,6 @@ class PodContainers:
         has_load = resource == CPU and owner in self._world.usage.loads_by_owner
         if not has_load and not (samples.values > limits[:, None]).any():
             return math.inf
+        # A container reaches its limit when the pod's demand is the limit divided by the container's highest share.
         highest = np.nan_to_num(shares_of(samples.values)).max(axis=1)
         return float((limits[highest > 0] / highest[highest > 0]).min(initial=math.inf))

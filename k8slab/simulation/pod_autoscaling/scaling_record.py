@@ -69,24 +69,24 @@ class ScalingRecord:
 
     def columns(self) -> dict[str, npt.NDArray[Any]]:
         """Return the columns of the `autoscaling` frame, ordered by time, autoscaler and metric."""
-        times = len(self._times)
-        count = len(self._flat)
+        sample_count = len(self._times)
+        metric_count = len(self._flat)
         owner = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
-        replicas = np.array(self._replicas, dtype=np.int64).reshape(times, 3, len(self.autoscalers))[:, :, owner]
+        replicas = np.array(self._replicas, dtype=np.int64).reshape(sample_count, 3, len(self.autoscalers))[:, :, owner]
         scale = np.array([_scale(metric) for metric in self._flat])
 
         def each(values: Sequence[str | float]) -> npt.NDArray[Any]:
-            return np.tile(np.array(values, dtype=object if isinstance(values[0], str) else np.float64), times)
+            return np.tile(np.array(values, dtype=object if isinstance(values[0], str) else np.float64), sample_count)
 
         return {
-            "time_ns": np.repeat(np.array(self._times, dtype=np.int64), count),
-            "autoscaler": each([self.autoscalers[h] for h in owner]),
-            "workload": each([self.workloads[h] for h in owner]),
+            "time_ns": np.repeat(np.array(self._times, dtype=np.int64), metric_count),
+            "autoscaler": each([self.autoscalers[index] for index in owner]),
+            "workload": each([self.workloads[index] for index in owner]),
             "replicas": replicas[:, 0].ravel(),
             "desired": replicas[:, 1].ravel(),
             "ready": replicas[:, 2].ravel(),
             "metric": each([metric_label(metric) for metric in self._flat]),
-            "value": (np.array(self._values).reshape(times, count) / scale).ravel(),
+            "value": (np.array(self._values).reshape(sample_count, metric_count) / scale).ravel(),
             "target": each(
                 [metric.target / divisor for metric, divisor in zip(self._flat, scale.tolist(), strict=True)]
             ),

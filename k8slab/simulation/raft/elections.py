@@ -120,15 +120,15 @@ class ElectionSetup:
 
     def model(self) -> kernels.ElectionModel:
         """Return this setup as input for the compiled election kernel."""
-        n = self.members
-        links = np.empty((n, n), dtype=kernels.LINK)
+        count = self.members
+        links = np.empty((count, count), dtype=kernels.LINK)
         links["delay_low"], links["delay_high"] = self.delay
         links["loss"] = self.loss
-        members = np.empty(n, dtype=kernels.MEMBER)
+        members = np.empty(count, dtype=kernels.MEMBER)
         members["rate"] = self.clock_rate or 1.0
         members["rank"] = np.subtract(self.log_rank, max(self.log_rank)) if self.log_rank else 0
         # The lowest-numbered members are down, so with increasing ranks the electable members stay up.
-        members["alive"] = np.arange(n) >= self.dead
+        members["alive"] = np.arange(count) >= self.dead
         return kernels.ElectionModel(
             links=links,
             members=members,

@@ -82,7 +82,7 @@ def _reason_of_member(world: SimulatedCluster, action: Crash | Restart | Compact
 def _reason_of_network(world: SimulatedCluster, action: Action) -> str:
     if isinstance(action, Heal) and not world.has_cut_links:
         return "no link was cut"
-    # A partition that cuts no link still ends the earlier ones.
+    # A partition that cuts no link still ends the earlier partitions.
     if isinstance(action, Partition) and not world.has_cut_links and not world.links_between(action.groups):
         return "all members are in one group"
     if isinstance(action, CutOneWay) and world.resolve_member(action.source) == world.resolve_member(action.target):

@@ -55,7 +55,15 @@ class Violation:
 
 
 class MemberLog(NamedTuple):
-    """A member's final log. `terms` has the term of each entry after `base_index`."""
+    """A member's final log.
+
+    member     : the member's name
+    up         : whether the member was running at the end
+    base_index : the index after which the stored entries begin
+    terms      : the term of each entry after `base_index`
+    committed  : the index of the last committed entry
+    applied    : the index of the last applied entry
+    """
 
     member: str
     up: bool
@@ -122,7 +130,8 @@ class LabRun(SuggestsNames):
     def metrics(self) -> dict[str, float]:
         """The numbers that a sweep records, by name.
 
-        The first four end at `until`, because the lab then repairs all faults, including the loss of messages.
+        The first four metrics cover only the time before `until`, because the lab then repairs all faults, including
+        the loss of messages.
 
         - `availability_percent`: the share of the time with a leader.
         - `without_leader_max_ms`: the longest time without a leader after the first election. If no leader was elected,
@@ -286,7 +295,7 @@ class LabRun(SuggestsNames):
         start_ns = 0
         for change in self.record.roles:
             if (change.role == "leader") == (change.member in leaders):
-                continue
+                continue  # The member neither gains nor loses the leadership.
             if change.at_ns > start_ns:
                 spans.append(LeadershipInterval(start_ns, change.at_ns, tuple(sorted(leaders))))
                 start_ns = change.at_ns
@@ -350,19 +359,19 @@ class LabRun(SuggestsNames):
         latencies_ns = self.commit_latency_ns()
         metrics = self.metrics
         violation = self.violation
+        violation_text = (
+            f"{violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text}" if violation else "none"
+        )
+        latency_text = f"{np.median(latencies_ns) / MS:,.1f} ms" if len(latencies_ns) else "no completed writes"
         facts = {
-            "violation": f"{violation.rule} at {violation.at_ns / MS:,.1f} ms: {violation.text}"
-            if violation
-            else "none",
+            "violation": violation_text,
             "members": ", ".join(self.members),
             "simulated time": f"{self.ended_ns / MS:,.0f} ms, {self.record.events:,} events",
             "leaders elected": f"{metrics['leaders_elected']:,} before the repair of all faults",
             "time with a leader": f"{metrics['availability_percent']:.1f} % before the repair",
             "messages": f"{len(self.record.messages):,}, {lost:,} of them lost",
             "requests": f"{len(self.history):,}, {'' if self.linearizable else 'not '}linearizable",
-            "median write latency": f"{np.median(latencies_ns) / MS:,.1f} ms"
-            if len(latencies_ns)
-            else "no completed writes",
+            "median write latency": latency_text,
         }
         if self.missed_actions:
             facts["missed actions"] = describe_missed(self.missed_actions)

@@ -65,10 +65,10 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
 
         parts = in_queue_order(parts, inputs.autoscalers)
     parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
-    # Under any name but its own, the default queue gets the job scheduler, which Kueue and progress need.
+    # Kueue and progress tracking need the job scheduler, which the default queue gets only under another name.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
-    order = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
-    queue = QueueSettings(order, inputs.tenant_weights)
+    queue_policy = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
+    queue = QueueSettings(queue_policy, inputs.tenant_weights)
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
     if not _may_add_gpu_shares(world, inputs):
@@ -118,7 +118,7 @@ def _may_add_gpu_shares(world: World, inputs: RunInputs) -> bool:
 
 
 def _startups(inputs: RunInputs) -> dict[str, Duration]:
-    """Return the startup times to override. Probes in the health settings replace those of a dump."""
+    """Return the startup times to override. Probes in the health settings replace the probes of a dump."""
     probed = () if inputs.health is None else inputs.health.probes
     imported = [part for part in inputs.parts if isinstance(part, ImportedWorkload) and part.name in probed]
     # The delays of a dump's probes are numbers. A large ordered StatefulSet has a nominal "1s", which must stay.
@@ -262,7 +262,7 @@ def _store(world: World, inputs: RunInputs) -> None:
         build_store(world, inputs.store)
 
 
-# The store comes last, because it wraps the controllers of the others.
+# The store comes last, because it wraps the controllers of the other components.
 COMPONENTS: Final[tuple[Component, ...]] = (
     _usage,
     _health,
@@ -293,8 +293,8 @@ def build_autoscalers(autoscalers: Sequence[Any], world: World) -> None:
     kinds = horizontal.HorizontalAutoscaler, horizontal.ThresholdAutoscaler, ClusterAutoscaler, Karpenter
     _check_autoscalers(autoscalers, (*kinds, VerticalAutoscaler, Descheduler))
     horizontal.build_horizontal_autoscalers(autoscalers, world)
-    if sized := [scaler for scaler in autoscalers if isinstance(scaler, VerticalAutoscaler)]:
-        world.calendar.add(build_vertical(sized, world))
+    if vertical := [scaler for scaler in autoscalers if isinstance(scaler, VerticalAutoscaler)]:
+        world.calendar.add(build_vertical(vertical, world))
     node_scalers = [scaler for scaler in autoscalers if isinstance(scaler, ClusterAutoscaler | Karpenter)]
     if len(node_scalers) > 1:
         raise InputError(f"got {len(node_scalers)} node autoscalers; expected one that manages all node groups")
@@ -319,5 +319,5 @@ def _sequential_pods(parts: Sequence[Part]) -> int:
     """Count the pods that may start in sequence at the same time, if they start or finish in zero time."""
     replicas = sum(part.replicas for part in parts if isinstance(part, StatefulSet))
     traces = (part.duration_ns for part in parts if isinstance(part, Workload) and part.duration_ns is not None)
-    instant = sum(int((durations == 0).sum()) for durations in traces)
-    return replicas + instant + sum(part.completions for part in parts if isinstance(part, Job))
+    instant_pods = sum(int((durations == 0).sum()) for durations in traces)
+    return replicas + instant_pods + sum(part.completions for part in parts if isinstance(part, Job))

@@ -100,13 +100,14 @@ def new_world(
     state.estimate_workload()
     if node_plugins_of(policy):
         state.set_measurements(RunMeasurements(state, clock, kubelets, usage))
-    bare = _BarePods(state, streams, until_ns)
+    bare_pods = _BarePods(state, streams, until_ns)
     for part in parts:
         if isinstance(part, Workload | PodStream):
-            bare.add(part, kubelets, usage)
+            bare_pods.add(part, kubelets, usage)
         else:
-            first = part.earlier[0] if isinstance(part, Imported) and part.is_applied_later else part
-            initializer.add(owner := workloads.add(workload_spec(first, state.schema)), part)
+            initial_part = part.earlier[0] if isinstance(part, Imported) and part.is_applied_later else part
+            owner = workloads.add(workload_spec(initial_part, state.schema))
+            initializer.add(owner, part)
             if isinstance(part, Imported) and part.rollout is not None:
                 old = tuple(workload_spec(earlier, state.schema) for earlier in part.earlier)
                 workloads.continue_rollout(owner, replace(part.rollout, old=old))
@@ -115,9 +116,9 @@ def new_world(
     initializer.initialize_existing(assign_owners(state, workloads, parts))
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force = policy.may_overfill
-    arrivals = bare.arrivals()
+    arrivals = bare_pods.arrivals()
     capacity_based = all(_is_capacity_based(profile, cluster.objects) for profile in policy.profiles)
-    jobs = JobSources(state, kubelets, workloads, bare.sources)
+    jobs = JobSources(state, kubelets, workloads, bare_pods.sources)
     has_job_queue = needs_job_scheduler(queue.policy, parts)
     if has_job_queue:
         scheduler = build_job_scheduler(jobs, pod_placer, sink, policy, queue, capacity_only=capacity_based)
@@ -163,11 +164,11 @@ def pod_templates(part: Part) -> Workload:
     """Return pods with every request and label that the pods of a part can have."""
     if isinstance(part, Workload | PodStream):
         return part if isinstance(part, Workload) else part.pods
-    known = part.conversions if isinstance(part, Imported) else Conversions()
-    if known.pod is None:
+    conversions = part.conversions if isinstance(part, Imported) else Conversions()
+    if conversions.pod is None:
         schema = ResourceSchema.of(part.requests)
-        known.pod = _one_pod(workload_spec(part, schema), schema)
-    return known.pod
+        conversions.pod = _one_pod(workload_spec(part, schema), schema)
+    return conversions.pod
 
 
 def _one_pod(spec: WorkloadSpec, schema: ResourceSchema) -> Workload:
@@ -262,13 +263,13 @@ class _BarePods:
     def add(self, part: Workload | PodStream, kubelets: Kubelets, usage: PodUsage) -> None:
         """Add the pods of a trace, or draw the pods of a stream."""
         if isinstance(part, PodStream):
-            pods, at, lifetime_ns = self._draw_stream(part)
-            startup = duration_ns(part.startup)
+            pods, arrival_ns, lifetime_ns = self._draw_stream(part)
+            startup_time_ns = duration_ns(part.startup)
             pod_usage = part.usage
             name = part.name
         else:
-            pods, at, lifetime_ns = self._read_trace(part)
-            startup = 0
+            pods, arrival_ns, lifetime_ns = self._read_trace(part)
+            startup_time_ns = 0
             pod_usage = Usage(1.0, 1.0)
             name = "workload"
         if not len(pods):
@@ -276,14 +277,14 @@ class _BarePods:
         rows = np.full(len(pods), -1)
         if self._pending and isinstance(part, Workload):
             rows[:] = [self._pending.pop(pod, -1) for pod in pods.names]
-        new = rows < 0
-        rows[new] = self._new_rows(pods if new.all() else pods.take(new), startup)
+        is_new = rows < 0
+        rows[is_new] = self._new_rows(pods if is_new.all() else pods.take(is_new), startup_time_ns)
         self._state.set_pod_arrays(rows, pods.arrays)
         kubelets.set_lifetime(rows, lifetime_ns)
         usage.set_share(rows, pod_usage, self._streams.generator(f"usage/{name}"))
-        self.sources.append(BarePods(rows, at, isinstance(part, Workload), pods.imputed_resources))
-        self._at.append(at[new])
-        self._rows.append(rows[new])
+        self.sources.append(BarePods(rows, arrival_ns, isinstance(part, Workload), pods.imputed_resources))
+        self._at.append(arrival_ns[is_new])
+        self._rows.append(rows[is_new])
 
     def _new_rows(self, pods: Workload, startup_ns: int) -> Ints:
         return self._state.add_pods(
@@ -306,27 +307,27 @@ class _BarePods:
             purpose: self._streams.generator(f"{purpose}/{stream.name}")
             for purpose in ("arrivals", "shapes", "lifetimes")
         }
-        at = stream.arrivals.times(self._until_ns, rngs["arrivals"])
-        shapes = rngs["shapes"].integers(len(stream.pods), size=len(at))
-        lifetime_ns = as_distribution(stream.lifetimes).draw(len(at), rngs["lifetimes"])
-        return stream.pods.take(shapes, Names(prefix=f"{stream.name}-", count=len(at))), at, lifetime_ns
+        arrival_ns = stream.arrivals.times(self._until_ns, rngs["arrivals"])
+        shapes = rngs["shapes"].integers(len(stream.pods), size=len(arrival_ns))
+        lifetime_ns = as_distribution(stream.lifetimes).draw(len(arrival_ns), rngs["lifetimes"])
+        return stream.pods.take(shapes, Names(prefix=f"{stream.name}-", count=len(arrival_ns))), arrival_ns, lifetime_ns
 
     def _read_trace(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
-        at = np.zeros(len(workload), dtype=np.int64) if workload.arrival_ns is None else workload.arrival_ns
-        order = np.argsort(at, kind="stable")
-        order = order[pods_in_run(workload, at, self._until_ns)[order]]
+        arrival_ns = np.zeros(len(workload), dtype=np.int64) if workload.arrival_ns is None else workload.arrival_ns
+        order = np.argsort(arrival_ns, kind="stable")
+        order = order[pods_in_run(workload, arrival_ns, self._until_ns)[order]]
         unchanged = len(order) == len(workload) and bool((np.diff(order) == 1).all())
         pods = workload if unchanged else workload.take(order)
         lifetime_ns = np.full(len(pods), NEVER) if pods.duration_ns is None else pods.duration_ns
-        return pods, at[order], lifetime_ns
+        return pods, arrival_ns[order], lifetime_ns
 
     def arrivals(self) -> ArrivalController:
         """Return the arrival controller, with pods ordered by time and then by row."""
         empty = [np.zeros(0, dtype=np.int64)]
-        at = np.concatenate(self._at or empty)
+        arrival_ns = np.concatenate(self._at or empty)
         rows = np.concatenate(self._rows or empty)
-        order = np.argsort(at, kind="stable")
-        return ArrivalController(self._state, at[order], rows[order])
+        order = np.argsort(arrival_ns, kind="stable")
+        return ArrivalController(self._state, arrival_ns[order], rows[order])
 
 
 class _PodInitializer:
@@ -349,7 +350,7 @@ class _PodInitializer:
             self.usage.set_load(owner, part.load)
 
     def initialize_existing(self, owners: Sequence[int]) -> None:
-        """Initialize the pods that these workloads have at the start. Those that draw nothing are done together."""
+        """Initialize the pods that these workloads have at the start. Workloads without random draws are batched."""
         by_usage: defaultdict[Usage, list[Ints]] = defaultdict(list)
         for owner in reversed(owners):  # The table of declared requests then grows only once.
             part = self._parts[owner]
@@ -390,6 +391,7 @@ class _PodInitializer:
         durations = as_distribution(part.durations) if isinstance(part, Job) else None
         if durations is None or type(durations).__module__ != as_distribution.__module__:
             return None
+        # Restore the generator after the draw, so that the pods later get these same lifetimes.
         position = rng.bit_generator.state
         lifetime_ns = durations.draw(count, rng)
         rng.bit_generator.state = position

@@ -14,7 +14,7 @@ therefore ends before any event with other effects:
 - a pod uses devices in a run with a node autoscaler, whose compiled scans know only CPU and memory.
 
 Completions beyond the end of the interval go back to the kubelets' timers, and lookahead controllers are rolled back to
-it.
+the end of the interval.
 
 Cost. Each interval takes a constant number of NumPy calls over its events and the pending pods, plus the compiled
 placement work. A step-by-step run instead polls every controller in Python at every event. An interval holds at most
@@ -176,27 +176,27 @@ class FastForwarder:
         joining: Sequence[JoiningNode] = []
         if self._cloud is not None:
             joining, before_ns = self._cloud.upcoming_joins(before_ns, may_join)
-        at, rows, before_ns = self._next_arrivals(before_ns)
-        due = _due_times(lookahead, now_ns)
+        arrival_ns, rows, before_ns = self._next_arrivals(before_ns)
+        due_before = _due_times(lookahead, now_ns)
         for item in lookahead:
             before_ns = item.look_ahead(now_ns, before_ns)
         jobs = None if scans is not None or self._kubelets.watched else self._successors
-        ends, before_ns = self._take_completions(before_ns, watched_nodes, jobs)
+        completions, before_ns = self._take_completions(before_ns, watched_nodes, jobs)
 
         # Leave out the arrivals and joins that no longer fall into the interval.
-        if len(at) and at.item(-1) >= before_ns:
-            at, rows = self._arrivals.ahead(before_ns)
+        if len(arrival_ns) and arrival_ns.item(-1) >= before_ns:
+            arrival_ns, rows = self._arrivals.ahead(before_ns)
         joining = [item for item in joining if item.at_ns < before_ns]
         stop_ns = before_ns
         version = self._state.version
-        if len(rows) or len(ends.row) or joining or self._may_scale_up(scans):
+        if len(rows) or len(completions.row) or joining or self._may_scale_up(scans):
             scheduler = self._scheduler
-            prepared, successors = self._prepare_jobs(jobs, rows, ends.row)
+            prepared, successors = self._prepare_jobs(jobs, rows, completions.row)
             interval = FastForwardInput(
                 before_ns=before_ns,
-                at_ns=at,
+                at_ns=arrival_ns,
                 pods=self._pod_columns(rows, allow_pending, prepared, successors),
-                completions=ends,
+                completions=completions,
                 queue=np.arange(len(rows), len(rows) + scheduler.waiting),
                 sequence=scheduler.sequence,
                 rules=scheduler.retry_rules(self._blocked_nodes(watched_nodes)),
@@ -208,7 +208,7 @@ class FastForwarder:
         for item in lookahead:
             item.roll_back(stop_ns)
         # There is no progress if the first time step must run individually.
-        return self._state.version != version or due != _due_times(lookahead, now_ns)
+        return self._state.version != version or due_before != _due_times(lookahead, now_ns)
 
     def _may_scale_up(self, scans: ScanSchedule | None) -> bool:
         return scans is not None and scans.period_ns > 0 and bool(self._scheduler.waiting)
@@ -248,8 +248,8 @@ class FastForwarder:
     def _join_columns(self, joining: Sequence[JoiningNode]) -> NodeJoins:
         if not joining:
             return NO_JOINS
-        new = np.arange(self._state.node_count, self._state.node_count + len(joining))
-        return NodeJoins(np.array([node.at_ns for node in joining]), new, new, NO_JOINS.allowed)
+        new_rows = np.arange(self._state.node_count, self._state.node_count + len(joining))
+        return NodeJoins(np.array([node.at_ns for node in joining]), new_rows, new_rows, NO_JOINS.allowed)
 
     def _is_eligible(self, rows: Ints, lifetime_ns: Ints) -> npt.NDArray[np.bool_]:
         """Return bool[n]: the pods that can be fast-forwarded."""
@@ -257,17 +257,17 @@ class FastForwarder:
 
     def _next_arrivals(self, before_ns: int) -> tuple[Ints, Ints, int]:
         """Return the times and rows of the next arrivals, and the latest end of the interval that they allow."""
-        at, rows = self._arrivals.ahead(before_ns)
-        if len(at) > MAX_ARRIVALS:
-            return self._next_arrivals(int(at[MAX_ARRIVALS]))
+        arrival_ns, rows = self._arrivals.ahead(before_ns)
+        if len(arrival_ns) > MAX_ARRIVALS:
+            return self._next_arrivals(int(arrival_ns[MAX_ARRIVALS]))
         eligible = self._is_eligible(rows, self._kubelets.lifetime(rows))
         if np.count_nonzero(eligible) < len(rows):
-            return self._next_arrivals(int(at[eligible.argmin()]))
+            return self._next_arrivals(int(arrival_ns[eligible.argmin()]))
         if self._kubelets.watched:
             # Assume that every pod starts as early as possible. A pod that stays pending can only fail later.
             waiting_ns = self._kubelets.first_fault_ns(self._scheduler.waiting_rows, self._clock.now())
-            before_ns = min(before_ns, waiting_ns, self._kubelets.first_fault_ns(rows, at))
-        return at, rows, before_ns
+            before_ns = min(before_ns, waiting_ns, self._kubelets.first_fault_ns(rows, arrival_ns))
+        return arrival_ns, rows, before_ns
 
     def _take_completions(
         self, before_ns: int, watched_nodes: Collection[int], jobs: JobSuccessors | None
@@ -292,6 +292,7 @@ class FastForwarder:
         rows = np.concatenate([arriving, queue.rows, prepared.sample])
         pending = slice(arrival_count, arrival_count + len(queue))
         lifetime_ns = self._kubelets.lifetime(rows)
+        # One allocation serves four columns.
         numbers = np.zeros((4, len(rows)), dtype=np.int64)
         kind = numbers[0]
         rejections = numbers[1]
@@ -315,11 +316,11 @@ class FastForwarder:
     def _simulate(self, interval: FastForwardInput, templates: Sequence[NodeTemplate], prepared: PreparedPods) -> int:
         """Simulate as much of the interval as possible. Return the first time that was not simulated."""
         result = self._placer.fast_forward(interval, templates)
-        ends = interval.completions
+        completions = interval.completions
         stop_ns = self._clock.now() if result is None else result.before_ns
-        if len(ends.row) and ends.at_ns.item(-1) >= stop_ns:
-            later = ends.at_ns.searchsorted(stop_ns)
-            self._kubelets.put_back(ends.at_ns[later:], ends.row[later:])
+        if len(completions.row) and completions.at_ns.item(-1) >= stop_ns:
+            later = completions.at_ns.searchsorted(stop_ns)
+            self._kubelets.put_back(completions.at_ns[later:], completions.row[later:])
         if result is not None and len(result.events.at_ns):
             self._apply(interval, result, prepared)
         return stop_ns
@@ -328,6 +329,7 @@ class FastForwarder:
         """Apply the result to the state and to the covered controllers."""
         events = result.events
         pods = interval.pods
+        # As bytes, the event types can be searched and counted without NumPy calls.
         event_types = events.event_type.tobytes()
         if self._cloud is not None:
             self._cloud.join_ahead(event_types.count(JOINED))

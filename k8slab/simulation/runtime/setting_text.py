@@ -41,7 +41,12 @@ _ACRONYMS: Final = {"cpu": "CPU", "gpu": "GPU", "gpus": "GPUs", "mtbf": "MTBF"}
 
 
 class Row(NamedTuple):
-    """One row of a table of settings: what it describes, the values that were chosen, and those left at defaults."""
+    """One row of a table of settings.
+
+    kind     : what the row describes
+    text     : the values that were chosen
+    defaults : the values that were left at their defaults
+    """
 
     kind: str
     text: str
@@ -62,7 +67,7 @@ def object_rows(items: Sequence[object]) -> list[Row]:
 
 
 def _rows(item: object) -> list[Row]:
-    """Return the row of an object, followed by those of the settings objects that it lists, such as node groups."""
+    """Return the row of an object, followed by the rows of the settings objects that it lists, such as node groups."""
     kind = type(item).__name__
     if not _is_settings_object(item):
         return [Row(kind, value_text(item))]
@@ -82,7 +87,7 @@ def _rows(item: object) -> list[Row]:
 
 
 def value_row(label: str, value: object, name: str = "") -> Row:
-    """Describe a value that is no settings object, such as a number or a mapping."""
+    """Describe a value that is not a settings object, such as a number or a mapping."""
     text = value_text(value, name)
     is_enclosed = isinstance(value, Mapping) and text.startswith("(")
     return Row(label, text[1:-1] if is_enclosed else text)
@@ -90,7 +95,7 @@ def value_row(label: str, value: object, name: str = "") -> Row:
 
 def custom_text(item: object, attributes: Mapping[str, Any]) -> str:
     """Describe a custom controller or reporter by its class and its attributes."""
-    # They can hold any object, such as a trained model, so only two further levels are shown.
+    # The attributes can hold any object, such as a trained model, so only two further levels are shown.
     entries = [_shortened(entry_text(name, value, depth=_MAX_DEPTH - 1)) for name, value in attributes.items()]
     return _with_entries(item, entries)
 
@@ -118,14 +123,19 @@ def value_text(value: object, name: str = "", annotation: str = "", depth: int =
         return "..."
     if _is_settings_object(value):
         shown = _shown_fields(value)
-        return _with_entries(value, [entry_text(f.name, getattr(value, f.name), str(f.type), depth + 1) for f in shown])
+        return _with_entries(
+            value, [entry_text(field.name, getattr(value, field.name), str(field.type), depth + 1) for field in shown]
+        )
     if type(value).__module__.startswith("k8slab.") and type(value).__repr__ is not object.__repr__:
         return _summary(value, name, annotation, depth)
     if isinstance(value, Mapping | list | tuple | Set | np.ndarray):
         return _collection_text(value, name, annotation, depth)
     if type(value).__repr__ is object.__repr__:
         attributes = getattr(value, "__dict__", {}).items()
-        return _with_entries(value, [entry_text(k, v, depth=depth + 1) for k, v in attributes if not k.startswith("_")])
+        return _with_entries(
+            value,
+            [entry_text(key, attribute, depth=depth + 1) for key, attribute in attributes if not key.startswith("_")],
+        )
     return _shortened(_ADDRESS.sub("", str(value)))
 
 
@@ -134,7 +144,7 @@ def _is_settings_object(value: object) -> bool:
 
 
 def _shown_fields(item: Any) -> list[Field[Any]]:
-    """Return the fields that the manifest records, except those that are empty by default."""
+    """Return the fields that the manifest records, except fields that are empty by default and were not set."""
     recorded = [field for field in fields(item) if field.repr]
     return [field for field in recorded if not _is_unset(field, getattr(item, field.name))]
 
@@ -170,7 +180,7 @@ def _with_entries(item: object, entries: Sequence[str]) -> str:
 
 
 def _summary(value: object, name: str, annotation: str, depth: int) -> str:
-    """Describe a value of k8slab that is no dataclass. Data, such as a cluster, summarizes itself in its repr."""
+    """Describe a k8slab object that is not a dataclass. Data, such as a cluster, summarizes itself in its repr."""
     if isinstance(value, tuple) and hasattr(value, "_asdict"):
         return _with_entries(value, [entry_text(key, item, depth=depth + 1) for key, item in value._asdict().items()])
     match = _SUMMARY_REPR.fullmatch(repr(value))
@@ -198,7 +208,7 @@ def _collection_text(values: Any, name: str, annotation: str, depth: int) -> str
 def _mapping_value_text(key: object, value: object, name: str, annotation: str, depth: int) -> str:
     if key in _DURATION_KEYS and "Any" in annotation:
         return value_text(value, "", "Duration", depth + 1)
-    # Only the keys of quantities name a unit. Others, such as tenants, are the user's own words.
+    # Only the keys of quantities name a unit. Other keys, such as tenants, are the user's own words.
     return value_text(value, str(key) if "Quantity" in annotation else name, annotation, depth + 1)
 
 

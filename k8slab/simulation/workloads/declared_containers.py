@@ -29,8 +29,8 @@ class DeclaredContainer(NamedTuple):
 class DeclaredPod(NamedTuple):
     """The containers of a pod, with init containers first.
 
-    requests : those of the whole pod
-    overhead : the part of them that its runtime class adds
+    requests : the requests of the whole pod
+    overhead : the part of the requests that the pod's runtime class adds
     limits   : the pod-level limits, or 0
     """
 
@@ -50,6 +50,7 @@ class DeclaredPod(NamedTuple):
         for container in self.containers:
             request = changed.get(container.name, container.requests[axis])
             if container.kind == "init":
+                # An init container runs beside only the sidecars that started before it.
                 peak = max(peak, running + request)
             else:
                 running += request
@@ -59,7 +60,9 @@ class DeclaredPod(NamedTuple):
     def from_label(cls, text: str) -> DeclaredPod:
         """Read the value of the label `CONTAINERS`."""
         containers, *amounts = json.loads(text)
-        listed = (DeclaredContainer(name, kind, tuple(low), tuple(high)) for name, kind, low, high in containers)
+        listed = (
+            DeclaredContainer(name, kind, tuple(requests), tuple(limits)) for name, kind, requests, limits in containers
+        )
         return cls(tuple(listed), *map(tuple, amounts))
 
 
@@ -74,7 +77,7 @@ def declared_pod(pod: ApiObject) -> DeclaredPod:
 
 
 def containers_label(pod: ApiObject) -> str | None:
-    """Return the label `CONTAINERS`, or None if the limits of the whole pod say all."""
+    """Return the label `CONTAINERS`, or None if the pod has a single container or no container has a limit."""
     if sum(map(len, container_fields(pod, "name"))) < 2:
         return None
     declared = declared_pod(pod)
@@ -83,12 +86,12 @@ def containers_label(pod: ApiObject) -> str | None:
 
 
 def _read_pod(pod: ApiObject) -> DeclaredPod:
-    first = [
+    init = [
         _read_container(item, "sidecar" if is_sidecar(item) else "init") for item in pod.spec.items("initContainers")
     ]
     regular = [_read_container(item, "regular") for item in pod.spec.items("containers")]
     return DeclaredPod(
-        containers=(*first, *regular),
+        containers=(*init, *regular),
         requests=_pair(pod_total(pod)),
         overhead=_pair(pod.spec.quantities("overhead")),
         limits=_pair(pod.spec.inside("resources").quantities("limits")),

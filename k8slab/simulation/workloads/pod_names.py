@@ -34,7 +34,13 @@ _CUT_INDEXED: Final = re.compile(r"(.+)-\d{1,5}-")
 
 
 class PodOwner(NamedTuple):
-    """A workload that pods may belong to. `key` is its name in results, and `name` that of its object."""
+    """A workload that pods may belong to.
+
+    key       : the workload's name in results
+    kind      : the kind of its object
+    namespace : the namespace of its object
+    name      : the name of its object
+    """
 
     key: str
     kind: str
@@ -77,7 +83,7 @@ class _Index:
         self._prefixes: defaultdict[str, set[_Match]] = defaultdict(set)
         for owner in _with_cron_jobs(list(owners)):
             self._by_name[owner.name].append(owner)
-        # A hash has at most ten characters, so shorter names leave the prefix whole.
+        # A hash with its two dashes has at most 12 characters, so shorter names leave the prefix whole.
         self._long = [
             item for name, items in self._by_name.items() if len(name) + 12 > _PREFIX_LENGTH for item in items
         ]
@@ -96,8 +102,7 @@ class _Index:
             yield [_Match(owner.namespace, owner.key) for owner in self._long if _is_cut_prefix(prefix, owner)]
         # The longest name comes first, so that web-api takes its pods before web is asked.
         for dash in reversed([at for at, character in enumerate(name) if character == "-"]):
-            owners = self._by_name.get(name[:dash], ())
-            ending = name[dash + 1 :]
+            owners, ending = self._by_name.get(name[:dash], ()), name[dash + 1 :]
             fitting = (owner for owner in owners if _ENDINGS.get(owner.kind, _OTHER_ENDING).fullmatch(ending))
             yield [_Match(owner.namespace, owner.key) for owner in fitting]
         # An existing pod also shows the prefix of a ReplicaSet that is not named after its Deployment.
@@ -115,7 +120,7 @@ def _with_cron_jobs(owners: list[PodOwner]) -> list[PodOwner]:
 
 
 def _is_cut_prefix(prefix: str, owner: PodOwner) -> bool:
-    """Return whether a prefix of the greatest length can be that of a workload's pods."""
+    """Return whether a prefix that was cut to the maximum length can belong to a workload's pods."""
     if owner.kind == "StatefulSet":
         return False
     start = f"{owner.name}-"

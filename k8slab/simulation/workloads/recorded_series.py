@@ -30,7 +30,11 @@ _Controlled = Deployment | StatefulSet | DaemonSet | Job
 
 
 class _Derived(NamedTuple):
-    """A series that is made of those of a workload's pods: its workload, and its segments by resource."""
+    """A series that is spliced from the series of a workload's pods.
+
+    owner    : the workload
+    segments : by resource, the segments that the series consists of
+    """
 
     owner: int
     segments: Mapping[str, Sequence[Segment]]
@@ -39,7 +43,7 @@ class _Derived(NamedTuple):
 class RecordedSeries:
     """A `RecordedUsage` in one run. Implements `SeriesSource`.
 
-    Its first series are those of `usage.names`. With usage by pod, those of `workload_usage` follow.
+    The first series are the recorded ones, in the order of `usage.names`. With usage by pod, the derived series follow.
 
     members    : the series of the recorded pods of each workload
     multiplied : the workloads whose load is their usage per pod times their replicas at the start
@@ -62,7 +66,7 @@ class RecordedSeries:
 
     @property
     def end_ns(self) -> int:
-        """The time until which there are samples, if the last one lasts as long as the one before it."""
+        """The time until which there are samples, assuming that the last sample lasts as long as the previous one."""
         times = [track.at_ns for track in self.usage._tracks.values()]
         last_ns = max(int(at_ns.max()) for at_ns in times)
         first_ns = min(int(at_ns.min()) for at_ns in times)
@@ -117,13 +121,13 @@ class RecordedSeries:
         self, owner: int, members: list[int], present: dict[str, int], samplings: dict[str, SampleTimes]
     ) -> None:
         """Add the series of a workload's new pods, and of its present pods whose own samples are not enough."""
-        recorded = len(self.usage.names)
+        recorded_count = len(self.usage.names)
         usages = self._workloads[owner] = {
             resource: WorkloadUsage(track, members, samplings[resource])
             for resource, track in self.tracks.items()
             if any(track.first[number + 1] > track.first[number] for number in members)
         }
-        self._mean_series[owner] = recorded + len(self._derived)
+        self._mean_series[owner] = recorded_count + len(self._derived)
         self._derived.append(_Derived(owner, dict.fromkeys(usages, ONLY_MEAN)))
         if self.follows_age:
             return  # Ages do not tell which pod came after which.
@@ -132,7 +136,7 @@ class RecordedSeries:
             segments = {resource: found[position] for resource, found in histories.items()}
             sources = {segment.source for found in segments.values() for segment in found}
             if number < 0 or sources != {number}:
-                self._pod_series[name] = recorded + len(self._derived)
+                self._pod_series[name] = recorded_count + len(self._derived)
                 self._derived.append(_Derived(owner, segments))
 
     def _with_derived(self, resource: str, track: Track) -> Track:
@@ -147,8 +151,8 @@ class RecordedSeries:
     def share_cpu(self, world: World, parts: Sequence[Part], assumed: Collection[str], scaled: Collection[str]) -> None:
         """Make the measured CPU of autoscaled workloads a load, so that more replicas each use less.
 
-        assumed : the workloads whose load was assumed from the status of an autoscaler. Measurements replace it
-        scaled  : the targets of horizontal autoscalers. Those that have another load keep it
+        assumed : the workloads whose load was assumed from the status of an autoscaler. Measurements replace that load
+        scaled  : the targets of horizontal autoscalers. A target that has another load keeps it
         """
         if CPU not in self.tracks:
             return
@@ -157,8 +161,8 @@ class RecordedSeries:
             if not isinstance(part, Deployment | StatefulSet):
                 continue
             owner = world.workloads.owner(part.name)
-            is_free = part.name in scaled and owner not in world.usage.loads_by_owner and self.usage.subject == "pod"
-            if not (part.name in assumed or is_free) or (cores := self._total_cores(owner, part)) is None:
+            needs_load = part.name in scaled and owner not in world.usage.loads_by_owner and self.usage.subject == "pod"
+            if not (part.name in assumed or needs_load) or (cores := self._total_cores(owner, part)) is None:
                 continue
             if self.follows_age and len(cores.at_ns) > 1:
                 # A load cannot depend on the age of a pod, so each pod follows the samples.
@@ -184,7 +188,7 @@ class RecordedSeries:
         return per_pod._replace(value=per_pod.value * scale * part.replicas) if len(per_pod.at_ns) else None
 
     def assign(self, world: World, pod_rows: Ints) -> Assignment:
-        """Find the series of each pod by its own name, or by that of its job or workload."""
+        """Find the series of each pod by its own name, or by the name of its job or workload."""
         pods = world.state.pod_columns(pod_rows)
         owners = world.state.pod_owner[pod_rows]
         if self.usage.subject == "pod":
@@ -210,8 +214,8 @@ class RecordedSeries:
         if not self._mean_series:
             return series
         for position, (name, owner) in enumerate(zip(_full_names(pods), owners, strict=True)):
-            own = series[position] if series[position] >= 0 else self._mean_series.get(owner, -1)
-            series[position] = self._pod_series.get(name, own)
+            fallback = series[position] if series[position] >= 0 else self._mean_series.get(owner, -1)
+            series[position] = self._pod_series.get(name, fallback)
         return series
 
     def _find(self, names: Iterable[str | None], pods: PodColumns) -> Ints:
@@ -232,7 +236,7 @@ def _full_names(pods: PodColumns) -> list[str]:
 def _pod_owners(key: str, part: _Controlled) -> list[PodOwner]:
     """Return the forms in which a workload names its pods."""
     kind = next(kind for base, kind in _KINDS.items() if isinstance(part, base))
-    # A workload of a dump has this ending if one of another kind has the same name.
+    # A workload of a dump ends in ".KIND" if a workload of another kind has the same name.
     name = part.name.removeprefix(f"{part.namespace}/").removesuffix(f".{kind.lower()}")
     owner = PodOwner(key, kind, part.namespace, name)
     # A run numbers the pods of any workload as a StatefulSet does, and a table may use these names.
@@ -240,7 +244,7 @@ def _pod_owners(key: str, part: _Controlled) -> list[PodOwner]:
 
 
 def _singles_out(part: _Controlled, names: list[str]) -> bool:
-    """Return whether the names are those of only some simulated pods, whose usage is then meant for them alone."""
+    """Return whether the names select only some of a workload's simulated pods. The usage is then for these alone."""
     prefix = f"{part.name.rpartition('/')[2]}-"
     are_simulated = all(name.rpartition("/")[2].removeprefix(prefix).isdigit() for name in names)
     if isinstance(part, Imported) or not are_simulated:
@@ -269,5 +273,6 @@ def _workloads(world: World, pod_rows: Ints) -> list[str | None]:
 
 def _shares(series: Ints, requests: Ints) -> Floats:
     """Return each pod's share of the requests of its series, or an equal share if its pods request nothing."""
+    # The shift by 1 makes room for series -1, the pods without samples.
     totals = np.bincount(series + 1, requests)[series + 1]
     return np.asarray(np.where(totals > 0, requests / np.maximum(totals, 1), 1 / np.bincount(series + 1)[series + 1]))

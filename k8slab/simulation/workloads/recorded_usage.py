@@ -28,9 +28,9 @@ UsageSource: TypeAlias = "str | PathLike[str] | pd.DataFrame | Mapping[str, Any]
 class RecordedUsage:
     """The measured usage of pods, jobs or workloads, as a constant or over time.
 
-    Each sample holds until the next one of its name. The first one also holds before its time, and the last one until
-    the pod ends. The rows of a workload apply to each of its pods. Those of a job are totals, which its pods share in
-    proportion to their requests.
+    Each sample holds until the next sample with the same name. The first sample also holds before its time, and the
+    last sample until the pod ends. The rows of a workload apply to each of its pods. The rows of a job are totals,
+    which its pods share in proportion to their requests.
 
     The containers of a name are added up, without the pause container and the total of the pod. If the samples have
     dates or a regular step, a container counts only while it has samples. Usage by pod also applies to the other pods
@@ -54,7 +54,7 @@ class RecordedUsage:
     subject : {"pod", "job", "workload"}
         What the names in the source stand for.
     names : tuple of str
-        These names.
+        The names of the pods, jobs or workloads.
     notices : tuple of Notice
         The parts of the source that were skipped, and what was assumed.
 
@@ -70,7 +70,7 @@ class RecordedUsage:
     <RecordedUsage: cpu of 1 workload in 2 samples, ...>
     """
 
-    # Older pickles have neither.
+    # Older pickles lack these two attributes.
     _container_rows: Mapping[str, Mapping[int, ContainerRows]] = {}
     _is_dated = False
 
@@ -152,5 +152,5 @@ class RecordedUsage:
         return hash(self._digest)
 
     def __deepcopy__(self, memo: dict[int, Any]) -> RecordedUsage:
-        # It is never modified, so the runs of an experiment can share its samples.
+        # The usage is never modified, so the runs of an experiment can share its samples.
         return self

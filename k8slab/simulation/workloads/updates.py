@@ -26,6 +26,7 @@ from k8slab.simulation.workloads.specs import GRACE_KEY, Deployment, Part, grace
 from k8slab.units import Quantity, amount, duration_ns, format_duration
 from k8slab.validation import check_integer
 
+# When an applied manifest replaces the earlier template, whose pods run by then.
 _APPLIED_NS: Final = 60 * SECOND_NS
 _TEMPLATE_KEYS: Final = ("requests", "labels", "tolerations", "priority", "startup", "spec")
 # The fields of a PodSpec that each key of a manifest's pod spec sets.
@@ -50,7 +51,7 @@ _KINDS: Final = {
 class WorkloadUpdate:
     """A change to a Deployment, StatefulSet or DaemonSet at a given time. A changed pod template starts a rollout.
 
-    Arguments that are not given keep their values, including those of earlier updates.
+    Arguments that are not given keep their current values, which earlier updates may have set.
 
     Parameters
     ----------
@@ -63,7 +64,7 @@ class WorkloadUpdate:
     undo : bool, default False
         Return to the previous template, as `kubectl rollout undo` does.
     requests, labels, spec : mapping, optional
-        Entries that are added to those of the pod template, or replace them. See `Deployment`.
+        Entries to add to the pod template, or to replace in it. See `Deployment`.
     tolerations : sequence of str or dict, optional
         The tolerations of the pod template, as for a `Deployment`: dicts as in a manifest, with any
         ``tolerationSeconds``, or strings such as ``"key:NoExecute@60"``.
@@ -146,8 +147,8 @@ class WorkloadUpdate:
             raise InputError(f"{where}: nothing is changed. To replace all pods, set restart to true")
 
     def _given(self) -> dict[str, Any]:
-        values = ((item, getattr(self, item.name)) for item in fields(self))
-        return {item.name: value for item, value in values if value is not item.default}
+        values = ((field, getattr(self, field.name)) for field in fields(self))
+        return {field.name: value for field, value in values if value is not field.default}
 
     def __repr__(self) -> str:
         return f"WorkloadUpdate({', '.join(f'{key}={value!r}' for key, value in self._given().items())})"
@@ -219,9 +220,9 @@ def with_hash_labels(parts: Sequence[Part], updates: Sequence[WorkloadUpdate]) -
 class Updater:
     """Applies each update at its time.
 
-    applied  : the specs of workloads that start with an earlier template; they take effect once its pods run
+    applied  : the specs of workloads that start with an earlier template. They take effect at `_APPLIED_NS`
     last_ns  : the time of the last update
-    replaced : the workload, the state and the last status of each rollout that a later one has followed
+    replaced : the workload, the state and the last status of each rollout that a later rollout has superseded
     """
 
     name = "updates"

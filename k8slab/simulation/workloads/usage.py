@@ -57,7 +57,7 @@ class Usage:
     gpu: float = 1.0
 
     def __repr__(self) -> str:
-        # Manifests hold this text, and those of earlier versions have no `gpu`.
+        # Manifests hold this text, and the manifests of earlier versions have no `gpu`.
         gpu = "" if self.gpu == 1 else f", gpu={self.gpu!r}"
         return f"{type(self).__qualname__}(cpu={self.cpu!r}, memory={self.memory!r}, spread={self.spread!r}{gpu})"
 
@@ -87,6 +87,7 @@ class Usage:
         mean = {CPU: self.cpu, MEMORY: self.memory}.get(resource, self.gpu if is_gpu(resource) else 1.0)
         if not self.spread:
             return np.full(count, round(mean * _PPM), dtype=np.int64)
+        # Subtracting sigma**2 / 2 gives the log-normal factor the mean 1.
         factor = np.exp(self.spread * rng.standard_normal(count) - self.spread**2 / 2)
         return np.rint(mean * factor * _PPM).astype(np.int64)
 
@@ -149,7 +150,7 @@ class DemandSteps(NamedTuple):
 
     index  : int64[K]    the container, as a position in the arguments
     at_ns  : int64[K]
-    amount : float64[K]  holds until the container's next step or its end. Only that of a GPU can be fractional
+    amount : float64[K]  holds until the container's next step or its end. Only an amount of GPUs can be fractional
     """
 
     index: Ints  # type: ignore[assignment]
@@ -176,6 +177,8 @@ class PodUsage:
         self._declared = Rows2D(len(state.schema))
         self._cpu = state.schema.index(CPU)
         self.loads_by_owner: dict[int, Load | RecordedLoad] = {}
+        # One column per load. `_curve` holds the mean, swing, peak and period of a cosine. `_spans` holds the range of
+        # a recorded load in `_samples`, whose rows are times and mCPU. `_load_of` is each workload's column, or -1.
         self._curve = np.zeros((4, 0))
         self._spans = self._samples = np.zeros((2, 0), dtype=np.int64)
         self._load_of = np.full(0, -1, dtype=np.int64)
@@ -186,12 +189,12 @@ class PodUsage:
         # Older pickles have no recorded loads.
         spans = np.zeros((2, attributes["_curve"].shape[1]), dtype=np.int64)
         vars(self).update(_spans=spans, _samples=np.zeros((2, 0), dtype=np.int64))
-        # They do not have the times of terminations either, which the journal gives again.
+        # They also lack the times of terminations, which are read from the journal again.
         vars(self).update(_terminating_ns=np.zeros(0, dtype=np.int64), _seen=0)
         vars(self).update(attributes)
 
     def terminating_ns(self) -> Ints:
-        """Return int64[T]: when each pod began to terminate, or NEVER. Rows beyond T have not.
+        """Return int64[T]: when each pod began to terminate, or NEVER. Pods beyond row T are not terminating.
 
         A sample is read some seconds after it was taken, so it is not enough to know which pods are terminating now.
         """
@@ -222,8 +225,8 @@ class PodUsage:
         missing = self._state.pod_count - len(self._share.view)
         if missing > 0:
             self._share.extend(np.full((missing, len(self._state.schema)), _PPM))
-        for r, resource in enumerate(self._state.schema.names):
-            self._share.view[pod_rows, r] = usage.draw(resource, len(pod_rows), rng)
+        for resource_row, resource in enumerate(self._state.schema.names):
+            self._share.view[pod_rows, resource_row] = usage.draw(resource, len(pod_rows), rng)
 
     def exceeds_requests(self, resource: int) -> bool:
         """Return whether any pod may use more CPU or memory than its template requests, apart from shared loads."""
@@ -242,7 +245,7 @@ class PodUsage:
     def set_declared_requests(self, owner: int, pod_rows: Ints, requests: Ints) -> None:
         """Set the template requests, int64[n, R], of new pods of a workload that has several templates.
 
-        The kernels read one request per workload. It becomes the largest so far, and the shares are scaled to it.
+        The kernels read one request per workload. That request becomes the largest so far, and the shares are rescaled.
         """
         known = self._declared.view[owner].copy() if owner < len(self._declared.view) else np.zeros_like(requests[0])
         largest = np.maximum(known, requests.max(axis=0))
@@ -259,7 +262,7 @@ class PodUsage:
         self.set_loads({owner: load})
 
     def set_loads(self, loads: Mapping[int, Load | RecordedLoad]) -> None:
-        """Set the loads of several workloads, which copies the samples of the others only once."""
+        """Set the loads of several workloads at once, so that the existing samples are copied only once."""
         self.loads_by_owner.update(loads)
         curves = np.zeros((4, len(loads)))
         spans = np.zeros((2, len(loads)), dtype=np.int64)
@@ -311,7 +314,7 @@ class PodUsage:
     def full(self, pod_rows: Ints, resource: int) -> Ints:
         """Return int64[n]: the pods' usage of a resource while their containers run, ignoring shared loads.
 
-        For a pod with samples, it is their mean.
+        For a pod with samples, the usage is the mean of the samples.
         """
         from k8slab.kernels.pod_autoscaling.pod_usage import full_usage
 
@@ -375,11 +378,11 @@ class PodUsage:
         state = self._state
         used = np.empty((len(resources), len(pod_rows)), dtype=np.int64)
         owner = state.pod_owner[pod_rows]
-        for index, r in enumerate(resources):
-            pod_load = self._load_per_pod(now_ns) if r == self._cpu else np.zeros(0, dtype=np.int64)
+        for index, resource in enumerate(resources):
+            pod_load = self._load_per_pod(now_ns) if resource == self._cpu else np.zeros(0, dtype=np.int64)
             pod_usage(
                 pod_rows,
-                r,
+                resource,
                 state.pod_request,
                 self._declared.view,
                 self._share.view,
@@ -391,9 +394,9 @@ class PodUsage:
                 now_ns,
                 used[index],
             )
-            if self.series is not None and self.has_samples(r):
-                covered = self.series.covers(pod_rows, r) & (state.pod_runs_ns[pod_rows] <= now_ns)
-                used[index, covered] = np.rint(self.series.current(pod_rows[covered], r, now_ns).amount)
+            if self.series is not None and self.has_samples(resource):
+                covered = self.series.covers(pod_rows, resource) & (state.pod_runs_ns[pod_rows] <= now_ns)
+                used[index, covered] = np.rint(self.series.current(pod_rows[covered], resource, now_ns).amount)
         return used
 
     def sources(

@@ -63,16 +63,18 @@ def as_recorded(usage: Any) -> RecordedUsage | None:
 
 
 def _by_workload(values: Mapping[str, Any], parts: Sequence[Part]) -> dict[str, Usage]:
-    known = {part.name: part.name for part in parts if isinstance(part, _Named)}
-    full = {f"{part.namespace}/{part.name}": part.name for part in parts if not isinstance(part, Workload | PodStream)}
+    by_name = {part.name: part.name for part in parts if isinstance(part, _Named)}
+    by_full_name = {
+        f"{part.namespace}/{part.name}": part.name for part in parts if not isinstance(part, Workload | PodStream)
+    }
     checked = {}
     for key, value in values.items():
         if not isinstance(value, Usage):
             expected = "a Usage by workload name. Pass the answers of Prometheus to RecordedUsage"
             raise InputError(f"usage, {key!r} is {describe_type(value)}; expected {expected}")
-        name = known.get(key) or full.get(key)
+        name = by_name.get(key) or by_full_name.get(key)
         if name is None:
-            raise UnknownName("workload", str(key), known, "In usage. Give that of single pods or jobs as a table.")
+            raise UnknownName("workload", str(key), by_name, "In usage. Give that of single pods or jobs as a table.")
         if name in checked:
             raise InputError(f"usage names the workload {name!r} twice")
         checked[name] = value
@@ -92,7 +94,7 @@ def with_usage(parts: Sequence[Part], usage: GivenUsage) -> list[Part]:
 
 
 def _common(usage: GivenUsage) -> Usage | None:
-    """Return the fractions that all pods have."""
+    """Return the fractions of their requests that all pods use, or None if the usage differs by workload or pod."""
     if isinstance(usage, RandomUsage):
         return Usage(usage.cpu, usage.memory, gpu=usage.gpu)
     return usage if isinstance(usage, Usage) else None

@@ -35,11 +35,12 @@ _OTHER_METRICS: Final = {
 _GPU_PERCENT: Final = re.compile(r"(?i)DCGM_FI_DEV_GPU_UTIL|dcgm_gpu_utilization|\w*duty_cycle")
 # Even a pause container has a larger working set.
 _LEAST_MEMORY_BYTES: Final = 2**15
+# A pod's usage above _PLAUSIBLE gets a notice, and usage above _MOST_CORES_OR_GPUS is an error.
 _PLAUSIBLE: Final = {CPU: MAX_PLAUSIBLE_POD_CORES, GPU: 16}
 _MOST_CORES_OR_GPUS: Final = 2000
-# A sum of counters has no name. It rises in most steps, and falls when a container restarts.
+# A sum of counters has no metric name. It rises in most steps, and falls when a container restarts.
 _COUNTER_RISING_SHARE: Final = 0.8
-# Memory may keep rising too, but by more than this number of bytes.
+# Memory may keep rising too, but by more than this number per sample.
 _MOST_CPU_SECONDS_PER_SAMPLE: Final = 100_000
 # Queries that are run one after another end at slightly different times.
 _TOLERATED_OFFSET_S: Final = 3600
@@ -105,7 +106,7 @@ def _in_units(found: list[LabeledSeries], resource: str, origin: str) -> list[La
             raise InputError(f"{origin}: {metric} is not the usage of {resource}. Use {usage_query(resource, 300_000)}")
     if resource != GPU:
         return found
-    # A function such as avg_over_time drops the name of the metric. No single GPU can be used more than once.
+    # A function such as avg_over_time drops the name of the metric. A value above 1 for a single GPU is a percentage.
     exceeds_one = any("UUID" in series.labels and (series.values > 1).any() for series in found)
     if exceeds_one or any(map(_GPU_PERCENT.fullmatch, metrics)):
         return [series._replace(values=series.values / 100) for series in found]
@@ -173,11 +174,12 @@ def _without_holes(series: ContainerSeries) -> ContainerSeries:
     is_nan = np.isnan(series.values)
     if not (series.container and is_nan.any()):
         return series
+    # The running maximum gives the index of the last sample that is not NaN.
     return series._replace(values=series.values[np.maximum.accumulate(np.where(is_nan, 0, np.arange(len(is_nan))))])
 
 
 def _nan_notices(found: Sequence[ContainerSeries], origin: str) -> list[Notice]:
-    """Return a notice for the samples that are NaN. Raises InputError for one that is infinite or negative."""
+    """Return a notice for the samples that are NaN. Raises InputError for an infinite or negative sample."""
     skipped, example = 0, ""
     for series in found:
         is_invalid = (series.values < 0) | (series.values == math.inf)

@@ -29,7 +29,7 @@ class Track(NamedTuple):
     is_fraction: bool
 
     def means(self) -> Floats:
-        """Return float64[K]: the mean of each series over time. A last sample counts as long as an average one."""
+        """Return float64[K]: the mean of each series over time. The last sample lasts for the average interval."""
         counts = np.diff(self.first)
         series = np.repeat(np.arange(len(counts)), counts)
         held_ns = np.diff(self.at_ns, append=0).astype(np.float64)
@@ -66,8 +66,8 @@ NO_CONTAINERS: Final = Containers((), np.zeros(0, dtype=np.int64), np.zeros((0, 
 class Assignment(NamedTuple):
     """The series of n pods.
 
-    series   : int64[n]  -1 for a pod without one
-    shift_ns : int64[n]  the time of its series at which a pod begins
+    series   : int64[n]  -1 for a pod without a series
+    shift_ns : int64[n]  the time in the series at which the pod begins
     weights  : float64[n] by resource row: the factor on the values. The default is 1
     """
 
@@ -119,15 +119,15 @@ class PodSeries:
         self._assign_new_pods()
 
     def _assign_new_pods(self) -> None:
-        known = len(self._series.view)
+        known_count = len(self._series.view)
         count = self._world.state.pod_count
-        if known == count:
+        if known_count == count:
             return
-        assignment = self.source.assign(self._world, np.arange(known, count))
-        self._series.extend(count - known, assignment.series)
-        self._shift_ns.extend(count - known, assignment.shift_ns)
+        assignment = self.source.assign(self._world, np.arange(known_count, count))
+        self._series.extend(count - known_count, assignment.series)
+        self._shift_ns.extend(count - known_count, assignment.shift_ns)
         for row, column in self._weights.items():
-            column.extend(count - known, assignment.weights.get(row, 1.0))
+            column.extend(count - known_count, assignment.weights.get(row, 1.0))
 
     @property
     def of_pods(self) -> Ints:
@@ -136,7 +136,7 @@ class PodSeries:
         return self._series.view
 
     def covers(self, pod_rows: Ints, resource: int) -> Mask:
-        """Return bool[n]: which pods follow samples of a resource. A shared load takes the place of those of CPU."""
+        """Return bool[n]: which pods follow samples of a resource. A shared load replaces the samples of CPU."""
         if resource not in self.resources:
             return np.zeros(len(pod_rows), dtype=np.bool_)
         series = self.of_pods[pod_rows]
@@ -153,9 +153,9 @@ class PodSeries:
     def containers(self, pod_row: int, resource: int) -> Containers:
         """Return the samples of each container of any pod, in the unit of the state, or `NO_CONTAINERS`.
 
-        The times count from the start of the run, or from that of the pod's containers if `source.follows_age`. Pods
-        with the same entry in `of_pods` have the same containers and times. If a pod shares a load, its CPU samples
-        give only the proportions of its containers.
+        The times count from the start of the run, or from the start of the pod's containers if `source.follows_age`.
+        Pods with the same entry in `of_pods` have the same containers and times. If a pod shares a load, its CPU
+        samples give only the proportions of its containers.
         """
         series = int(self.of_pods[pod_row])
         # Generated usage has no containers.
@@ -197,6 +197,7 @@ class PodSeries:
         counts = np.empty(len(pod_rows), dtype=np.int64)
         functions = track.first, track.at_ns, self.source.period_ns, self.of_pods[pod_rows]
         containers = self._origin_ns(pod_rows, start_ns), start_ns, np.minimum(end_ns, self._world.until_ns)
+        # The first call only counts the steps, and the second call fills the arrays.
         list_steps(*functions, *containers, counts, counts[:0], counts[:0])
         at_ns, sample = np.empty((2, counts.sum()), dtype=np.int64)
         list_steps(*functions, *containers, counts, at_ns, sample)
@@ -220,13 +221,19 @@ class PodSeries:
         weights = self._weights[resource].view[pod_rows]
         if self.resources[resource].is_fraction:
             return np.asarray(weights * self._world.usage.declared_requests(pod_rows, resource))
-        # The state counts these two in thousandths, and the GPUs of vendors in whole devices.
+        # The state counts cpu and gpu in thousandths, and the GPUs of vendors in whole devices.
         name = self._world.state.schema.names[resource]
         return np.asarray(weights * (1000 if name in (CPU, GPU) else 1))
 
 
 class Spans(NamedTuple):
-    """Parts of the run times of containers, each int64[n]. `started_ns` is the start of the whole run time."""
+    """Parts of the run times of containers. All fields are int64[n].
+
+    pod_rows          : the pod of each span
+    group             : the group in whose sum the span counts
+    started_ns        : the start of the whole run time
+    from_ns, until_ns : the start and the end of the span
+    """
 
     pod_rows: Ints
     group: Ints

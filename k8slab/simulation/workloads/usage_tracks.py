@@ -26,10 +26,11 @@ if TYPE_CHECKING:
 _GAP_STEPS: Final = 1.5
 # With fewer samples, the intervals of a series may all be gaps, so it gets the step of the source.
 _SAMPLES_FOR_OWN_STEP: Final = 5
+# A series with at least this many regular samples counts as measured, and not as written by hand.
 _SAMPLES_OF_A_MEASUREMENT: Final = 3
 # Prometheus repeats the last sample of a container for this long.
 _LOOKBACK_NS: Final = 300 * SECOND_NS
-# cAdvisor reports the total of a pod without a container, and its pause container either so or as "POD".
+# cAdvisor reports the total of a pod with the container name "", and its pause container as "" or "POD".
 _NOT_CONTAINERS: Final = ("", "POD")
 
 
@@ -54,7 +55,7 @@ class SampleTimes(NamedTuple):
     def of(cls, first: Ints, at_ns: Ints, is_dated: bool) -> SampleTimes:
         """Find the step of series that are laid out as in a `Track`."""
         intervals = np.diff(at_ns, prepend=0)
-        intervals[first[first < len(at_ns)]] = 0
+        intervals[first[first < len(at_ns)]] = 0  # the first sample of a series has no predecessor
         intervals = intervals[intervals > 0]
         if not len(intervals):
             intervals = np.diff(np.unique(at_ns))
@@ -63,7 +64,7 @@ class SampleTimes(NamedTuple):
     def expiry_ns(self, at_ns: Ints, is_replaced: bool) -> Ints:
         """Return int64[n]: until when each sample of a series counts.
 
-        is_replaced : whether the series is over before the one that lasts longest begins, as an init container is
+        is_replaced : whether the series ends before the longest-lasting series begins, as an init container does
         """
         intervals = np.diff(at_ns)
         expiry_ns = np.append(at_ns[1:], NEVER)
@@ -100,8 +101,8 @@ def current_samples(at_ns: Ints, expiry_ns: Ints, times_ns: Ints) -> tuple[Ints,
     """Return the positions in `times_ns` at which a series counts, and its sample at each."""
     positions = np.arange(*np.searchsorted(times_ns, [at_ns[0], expiry_ns[-1]]))
     samples = np.searchsorted(at_ns, times_ns[positions], side="right") - 1
-    counts = times_ns[positions] < expiry_ns[samples]
-    return positions[counts], samples[counts]
+    is_current = times_ns[positions] < expiry_ns[samples]
+    return positions[is_current], samples[is_current]
 
 
 def samples_of(track: Track, series: int) -> Samples:
@@ -118,7 +119,11 @@ def as_track(series: Sequence[Samples], is_fraction: bool) -> Track:
 
 
 class ContainerRows(NamedTuple):
-    """The containers of one series. `values` is as in `Containers`, or None if the series is that of one container."""
+    """The containers of one series.
+
+    names  : the names of the containers
+    values : as in `Containers`, or None if the series has only one container
+    """
 
     names: tuple[str, ...]
     values: Floats | None
@@ -129,7 +134,12 @@ class ContainerRows(NamedTuple):
 
 
 class SortedUsage(NamedTuple):
-    """The usage of one resource: a series for each name, the containers by series, and what was skipped."""
+    """The usage of one resource.
+
+    track      : one series for each name
+    containers : the containers of each series that has any
+    notices    : the notices about skipped series
+    """
 
     track: Track
     containers: dict[int, ContainerRows]
@@ -138,15 +148,15 @@ class SortedUsage(NamedTuple):
 
 def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUsage:
     """Sort the samples of a resource by name and time, and add up the containers of each name."""
-    width = len(samples.containers)
+    container_count = len(samples.containers)
     keys, track = _sorted_series(samples, resource, start_s)
-    if width == 1 and not samples.containers[0]:
+    if container_count == 1 and not samples.containers[0]:
         first = track.first[np.searchsorted(keys, np.arange(len(samples.names) + 1))]
         return SortedUsage(track._replace(first=first), {}, [])
     sampling = SampleTimes.of(track.first, track.at_ns, samples.clock == "date")
     parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
     for series, key in enumerate(keys.tolist()):
-        parts_by_name[key // width][samples.containers[key % width]] = samples_of(track, series)
+        parts_by_name[key // container_count][samples.containers[key % container_count]] = samples_of(track, series)
     totals = []
     containers = {}
     skipped = 0
@@ -169,29 +179,35 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
 
 
 def _add_up(parts: dict[str, Samples], sampling: SampleTimes, lingers: bool) -> tuple[Samples, ContainerRows]:
-    """Add up the containers of a pod. `lingers` says that the last value of one may be repeated after its end."""
+    """Add up the containers of a pod. With `lingers`, a container's last value may be repeated after it has ended."""
     series = list(parts.values())
     if len(series) == 1:
         return series[0], ContainerRows(tuple(parts), None)
     times_ns = common_times(series)
     values = np.full((len(series), len(times_ns)), np.nan)
-    main = max(series, key=lambda part: (part.at_ns[-1], part.at_ns[0])).at_ns
+    # The main container is the one that ends last.
+    main_times_ns = max(series, key=lambda part: (part.at_ns[-1], part.at_ns[0])).at_ns
     for row, part, expiry_ns in zip(values, series, sampling.expiries_ns(series), strict=True):
         positions, samples = current_samples(part.at_ns, expiry_ns, times_ns)
         row[positions] = part.value[samples]
         # An init container has freed its memory before the next container starts, but seems to overlap with it.
-        if lingers and part.at_ns[0] <= main[0] and part.at_ns[-1] < min(main[0] + _LOOKBACK_NS, main[-1]):
-            row[np.isin(times_ns, main)] = np.nan
+        if (
+            lingers
+            and part.at_ns[0] <= main_times_ns[0]
+            and part.at_ns[-1] < min(main_times_ns[0] + _LOOKBACK_NS, main_times_ns[-1])
+        ):
+            row[np.isin(times_ns, main_times_ns)] = np.nan
     return Samples(times_ns, np.nansum(values, axis=0)), ContainerRows(tuple(parts), values)
 
 
 def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tuple[Ints, Track]:
     """Return the ascending key of each series with samples, which is name * containers + container, and the series."""
-    width = len(samples.containers)
-    keys = samples.codes if samples.parts is None else samples.codes.astype(np.int64) * width + samples.parts
+    container_count = len(samples.containers)
+    keys = samples.codes if samples.parts is None else samples.codes.astype(np.int64) * container_count + samples.parts
     seconds = samples.seconds
     values = samples.amounts[resource]
-    if not (known := ~np.isnan(values)).all():
+    known = ~np.isnan(values)
+    if not known.all():
         keys = keys[known]
         seconds = seconds[known]
         values = values[known]
@@ -204,7 +220,7 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
     repeats = np.flatnonzero((keys[1:] == keys[:-1]) & (at_ns[1:] == at_ns[:-1]))
     conflicts = repeats[values[repeats] != values[repeats + 1]]
     if len(conflicts):
-        name = samples.names[keys[conflicts[0]] // width]
+        name = samples.names[keys[conflicts[0]] // container_count]
         raise InputError(
             f"{samples.origin}: {samples.subject} {name!r} has different values of {resource} at the same time. "
             "Add the column time, namespace or container, or aggregate the rows."

@@ -1,7 +1,7 @@
-"""The usage of a workload, from that of the pods that it had over time.
+"""The usage of a workload, derived from the usage of the pods that it had over time.
 
-A pod that exists at the start of a run follows its own samples. Before and after them, it follows the pods that it
-replaced or that replaced it, so that their peaks are kept. At other times it follows the mean of the pods that were
+A pod that exists at the start of a run follows its own samples. Before and after its samples, it follows the pods that
+it replaced or that replaced it, so that their peaks are kept. At other times it follows the mean of the pods that were
 running, as do all pods that the run creates.
 """
 
@@ -33,6 +33,8 @@ ONLY_MEAN: Final = (Segment(MEAN, -NEVER),)
 
 
 class _Life(NamedTuple):
+    """The time span in which one recorded pod has samples. `series` is the number of the pod's series."""
+
     series: int
     from_ns: int
     until_ns: int
@@ -46,13 +48,14 @@ class MeasuredLoad(RecordedLoad):
         first = max(int(np.searchsorted(cores.at_ns, 0, side="right")) - 1, 0)
         self.times_ns = np.append(0, cores.at_ns[first + 1 :])
         self.cpu_milli = np.rint(cores.value[first:] * 1000).astype(np.int64)
+        # The last sample lasts as long as the one before it.
         self.duration_ns = int(self.times_ns[-1] + np.diff(self.times_ns[-2:]).sum())
 
 
 class WorkloadUsage:
     """The usage of one resource by the recorded pods of a workload, of which at least one has samples.
 
-    total, mean : over the pods that are running, at each time at which any is
+    total, mean : the sum and the mean over the running pods, at each time at which a pod runs
     """
 
     def __init__(self, track: Track, members: Sequence[int], sampling: SampleTimes) -> None:
@@ -72,13 +75,16 @@ class WorkloadUsage:
         self.mean = Samples(times_ns, total / running)
 
     def histories(self, present: Sequence[int]) -> list[tuple[Segment, ...]]:
-        """Return the segments of pods of the run, given the series of each, or -1. No other pod is used twice."""
+        """Return the segments of each pod of the run. `present` has the series of each pod, or -1.
+
+        A recorded pod that no longer exists extends the history of at most one pod.
+        """
         chains = [[self._lives[number]] if number in self._lives else [] for number in present]
         taken = set(present)
         gone = [life for number, life in self._lives.items() if number not in taken]
         if self._sampling.step_ns and gone and chains:
             gone = _prepend(chains, gone, self._sampling.step_ns)
-            # The same in reversed time finds the successors, for a dump that is older than the samples.
+            # The same search in reversed time finds the successors, for a dump that is older than the samples.
             chains = [_reversed(chain) for chain in chains]
             _prepend(chains, _reversed(gone), self._sampling.step_ns)
             chains = [_reversed(chain) for chain in chains]
@@ -107,7 +113,9 @@ class WorkloadUsage:
         """Return the series of a pod with these segments."""
         sources = [self.mean if item.source == MEAN else self._pods[item.source] for item in segments]
         at_ns, rows = _splice([source.at_ns for source in sources], segments)
-        return Samples(at_ns, np.concatenate([item.value[at] for item, at in zip(sources, rows, strict=True)]))
+        return Samples(
+            at_ns, np.concatenate([item.value[source_rows] for item, source_rows in zip(sources, rows, strict=True)])
+        )
 
     def containers(self, segments: Sequence[Segment], containers_of: Callable[[int], Containers]) -> Containers:
         """Return the containers that add up to `samples(segments)`, unless a pod's samples name none."""
@@ -120,7 +128,7 @@ class WorkloadUsage:
             return NO_CONTAINERS
         names = sorted({name for source in sources for name in source.names})
         at_ns, rows = _splice([source.at_ns for source in sources], segments)
-        parts = [_by_names(source, at, names) for source, at in zip(sources, rows, strict=True)]
+        parts = [_by_names(source, source_rows, names) for source, source_rows in zip(sources, rows, strict=True)]
         return Containers(tuple(names), at_ns, np.concatenate(parts, axis=1))
 
     def _mean_containers(self, containers_of: Callable[[int], Containers]) -> Containers:
@@ -139,27 +147,30 @@ class WorkloadUsage:
 
 
 def _thinned(times_ns: Ints, step_ns: int, longest: int) -> Ints:
-    """Keep the last time of each step if the pods were scraped at different moments, which gives a time per sample."""
+    """Keep only the last time of each step if the pods were scraped at different moments.
+
+    Such scrapes give a distinct time for every sample. `longest` is the largest number of samples of one pod.
+    """
     if not step_ns or len(times_ns) <= 2 * longest:
         return times_ns
     return np.asarray(times_ns[np.diff((times_ns - times_ns[0]) // step_ns, append=-1) != 0])
 
 
 def _prepend(chains: list[list[_Life]], gone: list[_Life], step_ns: int) -> list[_Life]:
-    """Put each life before the chain that it extends the most, from the latest. Return the lives that extend none."""
+    """Prepend each life in `gone`, latest first, to the chain that it extends the most. Return the unused lives."""
     starts_ns = np.array([chain[0].from_ns if chain else NEVER for chain in chains], dtype=np.float64)
-    left = []
+    unused = []
     for life in sorted(gone, key=lambda life: (-life.until_ns, life.from_ns)):
         gains_ns = np.minimum(starts_ns, life.until_ns) - life.from_ns
         # Of equal chains, the one that starts first leaves the smallest hole.
         best = int(np.argmin(np.where(gains_ns == gains_ns.max(), starts_ns, np.inf)))
         if gains_ns[best] < step_ns / 2:
-            left.append(life)
+            unused.append(life)
             continue
         until_ns = min(life.until_ns, chains[best][0].from_ns) if chains[best] else life.until_ns
         chains[best].insert(0, life._replace(until_ns=until_ns))
         starts_ns[best] = life.from_ns
-    return left
+    return unused
 
 
 def _reversed(lives: list[_Life]) -> list[_Life]:
