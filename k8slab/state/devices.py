@@ -302,7 +302,9 @@ class DeviceLedger:
                 used[node] += amounts
                 slots[node] |= bits
         for column, expected in ((self._used.view, used), (self._slots.view, slots)):
-            for node, device in np.argwhere(column != expected)[:1].tolist():
+            mismatches = np.argwhere(column != expected)
+            if len(mismatches):
+                node, device = mismatches[0].tolist()
                 raise AssertionError(
                     f"device {device} of node row {node} should have {expected[node, device]:,} in use but the column "
                     f"has {column[node, device]:,}"

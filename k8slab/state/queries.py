@@ -390,28 +390,28 @@ class StateQueries(StateColumns):
 
     def _check_node_rows(self, node_rows: PodRows) -> Ints:
         nodes = np.array(node_rows, dtype=np.int64, ndmin=1)
-        for node in _out_of_range(nodes, self.node_count):
-            raise StateConflict(f"node row {node} does not exist: the state has {self.node_count:,} node rows")
+        if invalid := _out_of_range(nodes, self.node_count):
+            raise StateConflict(f"node row {invalid[0]} does not exist: the state has {self.node_count:,} node rows")
         return nodes
 
     def _alive_nodes(self, node_rows: PodRows) -> Ints:
         nodes = self._check_node_rows(node_rows)
-        for removed in _removed(nodes, self.node_alive):
-            raise StateConflict(f"node {self.node_name(removed)!r} was removed")
+        if removed := _removed(nodes, self.node_alive):
+            raise StateConflict(f"node {self.node_name(removed[0])!r} was removed")
         return nodes
 
     def _check_pod_rows(self, pod_rows: PodRows | npt.NDArray[Any]) -> Ints:
         pods = np.array(pod_rows, dtype=np.int64, ndmin=1)
-        for pod in _out_of_range(pods, self.pod_count):
-            raise StateConflict(f"pod row {pod} does not exist: the state has {self.pod_count:,} pod rows")
+        if invalid := _out_of_range(pods, self.pod_count):
+            raise StateConflict(f"pod row {invalid[0]} does not exist: the state has {self.pod_count:,} pod rows")
         return pods
 
     def _alive_pods(self, pod_rows: PodRows) -> Ints:
         if (pod := self._only_pod(pod_rows)) >= 0 and self._pod_alive.view[pod]:
             return np.array([pod], dtype=np.int64)
         pods = self._check_pod_rows(pod_rows)
-        for removed in _removed(pods, self.pod_alive):
-            raise StateConflict(f"pod {self.pod_name(removed)!r} was removed")
+        if removed := _removed(pods, self.pod_alive):
+            raise StateConflict(f"pod {self.pod_name(removed[0])!r} was removed")
         if len(set(pods.tolist()) if len(pods) <= SMALL_BATCH else np.unique(pods)) != len(pods):
             values, counts = np.unique(pods, return_counts=True)
             raise StateConflict(f"pod {self.pod_name(int(values[np.argmax(counts)]))!r} appears twice in one call")

@@ -158,7 +158,10 @@ class SqlCache:
             parts = self._changed_parts() if touched or mode is not Mode.READ else {}
             # A rejection by admission changes nothing but the event that records it.
             if error is None or (isinstance(error, AdmissionRefused) and not touched):
-                self._commit_optimistically(parts) if mode is Mode.OPTIMISTIC else self._commit(parts)
+                if mode is Mode.OPTIMISTIC:
+                    self._commit_optimistically(parts)
+                else:
+                    self._commit(parts)
             elif touched or parts:
                 return
             self._must_undo = self._must_rebuild = False

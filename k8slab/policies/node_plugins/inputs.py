@@ -238,7 +238,8 @@ class Layout:
         # The functions' own inputs follow the three blocks of amounts and the row with the number of GPUs.
         row = 3 * len(pods.schema) + 1
         for function in functions:
-            for name in function.declared.keys() & standard.keys():
+            if clashes := function.declared.keys() & standard.keys():
+                name = next(iter(clashes))
                 raise PluginError(f"plugin {function.name!r} declares {name!r}, a standard input; use another name")
             optional = [*LIFETIMES, *([GPU_MODEL] if function.prepare else [])]
             fields = dict(standard)
@@ -267,10 +268,12 @@ class Layout:
     def _pod_fields(self, function: NodeFunction, pods: PodColumns) -> dict[str, Field]:
         sources = _pod_sources(function, pods)
         standard = [*_identifiers(pods.schema), "request", PRIORITY, DURATION]
-        for name in function.pod.lines.keys() & pods.arrays.keys() & {*standard}:
+        if ambiguous := function.pod.lines.keys() & pods.arrays.keys() & {*standard}:
+            name = next(iter(ambiguous))
             raise PluginError(f"plugin {function.name!r}: pod.{name} is a standard input; rename the workload's array")
         counts = _declared_counts(function)
-        for name in counts.keys() & {*standard, *_DERIVED, *pods.arrays}:
+        if clashes := counts.keys() & {*standard, *_DERIVED, *pods.arrays}:
+            name = next(iter(clashes))
             raise PluginError(f"plugin {function.name!r} declares {name!r}, but pod.{name} exists; use another name")
         # A binding adds the pod to the count of its workload.
         fields = {name: self._pod_row(item.workload_of) for name, item in counts.items()}

@@ -85,8 +85,8 @@ class PodCounts:
             problems.append(f"no pod has the label {self.label!r}; name another one with label=")
         # In a simulation, the pods of a workload may not exist yet, so only a likely misspelling is reported.
         for name in sorted(set(self.workloads) - known):
-            for similar in difflib.get_close_matches(name, known - set(self.workloads), n=1, cutoff=0.75):
-                problems.append(f"no pod belongs to {name!r}; did you mean {similar!r}?")
+            if similar := difflib.get_close_matches(name, known - set(self.workloads), n=1, cutoff=0.75):
+                problems.append(f"no pod belongs to {name!r}; did you mean {similar[0]!r}?")
         emit_warnings([Notice("no-pods-counted", f"Plugin {plugin!r} counts nothing: {text}") for text in problems])
 
 

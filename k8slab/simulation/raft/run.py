@@ -299,7 +299,10 @@ class LabRun(SuggestsNames):
             if change.at_ns > start_ns:
                 spans.append(LeadershipInterval(start_ns, change.at_ns, tuple(sorted(leaders))))
                 start_ns = change.at_ns
-            (leaders.add if change.role == "leader" else leaders.discard)(change.member)
+            if change.role == "leader":
+                leaders.add(change.member)
+            else:
+                leaders.discard(change.member)
         if self.ended_ns > start_ns:
             spans.append(LeadershipInterval(start_ns, self.ended_ns, tuple(sorted(leaders))))
         return tuple(spans)

@@ -87,8 +87,10 @@ def with_usage(parts: Sequence[Part], usage: GivenUsage) -> list[Part]:
     result: list[Part] = []
     for part in parts:
         changed: Any = part
-        if isinstance(part, _Named) and (given := usage.get(part.name) if isinstance(usage, dict) else common):
-            changed = replace(changed, usage=given)
+        if isinstance(part, _Named):
+            given = usage.get(part.name) if isinstance(usage, dict) else common
+            if given:
+                changed = replace(changed, usage=given)
         result.append(changed)
     return result
 
