@@ -271,11 +271,11 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
     traces = [part for part in world.workload_parts if isinstance(part, Workload)]
     now_ns = world.clock.now()
     times = [part.arrival_ns for part in traces if part.arrival_ns is not None]
-    not_arrived = sum(int(np.count_nonzero(at_ns >= world.until_ns)) for at_ns in times)
+    future_pods = sum(int(np.count_nonzero(at_ns >= world.until_ns)) for at_ns in times)
     rows = _finite_trace_pods(world)
     unfinished = np.concatenate([_unfinished(world, rows), _held(world, rows)])
     running = int(np.count_nonzero(world.state.pod_node[unfinished] >= 0))
-    if not not_arrived and not running:
+    if not future_pods and not running:
         return []
     total = sum(map(len, traces))
     remedy = "Check the faults and the capacity." if to_completion else 'Use until="completion" to run the whole trace.'
@@ -285,6 +285,6 @@ def early_end_notices(world: World, *, to_completion: bool) -> list[Notice]:
         remedy += " To simulate longer, pass a duration as until."
     message = (
         f"The run ended at {format_duration(now_ns)}, before its trace: of {counted(total, 'pod')}, "
-        f"{not_arrived:,} had not arrived and {len(unfinished):,} had not finished. {remedy}"
+        f"{future_pods:,} had not arrived and {len(unfinished):,} had not finished. {remedy}"
     )
-    return [Notice("early-end", message, not_arrived + len(unfinished))]
+    return [Notice("early-end", message, future_pods + len(unfinished))]
