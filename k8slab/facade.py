@@ -110,7 +110,7 @@ class KubernetesOrchestrator:
         Elects one leader among the orchestrators of a `storage`. The others serve reads and raise NotLeader for writes.
     resources : iterable of str, optional
         The resources besides CPU and memory that manifests may use, such as ``["nvidia.com/gpu"]``. A `storage`
-        remembers them. Those of a Raft cluster are fixed when it first starts.
+        remembers them. The resources of a Raft cluster are fixed when the cluster first starts.
 
     Attributes
     ----------
@@ -207,22 +207,27 @@ class KubernetesOrchestrator:
         peers = sorted(peer for peer in peers if peer != node_id)
         self._coordinator = _coordinator(options, pods, nodes, peers, network, storage, consensus)
         services = self._services = self._coordinator.services
-        self.pods, self.nodes, self.consensus = services.pods, services.nodes, services.consensus
-        self.health, self.metrics, self.scheduler = services.health, services.metrics, services.scheduler
-        self.autoscaler, self.healer, self.monitor = services.autoscaler, services.healer, services.monitor
+        self.pods = services.pods
+        self.nodes = services.nodes
+        self.consensus = services.consensus
+        self.health = services.health
+        self.metrics = services.metrics
+        self.scheduler = services.scheduler
+        self.autoscaler = services.autoscaler
+        self.healer = services.healer
+        self.monitor = services.monitor
         if options.background:
             self._coordinator.loop.start()
 
     def __repr__(self) -> str:
         try:
             with self._coordinator.unconfirmed():
-                nodes, pods = self.nodes.list_nodes(), self.pods.list_pods()
+                nodes = self.nodes.list_nodes()
+                pods = self.pods.list_pods()
         except StoreError as error:
             return f"<KubernetesOrchestrator: {error}>"
-        ready, running = (
-            sum(node.state is NodeState.READY for node in nodes),
-            sum(pod.phase is PodPhase.RUNNING for pod in pods),
-        )
+        ready = sum(node.state is NodeState.READY for node in nodes)
+        running = sum(pod.phase is PodPhase.RUNNING for pod in pods)
         return f"<KubernetesOrchestrator: {ready} of {len(nodes)} nodes ready, {running} of {len(pods)} pods running>"
 
     # -- pods and nodes --------------------------------------------------------
@@ -246,6 +251,7 @@ class KubernetesOrchestrator:
         AdmissionRefused
             If the pod violates a quota or limit range of its namespace.
         """
+        # Try with a single request to the store first. If the cache was out of date, repeat under the full lock.
         if (lock := self._coordinator.optimistic_lock()) is not None:
             with suppress(VersionConflict):
                 return self._schedule_pod(pod, lock)
@@ -295,7 +301,7 @@ class KubernetesOrchestrator:
             return self.nodes.get_node(node_id)
 
     def add_node(self, node: Node | Source, *, heartbeats: bool = True) -> Outcome:
-        """Add a node, or update the capacity, labels and taints of the one with its ID.
+        """Add a node, or update the capacity, labels and taints of the node with the same ID.
 
         An existing node keeps its pods, its state, and the taints that controllers have set.
 
@@ -304,8 +310,8 @@ class KubernetesOrchestrator:
         node : Node, path or mapping
             The node, or the manifest of one Node. Only a manifest can have GPUs and other `resources`.
         heartbeats : bool, default True
-            Whether it sends heartbeats automatically, like the default nodes, also after a restart. Otherwise, report
-            them to `health`.
+            Whether the node sends heartbeats automatically, like the default nodes, also after a restart. Otherwise,
+            report its heartbeats to `health`.
 
         Returns
         -------
@@ -315,16 +321,16 @@ class KubernetesOrchestrator:
         Raises
         ------
         InputError
-            If the node is invalid, or the manifest is not that of one Node.
+            If the node is invalid, or the manifest does not describe exactly one Node.
         """
-        entity, others = (node, {}) if isinstance(node, Node) else self._services.read(node).only_node()
+        entity, other_resources = (node, {}) if isinstance(node, Node) else self._services.read(node).only_node()
         with self._changing():
-            return self._services.add_node(entity, others, heartbeats)
+            return self._services.add_node(entity, other_resources, heartbeats)
 
     def remove_node(self, node_id: str) -> None:
         """Remove a node at once, like ``kubectl delete node``. To respect disruption budgets, `drain` it first.
 
-        Deployments replace the pods that were on it, and its other pods become pending.
+        Deployments replace their pods on the node, and the node's other pods become pending.
 
         Parameters
         ----------
@@ -459,15 +465,15 @@ class KubernetesOrchestrator:
         template : Pod, path or mapping, optional
             The template for its pods, or the manifest of one Deployment.
         replicas : int, optional
-            The number of pods. By default, that of the manifest, or else the current number, or else 1.
+            The number of pods. By default, the number in the manifest, or else the current number, or else 1.
         max_surge, max_unavailable : int or str, optional
-            The extra and the unavailable pods that a rollout allows, such as 1 or "10%". By default, those of the
+            The extra and the unavailable pods that a rollout allows, such as 1 or "10%". By default, the values in the
             manifest, or else the current values, or else 25%.
 
         Returns
         -------
         {"created", "configured", "unchanged"} or dict
-            What the call did. For manifests alone, a dict of these by ``"Kind/name"``.
+            What the call did. For manifests alone, a dict of these outcomes by ``"Kind/name"``.
 
         Raises
         ------
@@ -498,7 +504,8 @@ class KubernetesOrchestrator:
             raise InputError("apply: expected a name and a template, as in apply('web', pod), or only manifests")
         live = self._services.live
         if isinstance(template, Pod):
-            spec, count = live.deployment_spec(name, template), None
+            spec = live.deployment_spec(name, template)
+            count = None
         else:
             spec, count = self._services.read(template).only_deployment()
         with self._changing():
@@ -931,7 +938,9 @@ class KubernetesOrchestrator:
             and `raft_term`.
         """
         with self._reading():
-            nodes, pods, (role, term) = self.nodes.list_nodes(), self.pods.list_pods(), self.consensus.standing
+            nodes = self.nodes.list_nodes()
+            pods = self.pods.list_pods()
+            role, term = self.consensus.standing
             events = self.healer.get_healing_events(EVENTS_KEPT)
         return {
             "total_nodes": len(nodes),
@@ -1003,6 +1012,7 @@ def _coordinator(
     storage: StoragePort | None,
     consensus: ElectionPort | None,
 ) -> Coordinator:
+    # The first three resources of a schema are cpu, memory and pods.
     cache = open_cache(storage, consensus, pods, nodes, peers, options.store, options.clock, options.schema.names[3:])
     if cache is not None:
         from k8slab.coordination.durable import DurableCoordinator

@@ -182,8 +182,10 @@ def format_duration(span_ns: int) -> str:
     seconds = abs(int(span_ns)) / 10**9
     sign = "-" if span_ns < 0 else ""
     if seconds < 60:
+        # The largest unit in which the value is at least 1.
         unit, scale = next(((u, s) for u, s in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)) if seconds * s >= 1), ("ns", 1e9))
         return f"{sign}{_format_number(seconds * scale)}{unit}" if seconds else "0s"
+    # From one day on, round to whole minutes.
     remaining = round(seconds) if seconds < 86_400 else 60 * round(seconds / 60)
     parts: list[str] = []
     for unit, size in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
@@ -210,11 +212,13 @@ def format_bytes(amount_bytes: int) -> str:
     >>> format_bytes(0), format_bytes(512), format_bytes(1536 * 2**20), format_bytes(503_828_480 * 2**20)
     ('0', '512 B', '1.5 GiB', '480.5 TiB')
     """
-    size, unit = float(amount_bytes), "B"
+    size = float(amount_bytes)
+    unit = "B"
     for larger in ("KiB", "MiB", "GiB", "TiB", "PiB", "EiB"):
         if abs(size) < 1024:
             break
-        size, unit = size / 1024, larger
+        size = size / 1024
+        unit = larger
     return f"{_format_number(size)} {unit}" if amount_bytes else "0"
 
 
@@ -308,6 +312,7 @@ def _parse_duration(quantity: object) -> int | None:
     if isinstance(quantity, Integral):
         return int(quantity) * _NANO
     if isinstance(quantity, float):
+        # The product can overflow to infinity, which `round` rejects. `duration_ns` rejects the clamped value.
         return round(max(-1e30, min(quantity * _NANO, 1e30))) if math.isfinite(quantity) else None
     return _parse_duration_text(quantity) if isinstance(quantity, str) else None
 

@@ -21,7 +21,7 @@ _MIN_BUFFER: Final = 512
 
 
 class BoundRows:
-    """A superset of the bound pods: those sorted by node at the last rebuild, and those bound since."""
+    """A superset of the bound pods: the pods sorted by node at the last rebuild, and the pods bound since."""
 
     def __init__(self, bound: npt.ArrayLike = ()) -> None:
         """Start with the pods that were bound before the journal's first entry."""
@@ -35,7 +35,8 @@ class BoundRows:
 
     def sync(self, journal: Journal, pod_node: npt.NDArray[np.int32]) -> None:
         """Add the pods that the journal shows as bound since the last call."""
-        known, self._known = self._known, len(journal)
+        known = self._known
+        self._known = len(journal)
         if known == self._known or not len(recent := journal.pods_of("BOUND", known)):
             return
         if self._answered:
@@ -46,9 +47,12 @@ class BoundRows:
             rows = np.concatenate([self.all(), recent])
             # Sort one combined (node, row) key. np.unique with an argsort takes ten times as long.
             keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
+            # Drop duplicates, and the pods that have left, whose node -1 makes the key negative.
             keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
-            self._rows, self._nodes = keys & 0xFFFF_FFFF, keys >> 32
-            self._recent, self._count = np.empty(_MIN_BUFFER + len(keys) // 16, dtype=np.int64), 0
+            self._rows = keys & 0xFFFF_FFFF
+            self._nodes = keys >> 32
+            self._recent = np.empty(_MIN_BUFFER + len(keys) // 16, dtype=np.int64)
+            self._count = 0
             return
         self._recent[self._count : stop] = recent
         self._count = stop

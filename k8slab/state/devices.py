@@ -53,7 +53,8 @@ class DeviceLedger:
         self._names = schema.names
         self._any = has_device_resources(schema.names)
         self._capacity, self._used, self._slots = (Grid(np.int64) for _ in range(3))
-        self._held, self._held_slots = Grid(np.int32), Grid(np.int32)
+        self._held = Grid(np.int32)
+        self._held_slots = Grid(np.int32)
 
     @property
     def nodes(self) -> Devices:
@@ -129,7 +130,7 @@ class DeviceLedger:
         explicit : int[n, D]  units of each device, which override the default rule
 
         Raises InputError if `explicit` assigns devices to a pod that requests none. Unless `force` is set, raises
-        NotEnoughCapacity if it exceeds a device's free units.
+        NotEnoughCapacity if `explicit` exceeds a device's free units.
         """
         if not self._any:
             return None
@@ -139,11 +140,10 @@ class DeviceLedger:
         requested = device_requests(self._names, requests)
         if not requested.any() or not self._capacity.width:
             return None
-        assigned = (
-            None
-            if explicit is None
-            else self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
-        )
+        if explicit is None:
+            assigned = None
+        else:
+            assigned = self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
         if assigned is not None and slicings is None:
             return DeviceAllocations(assigned, np.zeros_like(assigned))
         # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
@@ -152,7 +152,9 @@ class DeviceLedger:
         width = self._capacity.width
         held = DeviceAllocations(np.zeros((len(nodes), width), np.int64), np.zeros((len(nodes), width), np.int64))
         for row in np.flatnonzero(requested > 0).tolist():
-            index, node, request = int(inverse[row]), int(nodes[row]), int(requested[row])
+            index = int(inverse[row])
+            node = int(nodes[row])
+            request = int(requested[row])
             slicing = SLICINGS.get((slicings[node] if slicings is not None else None) or "")
             pod_units = None if assigned is None else assigned[row]
             if slicing is not None:
@@ -206,10 +208,12 @@ class DeviceLedger:
         padded = np.zeros((len(nodes), width), dtype=np.int64)
         padded[:, : amounts.shape[1]] = amounts
         np.add.at(used, inverse, padded)
+        # A device that was already overcommitted is an error only if these pods add to it.
         over = (used > capacity) & (used > self._used.view[touched])
         if over.any() and not force:
             index, device = np.argwhere(over)[0].tolist()
-            before, total = int(self._used.view[touched[index], device]), int(capacity[index, device])
+            before = int(self._used.view[touched[index], device])
+            total = int(capacity[index, device])
             raise NotEnoughCapacity(
                 f"cannot take {int(used[index, device]) - before:,} units of device {device} of node row "
                 f"{int(touched[index])}: {max(total - before, 0):,} of {total:,} are free"
@@ -250,10 +254,10 @@ class DeviceLedger:
         """Like `release`, for one pod."""
         if not self._held.width:
             return
-        for of_nodes, of_pods in ((self._used, self._held), (self._slots, self._held_slots)):
-            held = of_pods.view[pod]
+        for node_grid, pod_grid in ((self._used, self._held), (self._slots, self._held_slots)):
+            held = pod_grid.view[pod]
             if any(held.tolist()):
-                of_nodes.view[node] -= held
+                node_grid.view[node] -= held
                 held[:] = 0
 
     def release(self, pods: Ints, nodes: Ints) -> None:
@@ -281,12 +285,16 @@ class DeviceLedger:
 
     def check(self, pod_node: npt.NDArray[np.int32]) -> None:
         """Recompute device usage from the pods, and assert that it matches and no slot is held twice."""
-        used, slots = np.zeros_like(self._used.view), np.zeros_like(self._slots.view)
-        held, held_slots = self._held.view, self._held_slots.view
+        used = np.zeros_like(self._used.view)
+        slots = np.zeros_like(self._slots.view)
+        held = self._held.view
+        held_slots = self._held_slots.view
         assert len(held) == len(pod_node), f"{len(held)} rows of devices for {len(pod_node)} pods"
         # A pod that holds nothing can break no rule, and most pods hold nothing.
         for pod in np.flatnonzero(held.any(axis=1) | held_slots.any(axis=1)).tolist():
-            node, amounts, bits = int(pod_node[pod]), held[pod], held_slots[pod]
+            node = int(pod_node[pod])
+            amounts = held[pod]
+            bits = held_slots[pod]
             assert node >= 0 or not amounts.any(), f"pod row {pod} is not bound but holds {amounts.tolist()}"
             if node >= 0:
                 assert (amounts >= 0).all(), f"pod row {pod} holds {amounts.tolist()} of node row {node}'s devices"
@@ -294,7 +302,9 @@ class DeviceLedger:
                 used[node] += amounts
                 slots[node] |= bits
         for column, expected in ((self._used.view, used), (self._slots.view, slots)):
-            for node, device in np.argwhere(column != expected)[:1].tolist():
+            mismatches = np.argwhere(column != expected)
+            if len(mismatches):
+                node, device = mismatches[0].tolist()
                 raise AssertionError(
                     f"device {device} of node row {node} should have {expected[node, device]:,} in use but the column "
                     f"has {column[node, device]:,}"
@@ -308,7 +318,7 @@ def _milli_units(names: tuple[str, ...]) -> list[int]:
 
 
 def _best_fit(free: list[int], capacity: list[int], request: int) -> list[int] | None:
-    """Return `allocate_best_fit` for lists."""
+    """Like `allocate_best_fit`, for lists: a share takes the fullest device that fits, and whole GPUs idle devices."""
     size = max(capacity)
     units = [0] * len(free)
     if request < size:

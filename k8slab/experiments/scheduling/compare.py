@@ -177,7 +177,8 @@ def compare(  # type: ignore[misc]
     chosen = tuple(following_cluster(item, cluster.objects) for item in chosen)
     emit_warnings(mismatch_notices(chosen, cluster, workload))
     emit_warnings(ignored_pod_groups(workload.labels))
-    all_seeds, reference = seed_list(seeds), _choose_baseline(baseline, chosen)
+    all_seeds = seed_list(seeds)
+    reference = _choose_baseline(baseline, chosen)
     check_workers(workers, client)
     _check_runnable(cluster, workload)
     total = len(chosen) * len(all_seeds)
@@ -239,12 +240,14 @@ def _compare_on_suite(
 
     if policies is None:
         defaults = (_default_policies(*instance(suite, name, seeds[0]), "devices") for name in suite.inputs)
-        chosen, subject = _checked_policies(max(defaults, key=len)), None
+        chosen = _checked_policies(max(defaults, key=len))
+        subject = None
     else:
         chosen = _checked_policies(policies)
         subject = chosen[0].name
     run = PlacementRuns(suite, chosen, metrics, len(chosen) * len(seeds) * len(suite.inputs))
-    contestants, reference = list(map(contestant, chosen)), _choose_baseline(baseline, chosen)
+    contestants = list(map(contestant, chosen))
+    reference = _choose_baseline(baseline, chosen)
     return run_suite(
         suite, contestants, run, seeds, subject=subject, baseline=reference, custom_metrics=metrics, **options
     )
@@ -391,7 +394,7 @@ def _check_runnable(cluster: Cluster, workload: Workload) -> None:
 
 
 def _default_policies(cluster: Cluster, workload: Workload, gpu_model: GpuModel) -> tuple[str, ...]:
-    """Return the default policies. Those for GPUs always place per device, so the pooled GPU model omits them."""
+    """Return the default policies. GPU policies always place per device, so the pooled GPU model omits them."""
     shares_gpus = gpu_model == "devices" and suits_fgd(cluster, workload)
     return (*policy_names(), "fgd", "least-stranded") if shares_gpus else policy_names()
 

@@ -146,10 +146,12 @@ class Comparison(TrialResult):
     def headline(self) -> str:
         """The metric that ranks the policies: the allocation of the dominant resource.
 
-        It is the number of nodes used if all pods fit, if they already run in the cluster, or if the runs differ in
-        node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
+        The metric is the number of nodes used instead if all pods fit, if they already run in the cluster, or if the
+        runs differ in node count but not in allocation. Nodes with only DaemonSet and static pods do not count.
         """
-        frame, allocated, nodes = self.frame, percent_column(self.dominant, "allocated"), self._node_metric
+        frame = self.frame
+        allocated = percent_column(self.dominant, "allocated")
+        nodes = self._node_metric
         only_nodes_differ = not np.ptp(frame[allocated].to_numpy()) and np.ptp(frame[nodes].to_numpy())
         all_fit = (frame["placed"] == frame["pods"]).all()
         return nodes if all_fit or only_nodes_differ or self.current is not None else allocated
@@ -213,7 +215,8 @@ class Comparison(TrialResult):
             verdict. If the seed affects neither side, the difference is exact, and `low`, `high` and `p_value`
             are NaN. `k8slab.experiments.statistics` describes the method.
         """
-        name, trials = self.baseline if baseline is None else baseline, self.trials
+        name = self.baseline if baseline is None else baseline
+        trials = self.trials
         if (current := self._current_if_named(name)) is not None:
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
@@ -242,7 +245,8 @@ class Comparison(TrialResult):
         -----
         A node count is bounded for as many pods as were placed by the run that placed the fewest.
         """
-        bound, means = self.bound, self.summary(self.headline).set_index("policy")["mean"]
+        bound = self.bound
+        means = self.summary(self.headline).set_index("policy")["mean"]
         rows = [
             (name, bound.metric, means[name], bound.value, bound.distance(means[name]), bound.gap(means[name]))
             for name in self.ranked()
@@ -344,7 +348,8 @@ class Comparison(TrialResult):
         dict of str to Placement
             The first seed of the best policy, and the current placement or else the worst policy.
         """
-        ranked, seed = self.ranked(), int(self.frame["seed"].iloc[0])
+        ranked = self.ranked()
+        seed = int(self.frame["seed"].iloc[0])
         names = dict.fromkeys((ranked[0], ranked[-1] if self.current is None else CURRENT))
         vars(self)["_examples"] = {name: self.placement(name, seed) for name in names}
         return dict(vars(self)["_examples"])
@@ -391,7 +396,7 @@ class Comparison(TrialResult):
     def save(self, folder: str | Path) -> list[Path]:
         """Write runs.csv, curves.csv, summary.csv, differences.csv, manifest.json and what `k8slab.load` needs.
 
-        That includes the inputs, and the results of the few additional runs that the report shows.
+        The folder also gets the inputs, and the results of the few additional runs that the report shows.
 
         Parameters
         ----------
@@ -475,8 +480,10 @@ class Comparison(TrialResult):
         pods takes precedence, because a policy could otherwise win by leaving pods unscheduled.
         """
         means = self._summary.pivot_table("mean", "policy", "metric", sort=False)
-        first = "placed" if self.headline in NODE_COUNTS else self.headline
-        return [str(name) for name in means.sort_values([first, self._node_metric], ascending=[False, True]).index]
+        primary_metric = "placed" if self.headline in NODE_COUNTS else self.headline
+        return [
+            str(name) for name in means.sort_values([primary_metric, self._node_metric], ascending=[False, True]).index
+        ]
 
     def table(self, metrics: str | Iterable[str] | None = None) -> TextTable:
         """Return means and confidence intervals as text, with one row per policy, best first.
@@ -492,16 +499,19 @@ class Comparison(TrialResult):
         """
         from k8slab.analysis.scheduling.metric_text import cell_text
 
-        shown, ranked = self.main_metrics if metrics is None else self.trials.select(metrics), self.ranked()
+        shown = self.main_metrics if metrics is None else self.trials.select(metrics)
+        ranked = self.ranked()
         texts = {(row.policy, row.metric): cell_text(row) for row in self._summary.itertuples()}
-        return TextTable({"policy": ranked, **{self.heading(m): [texts[name, m] for name in ranked] for m in shown}})
+        return TextTable(
+            {"policy": ranked, **{self.heading(metric): [texts[name, metric] for name in ranked] for metric in shown}}
+        )
 
     @property
     def _node_metric(self) -> str:
         return "workload_nodes" if set(CONSOLIDATION_METRICS) <= set(self.frame) else "nodes_used"
 
     def _current_if_named(self, name: str) -> Mapping[str, float] | None:
-        """Return `current` for its name and None for a policy's name. Raises UnknownName for any other."""
+        """Return `current` for the name CURRENT, and None for a policy's name. Raises UnknownName for other names."""
         known = self._names if self.current is None else [*self._names, CURRENT]
         if name not in known:
             raise UnknownName("policy", name, known, "in this comparison")

@@ -111,9 +111,9 @@ class Explanation(FrameResult):
         node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
         replayed = evaluation.chosen if preemption is None or evaluation.chosen >= 0 else preemption.node_row
         assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
-        policy = profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else "")
+        policy_title = profile.name + (f" (profile {profile.scheduler_name})" if placement.policy.profiles[1:] else "")
         return replace(
-            explain_evaluation(placement.workload.names[row], policy, evaluation, names),
+            explain_evaluation(placement.workload.names[row], policy_title, evaluation, names),
             chosen=names[node] if node >= 0 else None,
             victims=tuple(victim.name for victim in preemption.victims) if preemption else (),
             preemption=preemption.message if preemption else "",
@@ -200,12 +200,12 @@ class Explanation(FrameResult):
 
 
 def explain_evaluation(pod: str, policy: str, evaluation: Evaluation, names: Names) -> Explanation:
-    """Return the explanation of a decision without preemption. `names` are those of the nodes."""
+    """Return the explanation of a decision without preemption. `names` are the names of the nodes."""
     node = evaluation.chosen
     totals = np.where(evaluation.feasible, evaluation.total, -np.inf)
     tied = int((totals == totals.max()).sum()) if node >= 0 else 0
     if node >= 0:
-        totals[node] = -np.inf
+        totals[node] = -np.inf  # so that the highest remaining total is the runner-up's
     return Explanation(
         pod=pod,
         policy=policy,
@@ -221,7 +221,7 @@ def explain_evaluation(pod: str, policy: str, evaluation: Evaluation, names: Nam
 
 def find_eviction(placement: Placement, row: int) -> Eviction | None:
     """Return the eviction of the pod in a workload row, or None if it was not preempted."""
-    return next((e for e in placement.evictions if not e.bound and e.row == row), None)
+    return next((eviction for eviction in placement.evictions if not eviction.bound and eviction.row == row), None)
 
 
 def _replay_preemption(
@@ -258,6 +258,7 @@ def _node_frame(evaluation: Evaluation, names: Any) -> pd.DataFrame:
 
 def _rejections(evaluation: Evaluation, nodes: int) -> tuple[Objects, Objects]:
     """Return the rejecting plugin and its reasons for each node: object[N] each, None if not rejected."""
+    # A node that no filter rejected has the index -1, which selects the final None.
     rejected_by = np.array([*evaluation.filters, None], dtype=object)[evaluation.refused_by]
     reasons = np.full(nodes, None, dtype=object)
     for index, failure in evaluation.refusals:
@@ -267,10 +268,12 @@ def _rejections(evaluation: Evaluation, nodes: int) -> tuple[Objects, Objects]:
         reasons[~evaluation.looked_at & evaluation.alive] = NOT_EVALUATED
     if evaluation.prefilter is not None:
         outside = evaluation.prefilter.outside
-        rejected_by[outside], reasons[outside] = evaluation.prefilter.plugin, evaluation.prefilter.message
+        rejected_by[outside] = evaluation.prefilter.plugin
+        reasons[outside] = evaluation.prefilter.message
     if evaluation.gate:
         # No filter runs for a gated pod.
-        rejected_by[:], reasons[:] = SchedulingGates().name, evaluation.gate
+        rejected_by[:] = SchedulingGates().name
+        reasons[:] = evaluation.gate
     return rejected_by, reasons
 
 
@@ -324,9 +327,10 @@ class Difference(FrameResult):
             raise InputError("only placements of the same pods in the same order on the same cluster can be compared")
         if not np.array_equal(_departures(one), _departures(other)):
             raise InputError("only placements with the same departures can be compared")
-        first_rows, other_rows = one.node_rows[one.arrival], other.node_rows[one.arrival]
+        first_rows = one.node_rows[one.arrival]
+        other_rows = other.node_rows[one.arrival]
         moved = np.flatnonzero(first_rows != other_rows)
-        nodes = np.array([*one.cluster.names, None], dtype=object)
+        nodes = np.array([*one.cluster.names, None], dtype=object)  # row -1 selects None
         frame = pd.DataFrame(
             {
                 "pod": one.workload.names.take(one.arrival[moved]).to_array(),
@@ -365,7 +369,7 @@ def _node_label(name: Any) -> str:
 def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str | None, str]:
     """Return the score plugin that caused a differing decision, if any, and the cause as text.
 
-    It is the plugin whose lead of the first node over the second differs most between the two policies.
+    The cause is the plugin whose lead of the first node over the second differs most between the two policies.
     """
     row = int(first.arrival[arrival])
     for placement in (first, second):
@@ -375,8 +379,10 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
         if eviction is not None:
             preemptor = placement.workload.names[int(placement.arrival[eviction.by])]
             return None, f"{placement.policy.name} preempted it for {preemptor} (arrival {eviction.by:,})"
-    first_eval, second_eval = first.evaluate(arrival), second.evaluate(arrival)
-    first_node, second_node = int(first.node_rows[row]), int(second.node_rows[row])
+    first_eval = first.evaluate(arrival)
+    second_eval = second.evaluate(arrival)
+    first_node = int(first.node_rows[row])
+    second_node = int(second.node_rows[row])
     for placement, evaluation, node in ((first, first_eval, first_node), (second, second_eval, second_node)):
         if evaluation.chosen < 0 <= node:
             return None, f"{placement.policy.name} preempted other pods for it"
@@ -395,7 +401,8 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
         lead = evaluation.weights * (evaluation.normalized[:, first_node] - evaluation.normalized[:, second_node])
         return dict(zip(evaluation.scores, lead.tolist(), strict=True))
 
-    first_leads, second_leads = leads(first_eval), leads(second_eval)
+    first_leads = leads(first_eval)
+    second_leads = leads(second_eval)
     if (
         first_eval.total[first_node] == first_eval.total[second_node]
         and second_eval.total[first_node] == second_eval.total[second_node]

@@ -144,7 +144,7 @@ class Placement(PlacementOutput):
             The pods that were assigned.
         assignment : array-like of shape (pods,), mapping, Series or DataFrame
             The node name or node row of each pod; None or -1 if it has none. Or a mapping from pods to nodes, or a
-            frame with the columns pod and node. Pods that these omit have no node.
+            frame with the columns pod and node. Pods that a mapping or a frame omits have no node.
         name : str, default "assignment"
             The name to show in place of a policy's.
         gpu_model : {"devices", "pooled"}, default "devices"
@@ -253,20 +253,21 @@ class Placement(PlacementOutput):
             return self._advance(SchedulingSnapshot(self._nodes, self._pods), before).nodes.requested
         # Several times faster than a snapshot: here only the requests and the final node of each pod matter.
         running = self.rows_at_end >= 0
-        requested, node_rows = self._nodes.requested.copy(), self.rows_at_end[running]
+        requested = self._nodes.requested.copy()
+        node_rows = self.rows_at_end[running]
         for amounts, requests in zip(requested, self._pods.requests.T, strict=True):
             np.add.at(amounts, node_rows, requests[running])
         return requested
 
     def _advance(self, snapshot: SchedulingSnapshot, before: int | None) -> SchedulingSnapshot:
         """Advance a new snapshot to just before arrival index `before`, or to the end if it is None."""
-        number = len(self) if before is None else before
+        arrived_count = len(self) if before is None else before
         if snapshot.devices is not None or snapshot.claims is not None:
             # A pod's devices and volumes depend on the pods that came and left before it, so replay in order.
-            return PlacementReplay(self, snapshot).before(number)
+            return PlacementReplay(self, snapshot).before(arrived_count)
         node_rows = self.node_rows.copy()
         for eviction in self.evictions:
-            if eviction.by < number:
+            if eviction.by < arrived_count:
                 charge_budgets(
                     snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row)
                 )
@@ -274,13 +275,15 @@ class Placement(PlacementOutput):
                 if eviction.bound:
                     snapshot.evict(eviction.row)
             elif not eviction.bound:
+                # The pod is preempted only later, so it still runs on its node.
                 node_rows[eviction.row] = eviction.node_row
-        snapshot.clear_nominations(self.arrival[[index for index in self.given_up if index < number]])
+        snapshot.clear_nominations(self.arrival[[index for index in self.given_up if index < arrived_count]])
         if self.departures is not None:
-            node_rows[(self.departures >= 0) & (self.departures <= number)] = -1
-        arrived = self.arrival[:number]
+            node_rows[(self.departures >= 0) & (self.departures <= arrived_count)] = -1
+        arrived = self.arrival[:arrived_count]
         is_running = node_rows[arrived] >= 0
-        running, removed = arrived[is_running], arrived[~is_running & (self.first_rows[arrived] >= 0)]
+        running = arrived[is_running]
+        removed = arrived[~is_running & (self.first_rows[arrived] >= 0)]
         snapshot.clear_nominations(removed)
         snapshot.assume_all(running, node_rows[running])
         return snapshot
@@ -328,7 +331,8 @@ class Placement(PlacementOutput):
         float
             The gap in percent of the bound.
         """
-        bound, metrics = self.bound(metric), self.metrics
+        bound = self.bound(metric)
+        metrics = self.metrics
         # Without DaemonSet and static pods, workload_nodes is not recorded because it equals nodes_used.
         return bound.gap(metrics.get(metric, metrics["nodes_used"]))
 
@@ -361,7 +365,7 @@ class Placement(PlacementOutput):
         """
         import pandas as pd
 
-        names = np.array([*self.cluster.names, None], dtype=object)
+        names = np.array([*self.cluster.names, None], dtype=object)  # row -1 selects None
         frame = {
             "pod": self.workload.names.to_array(),
             "node": names[self.node_rows],
@@ -396,15 +400,22 @@ class Placement(PlacementOutput):
         failed, kinds = self._failures()
         shapes, first, counts = _distinct_rows(kinds)
         largest = np.sort(np.argsort(-counts, kind="stable")[:limit])
-        shapes, first, counts = shapes[largest], first[largest], counts[largest]
-        rows, schema = failed[first], self.schema
+        shapes = shapes[largest]
+        first = first[largest]
+        counts = counts[largest]
+        rows = failed[first]
+        schema = self.schema
         arrival = self._arrival_of[rows]
         frame = pd.DataFrame(
             {
                 "unplaced": counts,
                 "first_pod": self.workload.names.take(rows).to_array(),
                 "first_arrival": arrival,
-                **{c: shapes[:, r] for r, c in enumerate(schema.columns) if schema.names[r] != PODS},
+                **{
+                    column: shapes[:, resource_row]
+                    for resource_row, column in enumerate(schema.columns)
+                    if schema.names[resource_row] != PODS
+                },
                 "message": np.array(list(self._messages(rows)), dtype=object),
             }
         )
@@ -413,8 +424,8 @@ class Placement(PlacementOutput):
     def reasons(self) -> npt.NDArray[np.object_]:
         """Explain why each pod has no node.
 
-        If more than 1,000 pods failed, only the first of each group in `unschedulable` is replayed. The others get
-        its message, followed by its name.
+        If more than 1,000 pods failed, only the first of each group in `unschedulable` is replayed. The other pods
+        get the first pod's message, followed by the first pod's name.
 
         Returns
         -------
@@ -422,8 +433,10 @@ class Placement(PlacementOutput):
             In workload order: the scheduler's message at the pod's arrival, the pod that preempted it, or None if the
             pod was placed.
         """
-        names, reasons = self.workload.names, np.full(len(self), None, dtype=object)
+        names = self.workload.names
+        reasons = np.full(len(self), None, dtype=object)
         failed, kinds = self._failures()
+        # With few failures, each pod is a group of its own.
         kinds = kinds if len(failed) > _MAX_REPLAYED_FAILURES else np.arange(len(failed))[:, None]
         _, first, group = np.unique(kinds, axis=0, return_index=True, return_inverse=True)
         replayed = failed[np.sort(first)]
@@ -436,8 +449,9 @@ class Placement(PlacementOutput):
         reasons[failed[others]] = shared[group.ravel()[others]]
         for eviction in self.evictions:
             if not eviction.bound:
-                by, node = names[int(self.arrival[eviction.by])], self.cluster.names[eviction.node_row]
-                reasons[eviction.row] = f"Preempted by {by} on node {node}."
+                preemptor = names[int(self.arrival[eviction.by])]
+                node = self.cluster.names[eviction.node_row]
+                reasons[eviction.row] = f"Preempted by {preemptor} on node {node}."
         return reasons
 
     def _failures(self) -> tuple[Ints, Ints]:
@@ -703,7 +717,8 @@ class Placement(PlacementOutput):
         dict of str to float
             One entry per resource that the cluster provides, except the pod limit.
         """
-        requested, allocatable = self.requested().sum(axis=1), self.allocatable.sum(axis=1)
+        requested = self.requested().sum(axis=1)
+        allocatable = self.allocatable.sum(axis=1)
         return {
             name: 100.0 * float(requested[row]) / float(allocatable[row])
             for row, name in enumerate(self.schema.names)
@@ -714,7 +729,8 @@ class Placement(PlacementOutput):
     def text(self) -> str:
         """The numbers of placed pods and used nodes, and the allocated share of each resource, in words."""
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
-        pods, nodes = counted(len(self), "pod"), counted(len(self.cluster), "node")
+        pods = counted(len(self), "pod")
+        nodes = counted(len(self.cluster), "node")
         sentences = [f"{self.policy.name} placed {self.placed:,} of {pods} on {used:,} of {nodes}."]
         if self.departures is not None:
             sentences.append(f"Running at the end: {counted(int((self.rows_at_end >= 0).sum()), 'pod')}.")
@@ -724,7 +740,8 @@ class Placement(PlacementOutput):
 
     def __repr__(self) -> str:
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
-        pods, nodes = counted(len(self), "pod"), counted(used, "node")
+        pods = counted(len(self), "pod")
+        nodes = counted(used, "node")
         remaining = "" if self.departures is None else f", {int((self.rows_at_end >= 0).sum()):,} running at the end"
         return f"<Placement {self.policy.name}: {self.placed:,} of {pods} on {nodes}{remaining}>"
 
@@ -751,9 +768,9 @@ class Placement(PlacementOutput):
     @cached_property
     def _arrival_of(self) -> Ints:
         """int64[P]: the arrival index of each workload row."""
-        before = np.empty(len(self), dtype=np.int64)
-        before[self.arrival] = np.arange(len(self))
-        return before
+        arrival_index = np.empty(len(self), dtype=np.int64)
+        arrival_index[self.arrival] = np.arange(len(self))
+        return arrival_index
 
     @property
     def _nodes(self) -> NodeColumns:

@@ -213,6 +213,7 @@ class _RelaxationSearch:
         self._order = {item: number for number, item in enumerate(relaxed.constraints.all)}
         self._live_rows = np.flatnonzero(relaxed.nodes.alive)
         self._blockers = self._find_blockers()
+        # The rows of the nodes, by the set of constraints that reject them.
         self._groups: dict[Relaxation, list[int]] = {}
         for row in self._live_rows.tolist():
             if len(self._blockers[row]) <= MAX_CONSTRAINTS:
@@ -225,7 +226,9 @@ class _RelaxationSearch:
 
     def run(self, policy: str) -> SmallestChange:
         """Run the search. `policy` is the policy name for the result."""
-        relaxed, changes, complete = self._relaxed, [], True
+        relaxed = self._relaxed
+        changes = []
+        complete = True
         for size in range(MAX_CONSTRAINTS + 1):
             candidates, complete = self._candidates(size)
             outcomes = ((relaxation, self._feasible_rows(relaxation)) for relaxation in candidates)
@@ -246,12 +249,13 @@ class _RelaxationSearch:
 
     def _change(self, relaxation: Relaxation, rows: Ints) -> Change:
         constraints = tuple(sorted(relaxation, key=lambda item: self._order[item]))
-        schema, relaxed = self._relaxed.nodes.schema, self._relaxed
+        schema = self._relaxed.nodes.schema
+        relaxed = self._relaxed
         resources = [schema.index(item.resource) for item in constraints if item.resource]
         cuts = relaxed.reductions[resources][:, rows]
-        parts = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
-        parts[[schema.names[row] == PODS for row in resources]] = 0.0
-        shares = parts.sum(axis=0)
+        fractions = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
+        fractions[[schema.names[row] == PODS for row in resources]] = 0.0  # a higher pod limit reduces no request
+        shares = fractions.sum(axis=0)
         best = int(np.argmin(shares))
         names = relaxed.nodes.names
         return Change(
@@ -268,15 +272,15 @@ class _RelaxationSearch:
     def _find_blockers(self) -> list[set[Constraint]]:
         """Return, for each node row, the constraints that reject it whichever others are relaxed."""
         blockers: list[set[Constraint]] = [set() for _ in range(len(self._relaxed.nodes))]
-        for item, rows in self._relaxed.rejections.items():
+        for constraint, rows in self._relaxed.rejections.items():
             for row in rows.tolist():
-                blockers[row].add(item)
+                blockers[row].add(constraint)
         candidates = np.array(
             [row for row in self._live_rows.tolist() if len(blockers[row]) <= MAX_CONSTRAINTS], dtype=np.int64
         )
-        for item, rows in self._relaxed.custom_filter_rejections(candidates):
+        for constraint, rows in self._relaxed.custom_filter_rejections(candidates):
             for row in rows.tolist():
-                blockers[row].add(item)
+                blockers[row].add(constraint)
         return blockers
 
     # -- coupled constraints ------------------------------------------------------------
@@ -316,7 +320,8 @@ class _RelaxationSearch:
         """Return the candidate sets of one size, and whether the budget allowed all of them."""
         candidates: dict[Relaxation, None] = {}
         unevaluated: dict[Relaxation, None] = {}
-        budget, complete = MAX_EVALUATIONS - (self._relaxed.evaluations - self._initial_evaluations), True
+        budget = MAX_EVALUATIONS - (self._relaxed.evaluations - self._initial_evaluations)
+        complete = True
         for relaxation in self._sets(size):
             key = self._key(relaxation)
             if key not in unevaluated and not self._relaxed.is_evaluated(key):
@@ -329,6 +334,7 @@ class _RelaxationSearch:
         return list(candidates), complete
 
     def _sets(self, size: int) -> Iterator[Relaxation]:
+        """Yield each set of `size` constraints that consists of the blockers of some node, plus extras."""
         for required in sorted(
             self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))
         ):
@@ -342,6 +348,7 @@ class _RelaxationSearch:
 
     def _feasible_rows(self, relaxation: Relaxation) -> Ints:
         """Return the rows of the nodes that a relaxation makes feasible."""
+        # A node can become feasible only if its blockers are a subset of the relaxation.
         parts = (frozenset(part) for size in range(len(relaxation) + 1) for part in combinations(relaxation, size))
         rows = np.array(sorted(row for part in parts for row in self._groups.get(part, ())), dtype=np.int64)
         return np.asarray(rows[self._relaxed.feasible_nodes(self._key(relaxation))[rows]])

@@ -55,19 +55,21 @@ class PlacementRuns:
         from k8slab.analysis.scheduling.metric_text import label_of
 
         cluster, workload = instance(self.suite, name, seed)
-        options, metric = self.suite.inputs[name].options, self.suite.metric
-        order, node_order = options.get("order", "shuffled"), options.get("node_order", "given")
+        options = self.suite.inputs[name].options
+        metric = self.suite.metric
+        order = options.get("order", "shuffled")
+        node_order = options.get("node_order", "given")
         if order not in ORDER_RULES:
             raise UnknownName("order", order, ORDER_RULES)
         check_node_order(node_order)
         if not len(workload) or not measured_resources(cluster):
             raise InputError("nothing to compare: it has no pods, or no nodes with allocatable resources")
         runner = Runner(cluster, workload, order, True, None, "devices", self.metrics, self.run_count)
-        policies = [following_cluster(item, cluster.objects) for item in self.policies]
+        policies = [following_cluster(effective, cluster.objects) for effective in self.policies]
         dominant = percent_column(dominant_resource(cluster, workload), "allocated")
         rows = []
-        for given, item in zip(self.policies, policies, strict=True):
-            row = runner.run(Task(seed, item, node_order)).row
+        for given, effective in zip(self.policies, policies, strict=True):
+            row = runner.run(Task(seed, effective, node_order)).row
             # The placement path depends on the size of the experiment, and does not affect the decisions.
             metrics = {key: value for key, value in row.items() if key != "path"}
             rows.append({**metrics, "policy": given.name, DOMINANT_ALLOCATION: row[dominant]})
@@ -78,7 +80,7 @@ class PlacementRuns:
             notices.append(_ALL_PODS_FIT)
         return Runs(
             rows,
-            exact=[not uses_seed(item, order, node_order) for item in policies],
+            exact=[not uses_seed(effective, order, node_order) for effective in policies],
             completed=None if measures_allocation else [row["placed"] for row in rows],
             notices=notices,
             sources=[cluster.source, workload.source],

@@ -45,7 +45,7 @@ POD: Final = "Pod"
 NODE: Final = "Node"
 # IDs are unique in the whole cluster, so all objects have the same namespace in their keys.
 _NAMESPACE: Final = ""
-# Optimistic transactions begin after this many in a row have found no changes of other processes.
+# Optimistic transactions begin after this many consecutive transactions have found no changes of other processes.
 _QUIET_TRANSACTIONS: Final = 16
 
 
@@ -58,7 +58,8 @@ class SqlCache:
     def __init__(
         self, storage: StoragePort, connect: Callable[[], SqlObjectStore], clock: TimePort, resources: Sequence[str]
     ) -> None:
-        self._store, self._fence = connect(), connect()
+        self._store = connect()
+        self._fence = connect()
         schema = ResourceSchema.of([*self._store.names(RESOURCE_KIND), *resources])
         self._transactions = Transactions(self._begin, self._end)
         self.write_lock = self._transactions.lock(Mode.WRITE)
@@ -75,6 +76,8 @@ class SqlCache:
         self._head = Head(0, 0, 0)
         self._versions: dict[str, dict[str, int]] = defaultdict(dict)
         self._stored: dict[str, Mapping[str, Any]] = defaultdict(dict)
+        # What the next transaction must do first: reload the objects of a failed write (undo), have the services
+        # rebuild what they derive from the state (rebuild), or read all objects instead of the recent changes (list).
         self._must_undo = self._must_rebuild = False
         self._was_interrupted = False
         self._must_list = True
@@ -91,8 +94,10 @@ class SqlCache:
 
     def attach(self, parts: list[StoredPartPort], on_loaded: Callable[[int, bool], None]) -> None:
         """Store controller state too, and load what is stored. See `ClusterCachePort`."""
-        self._parts, self._on_loaded = parts, on_loaded
+        self._parts = parts
+        self._on_loaded = on_loaded
         self.start()
+        # Taking the lock starts a transaction, which loads the stored objects.
         with self._state.lock:
             pass
 
@@ -139,6 +144,7 @@ class SqlCache:
         self._head = head
 
     def _end(self, mode: Mode, error: BaseException | None) -> None:
+        # KeyboardInterrupt and SystemExit are not Exceptions, and may have stopped a mutation halfway.
         if error is not None and not isinstance(error, Exception) and (mode is not Mode.READ or self._must_list):
             self._must_list = self._must_rebuild = self._was_interrupted = True
         if self._must_undo or self._must_list:  # interrupted, or `_begin` has failed
@@ -152,7 +158,10 @@ class SqlCache:
             parts = self._changed_parts() if touched or mode is not Mode.READ else {}
             # A rejection by admission changes nothing but the event that records it.
             if error is None or (isinstance(error, AdmissionRefused) and not touched):
-                self._commit_optimistically(parts) if mode is Mode.OPTIMISTIC else self._commit(parts)
+                if mode is Mode.OPTIMISTIC:
+                    self._commit_optimistically(parts)
+                else:
+                    self._commit(parts)
             elif touched or parts:
                 return
             self._must_undo = self._must_rebuild = False
@@ -161,13 +170,16 @@ class SqlCache:
 
     def _commit_optimistically(self, parts: dict[str, Mapping[str, Any]]) -> None:
         """Commit, and raise VersionConflict if the cache was out of date or the connection had been dropped."""
-        revision, started = self._head.revision, time.monotonic()
+        revision = self._head.revision
+        started = time.monotonic()
         try:
             self._commit(parts)
             if self._head.revision == revision and self._store.head().revision != revision:
                 raise VersionConflict("the cache was out of date")
         except (VersionConflict, StoreUnavailable) as error:
-            self._quiet_transactions, self._must_rebuild = 0, False
+            self._quiet_transactions = 0
+            self._must_rebuild = False
+            # A quick failure is taken for a dropped connection, and a slow one for a timeout.
             if isinstance(error, StoreUnavailable) and time.monotonic() - started < self._store.timeout_s / 2:
                 raise VersionConflict(str(error)) from None
             raise
@@ -175,7 +187,8 @@ class SqlCache:
     def _changed_parts(self) -> dict[str, Mapping[str, Any]]:
         changed = {}
         for part in self._parts:
-            values, stored = part.export(), self._stored[part.kind]
+            values = part.export()
+            stored = self._stored[part.kind]
             if values is stored or values == stored:
                 self._stored[part.kind] = values
             else:
@@ -200,7 +213,8 @@ class SqlCache:
     def _writes(self, kind: str, values: Mapping[str, object]) -> Iterator[Write]:
         """Yield the writes that store these values. None deletes an object."""
         for name, value in values.items():
-            key, version = ObjectKey(kind, _NAMESPACE, name), self._versions[kind].get(name)
+            key = ObjectKey(kind, _NAMESPACE, name)
+            version = self._versions[kind].get(name)
             if value is not None:
                 body = encode(value, f"{kind} {name!r}")
                 yield Create(key, body) if version is None else Update(key, str(version), body)
@@ -244,31 +258,33 @@ class SqlCache:
 
     def _catch_up(self, head: Head) -> Head:
         """Load the changes since the cached revision, and undo failed changes. Return the head that was reached."""
-        since, entities = self._head.revision, self._entities
+        since = self._head.revision
+        entities = self._entities
         entities.collect_changes()
-        lists = self._must_list or not head.pruned <= since <= head.revision
+        # All objects are read if the store no longer has every change since the cached revision.
+        lists_all = self._must_list or not head.pruned <= since <= head.revision
         rows: Sequence[Row] = ()
-        if not lists:
+        if not lists_all:
             rows = self._rows_to_load(since)
-            lists = self._store.head().pruned > since
-        if lists:
+            lists_all = self._store.head().pruned > since
+        if lists_all:
             rows = self._store.changes(0)
         by_kind: dict[str, list[Row]] = defaultdict(list)
         for row in sorted(rows, key=itemgetter(CREATED)):
             by_kind[row[KIND]].append(row)
         # An object that was expected in the result but has no row does not exist.
         expected = {POD: set(entities.changed_pods), NODE: set(entities.changed_nodes)}
-        if lists:
+        if lists_all:
             expected = {kind: names.union(self._versions[kind]) for kind, names in expected.items()}
-        self._must_rebuild |= lists and since > 0
+        self._must_rebuild |= lists_all and since > 0
         self._must_list = True  # stays set if loading fails halfway
-        self._load(by_kind, expected, lists)
+        self._load(by_kind, expected, lists_all)
         entities.mark_clean()
         self._must_list = self._must_undo = self._must_rebuild = False
         return head._replace(revision=max(head.revision, max(map(itemgetter(VERSION), rows), default=0)))
 
     def _rows_to_load(self, since: int) -> list[Row]:
-        """Return the rows of the objects that this process changed in vain, and of those that others changed."""
+        """Return the rows of the objects whose change this process did not commit, or that other processes changed."""
         rows = [
             *self._store.rows(NODE, _NAMESPACE, self._versions[NODE].keys() & self._entities.changed_nodes),
             *self._store.rows(POD, _NAMESPACE, self._versions[POD].keys() & self._entities.changed_pods),
@@ -288,6 +304,7 @@ class SqlCache:
         self._entities.load(nodes, pods)
         loaded: list[StoredPartPort] = []
         for part in self._parts:
+            # A part may depend on the earlier parts, so it is loaded whenever one of them was.
             if loaded or self._must_undo or lists or rows[part.kind]:
                 known = set(self._versions[part.kind]) if lists else set()
                 found = self._decode(part.kind, part.value_type, rows[part.kind], known)

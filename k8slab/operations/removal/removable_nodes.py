@@ -49,11 +49,15 @@ if TYPE_CHECKING:
     from k8slab.domain.ports import ClusterStatePort
 
 # Values of the `held_by` column, which says what blocks a node's removal. `drain_blockers` has the others.
-AFFINITY, CAPACITY = "affinity", "room"
-VOLUME, RESOURCE_CLAIM, MISSING = "volume", "resource claim", "missing objects"
+AFFINITY = "affinity"
+CAPACITY = "room"
+VOLUME = "volume"
+RESOURCE_CLAIM = "resource claim"
+MISSING = "missing objects"
 EMPTY = ""
 _MAX_HTML_ROWS: Final = 50
 _MAX_NAMED: Final = 10
+_NODES_PER_KERNEL_CALL: Final = 256
 
 
 def removable_nodes(
@@ -108,7 +112,8 @@ def removable_nodes(
         If `source` lacks objects that the claims of a pod need. The pod's node is not removable.
     """
     state = _state_of(source)
-    gpus, running = NO_GPUS, state.pod_columns(np.flatnonzero(state.pod_node >= 0))
+    gpus = NO_GPUS
+    running = state.pod_columns(np.flatnonzero(state.pod_node >= 0))
     if check_gpu_model(gpu_model) == "devices":
         gpus = GpuConstraints.from_pods(state.node_columns().labels, [running])
     chosen = following_cluster(as_policy(policy), state.objects)
@@ -151,11 +156,11 @@ class RemovableNodes(FrameResult):
 
     def _hint(self) -> str:
         """Return advice about bare pods, which block every node of a workload that has no controllers."""
-        bare = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
-        if not bare:
+        blocked_nodes = int((self.frame["reason"] == BLOCK_REASONS[BARE]).sum())
+        if not blocked_nodes:
             return ""
         advice = "pass bare_pods_move=True to move them"
-        return f"; {counted(bare, 'node')} blocked by pods without a built-in controller ({advice})"
+        return f"; {counted(blocked_nodes, 'node')} blocked by pods without a built-in controller ({advice})"
 
     @property
     def text(self) -> str:
@@ -203,8 +208,8 @@ class _DrainSimulator:
     def __init__(self, state: ClusterStatePort, policy: Policy, blockers: DrainBlockers) -> None:
         self._state = state
         self._policy = policy
-        none = np.full(state.node_count, -1, dtype=np.int32)
-        self._feasibility = FeasibilityCache(policy, state, [], lambda: none)
+        no_groups = np.full(state.node_count, -1, dtype=np.int32)
+        self._feasibility = FeasibilityCache(policy, state, [], lambda: no_groups)
         self._blockers = blockers
         self._rows = blockers.rows
         self._nodes = blockers.nodes
@@ -225,9 +230,12 @@ class _DrainSimulator:
     # -- blockers that do not depend on capacity -------------------------------------------
 
     def _static_blockers(self, nodes: Ints) -> tuple[list[str], list[str], list[int]]:
+        """Return for each node the kind of its first blocker, the reason, and the row of the blocking pod or -1."""
         index_of = np.full(self._state.node_count, -1, dtype=np.int64)
         index_of[nodes] = np.arange(len(nodes))
-        held_by, reasons, blocking = [EMPTY] * len(nodes), [""] * len(nodes), [-1] * len(nodes)
+        held_by = [EMPTY] * len(nodes)
+        reasons = [""] * len(nodes)
+        blocking = [-1] * len(nodes)
         for blocker in self._blockers:
             index = int(index_of[blocker.node])
             if index >= 0 and not held_by[index]:
@@ -242,11 +250,13 @@ class _DrainSimulator:
         pods = claiming_pods(self._state.pod_columns(self._rows[movers]))
         if not pods:
             return
-        ledger, blocked = claim_ledger(self._state.node_columns()), []
+        ledger = claim_ledger(self._state.node_columns())
+        blocked = []
         for number, pod in pods.items():
             index = int(np.searchsorted(nodes, self._nodes[movers[number]]))
             if not held_by[index] and (missing := ledger.missing(pod)):
-                held_by[index], reasons[index] = MISSING, f"the input has no {missing[0]}"
+                held_by[index] = MISSING
+                reasons[index] = f"the input has no {missing[0]}"
                 blocking[index] = int(self._rows[movers[number]])
                 blocked.append(missing[0])
         if blocked:
@@ -265,20 +275,24 @@ class _DrainSimulator:
         """
         from k8slab.kernels.node_autoscaling.repacking import link_pods_by_node, simulate_each_drain
 
-        state, feasibility = self._state, self._feasibility
+        state = self._state
+        feasibility = self._feasibility
         movers = np.flatnonzero(self._statuses == MOVES)
         classes = feasibility.class_of(self._rows)
         head = np.full(state.node_count, -1, dtype=np.int64)
-        last, next_pod = head.copy(), np.full(len(self._rows), -1, dtype=np.int64)
+        last = head.copy()
+        next_pod = np.full(len(self._rows), -1, dtype=np.int64)
         link_pods_by_node(movers, self._nodes[movers], head, last, next_pod)
         free = np.ascontiguousarray((state.allocatable - state.requested).T)
-        target, unplaced = np.full(len(self._rows), -1, dtype=np.int64), np.full(len(nodes), -1, dtype=np.int64)
+        target = np.full(len(self._rows), -1, dtype=np.int64)
+        unplaced = np.full(len(nodes), -1, dtype=np.int64)
         uses_scores = bool(self._policy.scores)
+        # The kernel knows neither inter-pod constraints nor scores, so nodes that need them run the plugins instead.
         relational = feasibility.relational[classes[movers]] | uses_scores
         plugin_nodes = np.unique(self._nodes[movers][relational])
         use_kernel = ~np.isin(nodes, plugin_nodes)
-        for first in range(0, len(nodes), 256):
-            part = np.arange(first, min(first + 256, len(nodes)))
+        for first in range(0, len(nodes), _NODES_PER_KERNEL_CALL):
+            part = np.arange(first, min(first + _NODES_PER_KERNEL_CALL, len(nodes)))
             batch = part[use_kernel[part]]
             failed = np.empty(len(batch), dtype=np.int64)
             simulate_each_drain(
@@ -295,7 +309,7 @@ class _DrainSimulator:
             )
             unplaced[batch] = failed
             report(len(batch))
-        # A pod with claims needs the NumPy form, which the other nodes are spared.
+        # Pods with claims need the NumPy trial. Their nodes form a separate group, so that the other nodes avoid it.
         claim_nodes = self._nodes[movers][has_claims(state.pod_columns(self._rows[movers]).specs)]
         with_claims = np.isin(nodes, claim_nodes)
         trials = TrialPlacement(self._policy, state)
@@ -331,11 +345,12 @@ class _DrainSimulator:
 
     def _explain_no_fit(self, index: int, node: int, target: Ints) -> tuple[str, str]:
         """Return the kind of blocker and the reason for a pod that fits nowhere. `target` has the earlier moves."""
-        state, feasibility = self._state, self._feasibility
+        state = self._state
+        feasibility = self._feasibility
         pod_class = int(feasibility.class_of(self._rows[index : index + 1])[0])
-        others = feasibility.is_open() & feasibility.on_node()[pod_class]
-        others[node] = False
-        if not others.any():
+        other_nodes = feasibility.is_open() & feasibility.on_node()[pod_class]
+        other_nodes[node] = False
+        if not other_nodes.any():
             has_model = model_codes(state.pod_columns(self._rows[index : index + 1]))[0] >= 0
             rules = "selectors, affinity and GPU models" if has_model else "selectors and affinity"
             return AFFINITY, f"no other node that its tolerations, {rules} allow"
@@ -343,18 +358,19 @@ class _DrainSimulator:
             return blocker
         request = feasibility.request[pod_class]
         is_requested = request > 0
-        free = (state.allocatable - state.requested)[:, others]
+        free = (state.allocatable - state.requested)[:, other_nodes]
         fitting = free >= request[:, None]
         if fitting[is_requested].all(axis=0).any():
             pod_rows = self._rows[index : index + 1]
-            if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[others]).any():
+            if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[other_nodes]).any():
                 return CAPACITY, "no other node has enough free GPU devices"
             only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
-            others[others] = fitting[is_requested].all(axis=0)
+            # Keep only the nodes on which the pod would fit before the drain.
+            other_nodes[other_nodes] = fitting[is_requested].all(axis=0)
             if (
                 feasibility.relational[pod_class]
                 and not only_devices
-                and self._constraints_block(index, others, target)
+                and self._constraints_block(index, other_nodes, target)
             ):
                 return AFFINITY, "no other node satisfies the inter-pod constraints"
             return CAPACITY, "other pods of this node take the remaining capacity"
@@ -426,7 +442,8 @@ class _DrainSimulator:
         for resource in state.schema.names:
             if resource != PODS:
                 row = state.schema.index(resource)
-                allocatable, requested = state.allocatable[row, nodes], state.requested[row, nodes]
+                allocatable = state.allocatable[row, nodes]
+                requested = state.requested[row, nodes]
                 share = np.full(len(nodes), np.nan)
                 np.divide(100.0 * requested, allocatable, out=share, where=allocatable > 0)
                 frame[percent_column(resource, "requested")] = share

@@ -21,7 +21,12 @@ _NONE: Final = -1
 
 @dataclass(frozen=True)
 class PodCounts:
-    """The input that `pod_counts` declares, for K workloads."""
+    """The input that `pod_counts` declares.
+
+    workloads : the K values of `label` whose pods are counted
+    by        : the node label that defines the domains, or None to count per node
+    label     : the pod label that names the workload
+    """
 
     workloads: tuple[str, ...]
     by: str | None
@@ -33,10 +38,11 @@ class PodCounts:
         return f"pod_counts({list(self.workloads)!r}, by={self.by!r}, label={self.label!r})"
 
     def workload_of(self, pods: PodColumns, rows: Ints | slice = slice(None)) -> Floats:
-        """Return float64[n]: the index of each pod's workload, or -1 for any other."""
+        """Return float64[n]: the index of each pod's workload, or -1 for a workload that is not counted."""
         column = pods.labels.get(self.label)
         if column is None:
             return np.full(len(pods.priority[rows]), float(_NONE))
+        # The extra entry is for code -1, a pod without the label.
         index = np.full(len(column.values) + 1, float(_NONE))
         for position, name in enumerate(self.workloads):
             if name in column.values:
@@ -53,17 +59,18 @@ class PodCounts:
     def count(self, nodes: NodeColumns, parts: Iterable[PlacedPods]) -> Floats:
         """Return float64[K, N]: the pods of each workload in each node's domain. A node row of -1 means no node."""
         domains = self.domains(nodes)
-        # The last column stays 0, and is that of the nodes without a domain.
+        # The last column stays 0. Nodes without a domain read it, through their domain -1.
         counts = np.zeros((len(self.workloads), domains.max(initial=_NONE) + 2))
         for part in parts:
             rows = np.flatnonzero(part.node_rows >= 0)
-            workload, node_rows = self.workload_of(part.pods, rows).astype(np.int64), part.node_rows[rows]
+            workload = self.workload_of(part.pods, rows).astype(np.int64)
+            node_rows = part.node_rows[rows]
             is_counted = (workload >= 0) & (domains[node_rows] >= 0) & nodes.alive[node_rows]
             np.add.at(counts, (workload[is_counted], domains[node_rows[is_counted]]), 1.0)
         return counts[:, domains]
 
     def count_current(self, snapshot: SchedulingSnapshot) -> Floats:
-        """Return `count` with the pods that a snapshot has assumed, and without those that it has evicted."""
+        """Return `count` with the pods that a snapshot has assumed, and without the pods that it has evicted."""
         parts = [PlacedPods(pod_set.pods, snapshot.nodes_of(pod_set)) for pod_set in snapshot.pod_sets]
         return self.count(snapshot.nodes, parts)
 
@@ -78,8 +85,8 @@ class PodCounts:
             problems.append(f"no pod has the label {self.label!r}; name another one with label=")
         # In a simulation, the pods of a workload may not exist yet, so only a likely misspelling is reported.
         for name in sorted(set(self.workloads) - known):
-            for similar in difflib.get_close_matches(name, known - set(self.workloads), n=1, cutoff=0.75):
-                problems.append(f"no pod belongs to {name!r}; did you mean {similar!r}?")
+            if similar := difflib.get_close_matches(name, known - set(self.workloads), n=1, cutoff=0.75):
+                problems.append(f"no pod belongs to {name!r}; did you mean {similar[0]!r}?")
         emit_warnings([Notice("no-pods-counted", f"Plugin {plugin!r} counts nothing: {text}") for text in problems])
 
 

@@ -34,7 +34,13 @@ _CUT_INDEXED: Final = re.compile(r"(.+)-\d{1,5}-")
 
 
 class PodOwner(NamedTuple):
-    """A workload that pods may belong to. `key` is its name in results, and `name` that of its object."""
+    """A workload that pods may belong to.
+
+    key       : the workload's name in results
+    kind      : the kind of its object
+    namespace : the namespace of its object
+    name      : the name of its object
+    """
 
     key: str
     kind: str
@@ -77,7 +83,7 @@ class _Index:
         self._prefixes: defaultdict[str, set[_Match]] = defaultdict(set)
         for owner in _with_cron_jobs(list(owners)):
             self._by_name[owner.name].append(owner)
-        # A hash has at most ten characters, so shorter names leave the prefix whole.
+        # A hash with its two dashes has at most 12 characters, so shorter names leave the prefix whole.
         self._long = [
             item for name, items in self._by_name.items() if len(name) + 12 > _PREFIX_LENGTH for item in items
         ]
@@ -114,7 +120,7 @@ def _with_cron_jobs(owners: list[PodOwner]) -> list[PodOwner]:
 
 
 def _is_cut_prefix(prefix: str, owner: PodOwner) -> bool:
-    """Return whether a prefix of the greatest length can be that of a workload's pods."""
+    """Return whether a prefix that was cut to the maximum length can belong to a workload's pods."""
     if owner.kind == "StatefulSet":
         return False
     start = f"{owner.name}-"

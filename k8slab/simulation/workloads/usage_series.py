@@ -29,18 +29,20 @@ class Track(NamedTuple):
     is_fraction: bool
 
     def means(self) -> Floats:
-        """Return float64[K]: the mean of each series over time. A last sample counts as long as an average one."""
+        """Return float64[K]: the mean of each series over time. The last sample lasts for the average interval."""
         counts = np.diff(self.first)
         series = np.repeat(np.arange(len(counts)), counts)
         held_ns = np.diff(self.at_ns, append=0).astype(np.float64)
-        starts, lasts = self.first[:-1][counts > 0], self.first[1:][counts > 0] - 1
+        starts = self.first[:-1][counts > 0]
+        lasts = self.first[1:][counts > 0] - 1
         held_ns[lasts] = np.maximum((self.at_ns[lasts] - self.at_ns[starts]) / np.maximum(lasts - starts, 1), 1)
         totals = np.bincount(series, held_ns * self.value, len(counts))
         return np.asarray(totals / np.maximum(np.bincount(series, held_ns, len(counts)), 1))
 
     def peaks(self) -> Floats:
         """Return float64[K]: the highest value of each series, or 0 for an empty one."""
-        peaks, has_samples = np.zeros(len(self.first) - 1), np.diff(self.first) > 0
+        peaks = np.zeros(len(self.first) - 1)
+        has_samples = np.diff(self.first) > 0
         peaks[has_samples] = np.maximum.reduceat(self.value, self.first[:-1][has_samples])
         return peaks
 
@@ -64,8 +66,8 @@ NO_CONTAINERS: Final = Containers((), np.zeros(0, dtype=np.int64), np.zeros((0, 
 class Assignment(NamedTuple):
     """The series of n pods.
 
-    series   : int64[n]  -1 for a pod without one
-    shift_ns : int64[n]  the time of its series at which a pod begins
+    series   : int64[n]  -1 for a pod without a series
+    shift_ns : int64[n]  the time in the series at which the pod begins
     weights  : float64[n] by resource row: the factor on the values. The default is 1
     """
 
@@ -117,14 +119,15 @@ class PodSeries:
         self._assign_new_pods()
 
     def _assign_new_pods(self) -> None:
-        known, count = len(self._series.view), self._world.state.pod_count
-        if known == count:
+        known_count = len(self._series.view)
+        count = self._world.state.pod_count
+        if known_count == count:
             return
-        assignment = self.source.assign(self._world, np.arange(known, count))
-        self._series.extend(count - known, assignment.series)
-        self._shift_ns.extend(count - known, assignment.shift_ns)
+        assignment = self.source.assign(self._world, np.arange(known_count, count))
+        self._series.extend(count - known_count, assignment.series)
+        self._shift_ns.extend(count - known_count, assignment.shift_ns)
         for row, column in self._weights.items():
-            column.extend(count - known, assignment.weights.get(row, 1.0))
+            column.extend(count - known_count, assignment.weights.get(row, 1.0))
 
     @property
     def of_pods(self) -> Ints:
@@ -133,10 +136,12 @@ class PodSeries:
         return self._series.view
 
     def covers(self, pod_rows: Ints, resource: int) -> Mask:
-        """Return bool[n]: which pods follow samples of a resource. A shared load takes the place of those of CPU."""
+        """Return bool[n]: which pods follow samples of a resource. A shared load replaces the samples of CPU."""
         if resource not in self.resources:
             return np.zeros(len(pod_rows), dtype=np.bool_)
-        series, first, state = self.of_pods[pod_rows], self.resources[resource].first, self._world.state
+        series = self.of_pods[pod_rows]
+        first = self.resources[resource].first
+        state = self._world.state
         covered: Mask = (series >= 0) & (first[series + 1] > first[series])
         name = state.schema.names[resource]
         if name == CPU and self._world.usage.loads_by_owner:
@@ -148,9 +153,9 @@ class PodSeries:
     def containers(self, pod_row: int, resource: int) -> Containers:
         """Return the samples of each container of any pod, in the unit of the state, or `NO_CONTAINERS`.
 
-        The times count from the start of the run, or from that of the pod's containers if `source.follows_age`. Pods
-        with the same entry in `of_pods` have the same containers and times. If a pod shares a load, its CPU samples
-        give only the proportions of its containers.
+        The times count from the start of the run, or from the start of the pod's containers if `source.follows_age`.
+        Pods with the same entry in `of_pods` have the same containers and times. If a pod shares a load, its CPU
+        samples give only the proportions of its containers.
         """
         series = int(self.of_pods[pod_row])
         # Generated usage has no containers.
@@ -188,9 +193,11 @@ class PodSeries:
 
     def steps(self, pod_rows: Ints, start_ns: Ints, end_ns: Ints, resource: int) -> tuple[Ints, Ints, Floats]:
         """Return the number of steps of each container, and the times and the amounts of all of them."""
-        track, counts = self.resources[resource], np.empty(len(pod_rows), dtype=np.int64)
+        track = self.resources[resource]
+        counts = np.empty(len(pod_rows), dtype=np.int64)
         functions = track.first, track.at_ns, self.source.period_ns, self.of_pods[pod_rows]
         containers = self._origin_ns(pod_rows, start_ns), start_ns, np.minimum(end_ns, self._world.until_ns)
+        # The first call only counts the steps, and the second call fills the arrays.
         list_steps(*functions, *containers, counts, counts[:0], counts[:0])
         at_ns, sample = np.empty((2, counts.sum()), dtype=np.int64)
         list_steps(*functions, *containers, counts, at_ns, sample)
@@ -198,7 +205,8 @@ class PodSeries:
 
     def integrals(self, spans: Spans, resource: int, edges: Ints, groups: int) -> Floats:
         """Return float64[groups, B]: the usage in the spans of each group, by time bin, in amount * ns."""
-        track, rows = self.resources[resource], spans.pod_rows
+        track = self.resources[resource]
+        rows = spans.pod_rows
         integrals = np.zeros((groups, len(edges) - 1))
         functions = track.first, track.at_ns, track.value, self.source.period_ns, self.of_pods[rows]
         containers = self._origin_ns(rows, spans.started_ns), self._scale(rows, resource)
@@ -213,13 +221,19 @@ class PodSeries:
         weights = self._weights[resource].view[pod_rows]
         if self.resources[resource].is_fraction:
             return np.asarray(weights * self._world.usage.declared_requests(pod_rows, resource))
-        # The state counts these two in thousandths, and the GPUs of vendors in whole devices.
+        # The state counts cpu and gpu in thousandths, and the GPUs of vendors in whole devices.
         name = self._world.state.schema.names[resource]
         return np.asarray(weights * (1000 if name in (CPU, GPU) else 1))
 
 
 class Spans(NamedTuple):
-    """Parts of the run times of containers, each int64[n]. `started_ns` is the start of the whole run time."""
+    """Parts of the run times of containers. All fields are int64[n].
+
+    pod_rows          : the pod of each span
+    group             : the group in whose sum the span counts
+    started_ns        : the start of the whole run time
+    from_ns, until_ns : the start and the end of the span
+    """
 
     pod_rows: Ints
     group: Ints
