@@ -667,8 +667,8 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         DataFrame
             One row per pod in arrival order, with the columns pod, cpu_milli, memory_bytes, other resources, namespace,
             priority and tolerations, and, if present, spec (as JSON), leaving, started_ns, arrival_ns, duration_ns,
-            label:KEY and array:NAME. Amounts are int64 and priority is int32. Namespace, tolerations and labels are
-            categorical, with missing values where a pod has none.
+            label:KEY and array:NAME. Amounts and priority are int64. Namespace, tolerations and labels are
+            categorical. A pod without tolerations has "", and a pod without a label has a missing value.
         """
         return workload_frame(self)
 
