@@ -22,7 +22,7 @@ PUBLIC_MODULES: Final = (
 
 def public_attribute(module: str, name: str) -> Any:
     """Return what another public module exports as `name`. Otherwise raise an error that says what to import."""
-    # Importing k8slab.envs loads Gymnasium.
+    # Importing k8slab.envs loads Gymnasium, so that module is searched only for names that end in "Env".
     others = [other for other in PUBLIC_MODULES if other != module and (other != _ENVS or name.endswith("Env"))]
     homes = [other for other in others if name in _exports(other)]
     # Raft has its own nodes, clusters and faults, so `simulation.Crash` and `raft.Cluster` would mislead.
@@ -31,7 +31,8 @@ def public_attribute(module: str, name: str) -> Any:
     if values and all(value is values[0] for value in values):
         return values[0]
     if homes:
-        ending = f". Use: {' or: '.join(f'from {home} import {name}' for home in homes)}"
+        imports = " or: ".join(f"from {home} import {name}" for home in homes)
+        ending = f". Use: {imports}"
     else:
         reachable = [known for other in (module, *others) for known in _reachable(module, other)]
         ending = suggestion(name, reachable, owner=module)
@@ -54,6 +55,7 @@ def _exports(module: str) -> list[str]:
 def _is_from_import() -> bool:
     """Return whether the lookup comes from a statement `from module import name`."""
     frame: FrameType | None = sys._getframe()
+    # Skip the frames of the lookup itself, and then inspect the instruction that the caller is executing.
     while frame is not None and frame.f_globals.get("__name__") in (__name__, "k8slab._lazy", _ENVS):
         frame = frame.f_back
     return frame is not None and frame.f_code.co_code[frame.f_lasti] == opmap["IMPORT_FROM"]

@@ -57,10 +57,12 @@ def _title(result: Conformance) -> str:
 def _answer(result: Conformance) -> str:
     if not result.results:
         return "No cases were found, which counts as a failure."
-    compared, matching = sum(result.compared.values()), sum(result.equal.values())
+    compared = sum(result.compared.values())
+    matching = sum(result.equal.values())
     if result.ok:
         parts = [f"{value} {name}" for name, value in _facts(result)]
-        return f"All recorded values match{f': {joined(parts)}' if parts else ''}."
+        details = f": {joined(parts)}" if parts else ""
+        return f"All recorded values match{details}."
     differences = counted(len(result.differences()), "difference")
     summary = f"{result.failed:,} of {len(result.results):,} {result.suite.noun}s fail, with {differences}."
     return f"{summary} {matching:,} of {compared:,} compared values match." if compared else summary
@@ -96,8 +98,8 @@ def _column_kinds(result: Conformance) -> list[str]:
 
     These are the columns of the plugin table. Every other kind gets its own row in a second table.
     """
-    names = Counter(kind for name, kind in result.compared if name)
-    return [kind for kind in dict.fromkeys(kind for _, kind in result.compared) if names[kind] > 1]
+    plugin_counts = Counter(kind for name, kind in result.compared if name)
+    return [kind for kind in dict.fromkeys(kind for _, kind in result.compared) if plugin_counts[kind] > 1]
 
 
 def _matrix(result: Conformance, kinds: list[str]) -> list[dict[str, Any]]:
@@ -114,7 +116,8 @@ def _matrix(result: Conformance, kinds: list[str]) -> list[dict[str, Any]]:
 
 
 def _cell(result: Conformance, key: tuple[str, str]) -> dict[str, Any]:
-    compared, equal = result.compared.get(key), result.equal.get(key, 0)
+    compared = result.compared.get(key)
+    equal = result.equal.get(key, 0)
     if compared is None:
         return {"text": "", "differs": False}
     text = f"{compared:,}" if equal == compared else f"{equal:,} of {compared:,}"
@@ -122,6 +125,7 @@ def _cell(result: Conformance, key: tuple[str, str]) -> dict[str, Any]:
 
 
 def _other_rows(result: Conformance, kinds: list[str]) -> list[dict[str, str]]:
+    """Return the rows for the kinds of value that are not columns of the plugin table, sorted by kind."""
     return [
         {
             "what": f"{kind}, {name}" if name else kind,

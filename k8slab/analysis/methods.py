@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _CITATION: Final = re.compile(r"^Please cite:?\s+(.*(?:\n[ \t]+.*)*)", re.MULTILINE)
 _MAX_SOURCES: Final = 4
 _MAX_SEEDS_LISTED: Final = 10
-# What a paragraph says outside of the sentence that lists all other settings.
+# `_model_sentence` lists the settings except those of these two groups, which have sentences of their own.
 _MAIN_SETTINGS: Final = ("policy", "queue", "load_factor")
 _INPUTS: Final = ("cluster", "parts", "seed")
 _NODE_ORDERS: Final = {
@@ -57,7 +57,8 @@ def citation(source: str) -> str:
 
 def short_source(source: str) -> str:
     """Reduce a data set's `source` to its title and its citation."""
-    title, cited = source.partition("\n")[0], citation(source)
+    title = source.partition("\n")[0]
+    cited = citation(source)
     return f"{title}\nPlease cite: {cited}" if cited else title
 
 
@@ -117,7 +118,7 @@ def has_earlier_score(policy: Policy) -> bool:
 
 
 def earlier_score_sentence(policies: Iterable[Policy]) -> str:
-    """Name the policies with that score; empty if there are none."""
+    """Name the policies that use the least-stranded score of release 0.2.0; empty if there are none."""
     names = [policy.name for policy in policies if has_earlier_score(policy)]
     if not names:
         return ""
@@ -174,14 +175,14 @@ def placement_methods(placement: Placement) -> str:
 def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
     """Describe a simulation. With `against`, it was compared with an alternative."""
     manifest = run.manifest()
-    used = [run.simulation.seed] if against is None else against.seeds
+    seeds = [run.simulation.seed] if against is None else against.seeds
     settings = _phrases([manifest], _MAIN_SETTINGS)
     if "actions" in manifest:
         settings.append("the manual actions listed in the manifest")
     sides = {"the original runs": run} | ({} if against is None else {"the repeated runs": against.other})
     return paragraph(
         f"We simulated {format_duration(run.until_ns)} of a cluster of {run.nodes_text()} with the discrete-event "
-        f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(used)}.",
+        f"simulator of {software(manifest['versions'])}, using {', '.join(settings)} and {seeds_text(seeds)}.",
         paper_sentences(manifest["queue"], manifest["versions"]["k8slab"]) if "queue" in manifest else "",
         _model_sentence([manifest]),
         f"We repeated each run, changing {changes_text(against.changes)}." if against and against.changes else "",
@@ -191,13 +192,16 @@ def run_methods(run: RunRecord, against: Counterfactual | None = None) -> str:
         *run.usage_sentences,
         *dict.fromkeys([*run.assumptions, *(against.other.assumptions if against else ())]),
         statistics_sentences(1) if against is None else analysis_sentences(against.trials, "the two settings"),
-        checksum_sentence(*(side.manifest() | {"seeds": used} for side in sides.values())),
+        checksum_sentence(*(side.manifest() | {"seeds": seeds} for side in sides.values())),
         data_sentences(source for side in sides.values() for source in side.input_summary.sources),
     )
 
 
 def setup_sentences(run: RunRecord) -> list[str]:
-    """State the duration and each main setting of a run in its own sentence. A sweep keeps the shared ones."""
+    """State the duration and each main setting of a run in its own sentence.
+
+    A sweep keeps only the sentences that its runs share.
+    """
     manifest = run.manifest()
     span = "until the jobs completed" if run.to_completion else format_duration(run.until_ns)
     sentences = [f"We simulated {span}.", *(f"We used {phrase}." for phrase in _phrases([manifest], _MAIN_SETTINGS))]
@@ -211,7 +215,8 @@ def changes_text(changes: Mapping[str, tuple[str, str]]) -> str:
 
 def backtest_methods(backtest: Backtest) -> str:
     """Describe a backtest."""
-    manifest, names = backtest.manifest(), backtest.names
+    manifest = backtest.manifest()
+    names = backtest.names
     settings = _phrases([manifest], _MAIN_SETTINGS)
     return paragraph(
         f"We simulated {format_duration(backtest.until_ns)} with the discrete-event simulator of "
@@ -300,13 +305,14 @@ def analysis_sentences(trials: Trials, compared: str) -> str:
 
 
 def _model_sentence(manifests: Sequence[Mapping[str, Any]]) -> str:
-    """Name the settings in use that the first sentence does not name. Variants have one manifest each."""
+    """Name the settings in use, except the main settings and the inputs. Each variant has one manifest."""
     others = [setting.name for setting in SETTINGS if setting.name not in (*_MAIN_SETTINGS, *_INPUTS)]
     phrases = _phrases(manifests, others)
     return f"The simulation included {joined(phrases)}, with the settings in the manifest." if phrases else ""
 
 
 def _phrases(manifests: Sequence[Mapping[str, Any]], names: Sequence[str]) -> list[str]:
+    """Return the distinct phrases that describe the named settings in the manifests."""
     phrases = [setting.phrase_in(manifest) for setting in SETTINGS if setting.name in names for manifest in manifests]
     return [phrase for phrase in dict.fromkeys(phrases) if phrase]
 

@@ -49,11 +49,15 @@ def checksum(value: object) -> str:
 
 def policy_sentence(entry: Mapping[str, Any]) -> str:
     """Describe a policy from its `arguments`. Empty if it is the built-in policy of its name."""
-    name, version = entry["name"], entry.get("kubernetes_version")
+    name = entry["name"]
+    version = entry.get("kubernetes_version")
     if _is_built_in(entry):
+        # A name with "@" already includes the version.
         return f"The policy {name} follows Kubernetes {version}." if version and "@" not in name else ""
     if "profiles" in entry:
-        profiles = [f"Its profile {item['scheduler_name']} has {_profile_text(item)}." for item in entry["profiles"]]
+        profiles = [
+            f"Its profile {profile['scheduler_name']} has {_profile_text(profile)}." for profile in entry["profiles"]
+        ]
         return " ".join([f"The policy {name} chooses a profile by each pod's scheduler name.", *profiles])
     return f"The policy {name} has {_profile_text(entry)}."
 
@@ -83,16 +87,20 @@ def _profile_text(entry: Mapping[str, Any]) -> str:
 
 def _filters_text(filters: Iterable[Mapping[str, Any]]) -> str:
     """Name the filters by their difference from the default ones."""
-    defaults = [item.name for item in FILTERS]
+    defaults = [plugin.name for plugin in FILTERS]
     # A filter's entry repeats the settings of the plugin's score, which do not affect filtering.
-    of_score = ("strategy", "resources", "shape")
-    names, added = [], []
+    score_keys = ("strategy", "resources", "shape")
+    names = []
+    added = []
     for entry in filters:
         names.append(entry["name"])
         if entry["name"] not in defaults:
             added.append(_plugin_text(entry))
-        elif (text := _plugin_text({key: entry[key] for key in entry if key not in of_score})) != entry["name"]:
-            added.append(text)
+        else:
+            # A default filter is named only if it has arguments.
+            text = _plugin_text({key: entry[key] for key in entry if key not in score_keys})
+            if text != entry["name"]:
+                added.append(text)
     if missing := [name for name in defaults if name not in names]:
         return f"the default filters without {joined(missing)}" + (f", with {joined(added)}" if added else "")
     return "the default filters" + (f" with {joined(added)}" if added else "")
@@ -146,7 +154,7 @@ def queue_sentence(queue: QueuePolicy) -> str:
 
 
 def _function_text(function: Any) -> str:
-    """Name a function or a callable object, with the numbers that it uses and, if it is the user's, its code hash."""
+    """Name a function or a callable object, with the numbers that it uses. A user's callable also gets a code hash."""
     inner = function.func if isinstance(function, partial) else function
     is_built_in = str(getattr(inner, "__module__", "")).startswith("k8slab.")
     if is_dataclass(function) and is_built_in:
@@ -165,10 +173,11 @@ def _parameters(function: Any) -> dict[str, Any]:
         bound = {f"argument {number}": value for number, value in enumerate(function.args, start=1)}
         values = _parameters(function.func) | bound | function.keywords
     elif isinstance(function, FunctionType):
-        defaults = {name: item.default for name, item in inspect.signature(function).parameters.items()}
+        defaults = {name: parameter.default for name, parameter in inspect.signature(function).parameters.items()}
         values = defaults | dict(sorted(loaded_values(function).items()))
     else:
-        values = getattr(getattr(function, "__self__", function), "__dict__", {})
+        instance = getattr(function, "__self__", function)  # the object of a bound method, or a callable object
+        values = getattr(instance, "__dict__", {})
     return {name: value for name, value in values.items() if not name.startswith("_") and _is_plain(value)}
 
 
@@ -210,6 +219,7 @@ def _names_in(value: Any, seen: set[int]) -> set[str]:
         # Only the same module counts, because k8slab's own helpers read every attribute.
         called = [item for item in loaded_values(value).values() if _is_helper(item, value.__module__)]
     else:
+        # For a bound method or a callable object, all methods of its class count.
         owner = type(getattr(value, "__self__", value))
         names = set()
         called = [item for base in owner.__mro__ for item in vars(base).values() if isinstance(item, FunctionType)]

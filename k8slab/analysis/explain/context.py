@@ -31,7 +31,8 @@ _NEED_NODES: Final = (*_NEED_CAPACITY, *_OF_AUTOSCALER, Cause.NO_MATCHING_NODE, 
 def describe(diagnosis: Diagnosis, pod: int, at_ns: int, end_ns: int) -> Finding:
     """Like `Diagnosis.find` for one pod or job, with a fuller detail."""
     finding = diagnosis.find(pod, at_ns, end_ns).for_one()
-    cause, job = finding.cause, diagnosis.job_of(pod)
+    cause = finding.cause
+    job = diagnosis.job_of(pod)
     sentences = [finding.detail, second_obstacle(finding)]
     if diagnosis.queue is not None and cause is not Cause.DEPENDENCY and diagnosis.queue.lacks_quota(job):
         sentences.insert(1, diagnosis.run.kueue_outcomes.describe(job, at_ns))
@@ -73,12 +74,14 @@ def fault_text(name: str) -> str:
 
 
 def spot_interruption(diagnosis: Diagnosis, pod: int) -> list[str]:
-    """Name the spot interruption that was taking the node of a pending pod, or of its workload, as its wait began."""
+    """Name the latest spot interruption of a node that ran the pod, or a pod of its workload, when the wait began."""
     faults = diagnosis.run.world.sink.columns("faults")
     warnings = np.flatnonzero(faults["detail"] == SPOT_WARNING)
     if not len(warnings):
         return []
-    state, spans, start_ns = diagnosis.state, diagnosis.spans, diagnosis.backlogs.wait_start_ns(pod)
+    state = diagnosis.state
+    spans = diagnosis.spans
+    start_ns = diagnosis.backlogs.wait_start_ns(pod)
     owner = state.pod_owner[pod]
     is_related = state.pod_owner[spans.pod] == owner if owner >= 0 else spans.pod == pod
     nodes = spans.node[is_related & (spans.start_ns < start_ns) & (start_ns <= spans.end_ns)]
@@ -107,13 +110,14 @@ def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     latest = actions[actions["action"].isin(["drain", "uncordon"])].drop_duplicates("node", keep="last")
     for reason, rows in latest[latest["action"] == "drain"].groupby("reason"):
         sentences.append(f"A drain ({reason}) had cordoned {listed(rows['node'])}.")
-    if deleted := [state.node_name(node) for node in fit.unavailable.tolist() if not state.node_alive[node]]:
+    deleted = [state.node_name(node) for node in fit.unavailable.tolist() if not state.node_alive[node]]
+    if deleted:
         sentences.append(f"No node group replaced {listed(deleted)}, which had been deleted.")
     return sentences
 
 
 def _holders(diagnosis: Diagnosis, fit: Fit, cause: Cause) -> list[str]:
-    """Name the largest holders of the scarcest resource, and give the total that pending pods requested of it."""
+    """Name the largest holders of the scarcest resource, and give the total request of the pending pods."""
     state = diagnosis.state
     resource = fit.scarcest
     name = state.schema.names[resource]
@@ -125,7 +129,8 @@ def _holders(diagnosis: Diagnosis, fit: Fit, cause: Cause) -> list[str]:
     if len(largest):
         holders = joined(f"{holder} ({amount_text(name, amount)})" for holder, amount in largest.items())
         sentences.append(f"The largest requests on these nodes were those of {holders}.")
-    if len(pending := state.pending_rows()) > len(fit.demand.pods):
+    pending = state.pending_rows()
+    if len(pending) > len(fit.demand.pods):
         backlog = int(state.pod_request[pending, resource].sum())
         sentences.append(f"In all, {len(pending):,} pods were pending, with requests for {amount_text(name, backlog)}.")
         if cause is Cause.FRAGMENTED and backlog > fit.free[resource, fit.matching].sum():
@@ -151,14 +156,15 @@ def _holder_names(diagnosis: Diagnosis, pods: Ints) -> npt.NDArray[np.object_]:
 
 def autoscaler_message(diagnosis: Diagnosis, pod: int, cause: Cause) -> list[str]:
     """Quote the node autoscaler's latest message about a pod that needs a node, at the time of the state."""
-    run, now_ns = diagnosis.run, diagnosis.state.now_ns
+    run = diagnosis.run
+    now_ns = diagnosis.state.now_ns
     if cause not in _NEED_NODES or cause is Cause.SCALE_UP_DELAY or not run.world.has_node_autoscaler:
         return []
     events = run.frames.events
     names = diagnosis.state.pod_names.take(diagnosis.fit(pod).demand.pods).to_array()
     events = events[events["event"].isin(["NotTriggerScaleUp", "FailedScheduling"]) & events["pod"].isin(names)]
     events = events[events["controller"] != run.world.scheduler.name]
-    # The first message follows the start of a wait by up to one scan.
+    # The first message follows the start of a wait by up to one scan. If there is none yet, quote the next message.
     shown = events[events["time_ns"] <= now_ns].tail(1) if (events["time_ns"] <= now_ns).any() else events.head(1)
     return [
         f"At {format_duration(time_ns)}, {controller} reported: {detail.rstrip('.')}."
@@ -169,11 +175,13 @@ def autoscaler_message(diagnosis: Diagnosis, pod: int, cause: Cause) -> list[str
 def _booting_nodes(diagnosis: Diagnosis) -> list[str]:
     nodes = diagnosis.run.frames.node_intervals
     now_s = diagnosis.state.now_ns / SECOND_NS
+    # The negation includes the nodes that never joined, whose joined_s is NaN.
     booting = (nodes["launched_s"] <= now_s) & ~(nodes["joined_s"] <= now_s) & (now_s <= nodes["ended_s"])
     return [f"Nodes that were booting: {int(booting.sum()):,}."] if booting.any() else []
 
 
 def _position(diagnosis: Diagnosis, pod: int) -> list[str]:
-    queue, job = diagnosis.queue, diagnosis.job_of(pod)
+    queue = diagnosis.queue
+    job = diagnosis.job_of(pod)
     before = None if queue is None or job < 0 else queue.jobs_before(job)
     return [] if before is None else [f"It was number {len(before) + 1:,} among the waiting jobs."]

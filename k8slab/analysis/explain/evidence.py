@@ -18,17 +18,17 @@ _WITHOUT_FIT: Final = (Cause.DEPENDENCY, Cause.GANG, Cause.UNKNOWN)
 
 
 class Evidence(NamedTuple):
-    """The facts as text. One that does not apply is "". A saved run keeps them by name, so rename no field.
+    """The facts as text. A fact that does not apply is "". Saved runs store the field names, so do not rename them.
 
     at          : the time
     requested   : the request of the pod or gang for its scarcest resource
     free        : the free amount of that resource on the usable nodes
-    most_free   : the largest free amount on one of them
+    most_free   : the largest free amount on one usable node
     usable      : the number of available nodes that match the pod's selectors and tolerations
     unavailable : the number of matching nodes that were down, cordoned or being removed
     pending     : the number of pending pods in the cluster
     place       : the job's position among the waiting jobs
-    head        : the first of the waiting jobs, if it is another one
+    head        : the first waiting job, unless that is this job
     subject     : the filter, topology key, node group or queue that the cause concerns
     also        : the cause of a second obstacle
     """
@@ -91,9 +91,11 @@ def collect_evidence(diagnosis: Diagnosis, pod: int, finding: Finding) -> Eviden
 
 
 def _with_amounts(evidence: Evidence, diagnosis: Diagnosis, pod: int, finding: Finding) -> Evidence:
-    state, fit = diagnosis.state, diagnosis.fit(pod)
+    state = diagnosis.state
+    fit = diagnosis.fit(pod)
     names = state.schema.names
     resource = names.index(finding.subject) if finding.subject in names else fit.scarcest
+    # A gang may need only some of its pods. Count the smallest requests.
     requests = np.sort(state.pod_request[fit.demand.pods, resource])[: fit.demand.needed]
     free = fit.free[resource, fit.matching]
     return evidence._replace(
@@ -106,12 +108,14 @@ def _with_amounts(evidence: Evidence, diagnosis: Diagnosis, pod: int, finding: F
 
 
 def _with_place(evidence: Evidence, diagnosis: Diagnosis, pod: int) -> Evidence:
-    queue, job = diagnosis.queue, diagnosis.job_of(pod)
-    # Kueue has queues of its own, and a job that it has not admitted is not in the scheduler's.
+    queue = diagnosis.queue
+    job = diagnosis.job_of(pod)
+    # Kueue has queues of its own. A job that Kueue has not admitted is not in the scheduler's queue.
     if queue is None or job < 0 or queue.lacks_quota(job):
         return evidence
     before = queue.jobs_before(job)
     if before is None:
         return evidence
+    # The name is empty if no job is ahead.
     head = "".join(diagnosis.run.frames.job_outcomes.names(before[:1]))
     return evidence._replace(place=f"{len(before) + 1:,}", head=head)

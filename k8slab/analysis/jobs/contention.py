@@ -27,16 +27,21 @@ def contention_notices(run: RunRecord) -> list[Notice]:
     if run.simulation.speed or not (world.usage.exceeds_requests(cpu) or world.policy.may_overfill):
         return []
     bindings = run.history.bindings()
+    # Group the changes by node (column 1). The stable sort keeps each node's changes in the order of time.
     order = np.argsort(bindings[1], kind="stable")
     at_ns, node, pod, sign = (column[order].astype(np.int64) for column in bindings)
-    first = np.searchsorted(node, node)
+    first = np.searchsorted(node, node)  # for each change, the position of its node's first change
+    # Running sums within each node give its CPU usage and its number of pods with a run time after each change.
     changes = sign * world.usage.full(pod, cpu), sign * (world.kubelets.lifetime(pod) < NEVER)
     used, finite = (total[1:] - total[first] for total in (np.append(0, np.cumsum(change)) for change in changes))
-    next_ns = np.where(np.append(np.diff(node) == 0, False)[: len(node)], np.roll(at_ns, -1), run.until_ns)
+    # These values hold until the node's next change, or until the end of the run.
+    has_next = np.append(np.diff(node) == 0, False)[: len(node)]
+    next_ns = np.where(has_next, np.roll(at_ns, -1), run.until_ns)
     (short,) = ((used > state.allocatable[cpu, node]) & (finite > 0) & (next_ns > at_ns)).nonzero()
     if not len(short):
         return []
-    worst, count = short[np.argmax(used[short] - state.allocatable[cpu, node[short]])], len(np.unique(node[short]))
+    worst = short[np.argmax(used[short] - state.allocatable[cpu, node[short]])]
+    count = len(np.unique(node[short]))
     message = (
         f"Pods used more CPU than {counted(count, 'node')} had, such as {used[worst] / 1000:g} cores of "
         f"{state.allocatable[cpu, node[worst]] / 1000:g} on {state.node_name(node.item(worst))}, but ran at full "
@@ -47,11 +52,13 @@ def contention_notices(run: RunRecord) -> list[Notice]:
 
 def unused_speed_notices(run: RunRecord) -> list[Notice]:
     """Return a notice if a speed model or table changed nothing on a pool, where no job has a size or a spread."""
-    speeds, state = getattr(run.world.parts.progress, "speeds", None), run.world.state
+    speeds = getattr(run.world.parts.progress, "speeds", None)
+    state = run.world.state
     if not isinstance(speeds, JobSpeeds) or state.node_count != 1 or state.node_name(0) != "pool":
         return []
     unused = [run.simulation.speed[index] for index in speeds.without_effect]
-    if not (names := [type(item).__name__ for item in unused if hasattr(item, "is_factor")]):
+    names = [type(model).__name__ for model in unused if hasattr(model, "is_factor")]
+    if not names:
         return []
     message = (
         f"{joined(names)} gave every job the speed 1. A pool is one node, on which a job that is not elastic is one "

@@ -31,7 +31,11 @@ _MEMORY_IN_NAME: Final = re.compile(r"-(\d+)gb", re.IGNORECASE)
 
 
 class _MigModel(NamedTuple):
-    """The compute slices of a GPU, and its memory unless its name gives another."""
+    """A GPU model that supports MIG.
+
+    slices : the number of compute slices
+    gb     : the memory in GB, which applies unless the product name states a size
+    """
 
     slices: int
     gb: float
@@ -80,11 +84,12 @@ def physical_gpus(run: RunRecord) -> PhysicalGpus:
         resource: nodes[f"allocatable_{column}"].to_numpy() / (1 if unit_of(resource) == "count" else 1000)
         for resource, column in columns.items()
     }
-    rows, estimated = {}, []
+    rows = {}
+    estimated = []
     for row, node in enumerate(nodes["node"]):
-        own_labels = {key: values[row] for key, values in labels.items() if isinstance(values[row], str)}
+        node_labels = {key: values[row] for key, values in labels.items() if isinstance(values[row], str)}
         units = {resource: amounts[row] for resource, amounts in advertised.items() if amounts[row]}
-        gpus, is_estimated = _of_node(units, own_labels)
+        gpus, is_estimated = _of_node(units, node_labels)
         rows[node] = [gpus.get(resource, 0.0) for resource in columns]
         if is_estimated:
             estimated.append(node)
@@ -98,6 +103,7 @@ def _of_node(units: dict[str, float], labels: Mapping[str, str]) -> tuple[dict[s
     count = None if _profile(_NVIDIA_GPU, labels) else _positive(labels.get(_COUNT))
     has_mig = any(_profile(resource, labels) for resource in units)
     total = sum(gpus.values())
+    # Without signs of sharing or MIG, each advertised unit is one GPU.
     if gpus == units and not has_mig and (count is None or count >= total):
         return gpus, False
     # A GPU draws power as a whole, even if only a part of it is advertised.
@@ -118,6 +124,7 @@ def _units_per_gpu(resource: str, labels: Mapping[str, str]) -> int:
     model = next((model for key, model in _MIG_MODELS.items() if key in product), _OTHER_MIG_MODEL)
     if memory := _MEMORY_IN_NAME.search(product):
         model = model._replace(gb=int(memory[1]))
+    # Either the compute slices or the memory limit the number of devices.
     devices = min(model.slices / int(profile["slices"]), model.gb / int(profile["gb"]))
     return replicas * max(int(devices), 1)
 
@@ -130,6 +137,7 @@ def _profile(resource: str, labels: Mapping[str, str]) -> re.Match[str] | None:
 
 
 def _positive(label: str | None) -> int | None:
+    """Return the label's value if it is a positive integer, and otherwise None."""
     if label is None or not label.isdecimal():
         return None
     return int(label) or None

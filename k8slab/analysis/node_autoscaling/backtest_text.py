@@ -35,6 +35,7 @@ def answer(result: Backtest) -> str:
 
 
 def _left_out(result: Backtest, metric: str) -> str:
+    """Say what the means of a metric leave out. Each sentence starts with a space."""
     sentences = omission_sentences(result.trials, metric, result.names.__getitem__, metric_label(metric))
     return "".join(f" {sentence}" for sentence in sentences)
 
@@ -42,7 +43,7 @@ def _left_out(result: Backtest, metric: str) -> str:
 def elasticity_reporters(result: Backtest) -> list[str]:
     """Return the names of the `Elasticity` reporters whose metrics a backtest has."""
     names = [column.removesuffix("_jitter") for column in result.frame.columns if column.endswith(ZERO_IS_BEST)]
-    # A user's own reporter may have a metric of that name, but not the others.
+    # A user's own reporter may have a metric that ends in "_jitter", but not the other metrics of `Elasticity`.
     return [name for name in names if {f"{name}_under_timeshare", f"{name}_over_accuracy"} <= set(result.frame)]
 
 
@@ -60,7 +61,7 @@ def _provisioning(result: Backtest, reporter: str) -> str:
 
 
 def _drawback(result: Backtest, metric: str, meaning: str) -> str:
-    """Give a percentage for the cheapest variant, unless it is 0, and for the variant with the lowest."""
+    """Give a percentage for the cheapest variant, unless it is 0, and for the variant with the lowest percentage."""
     means = result.trials.ranked_means([result.cost_metric, metric])
     cost, percent = means[result.cost_metric], means[metric]
     cheapest = _lowest(percent[_lowest(cost)])
@@ -80,7 +81,7 @@ def _assumed_range(result: Backtest, p99: str) -> str:
     if not cheapest or not set(ends) <= set(result.frame):
         return ""
     low, high = result.frame.loc[result.frame["autoscaler"] == cheapest[0], ends].mean()
-    if not low < high:
+    if not low < high:  # also true for NaN
         return ""
     return (
         f" With {cheapest[0]}, the {metric_label(p99)} is {format_metric(low, 'ms')} to {format_metric(high, 'ms')}, "
@@ -89,6 +90,7 @@ def _assumed_range(result: Backtest, p99: str) -> str:
 
 
 def _requests_and_wait(result: Backtest) -> str:
+    """Name the variants that request the least CPU of a fixed cluster, and compare their pending times."""
     means = result.trials.ranked_means([REQUESTED, "pending_p95", "pods_never_placed"])
     seeds = counted(result.frame["seed"].nunique(), "seed")
     text = f"Over {format_duration(result.until_ns)} and {seeds} on a fixed cluster, "
@@ -110,6 +112,7 @@ def _requests_and_wait(result: Backtest) -> str:
 
 
 def _cost_and_wait(result: Backtest) -> str:
+    """Name the cheapest variants, and compare them with the variants that have the shortest pending time."""
     means = result.trials.ranked_means(["cost", "pending_p95", "pods_never_placed"])
     cost, waits = means["cost"], means["pending_p95"]
     cheapest, fastest = _lowest(cost), _lowest(waits)
@@ -123,8 +126,10 @@ def _cost_and_wait(result: Backtest) -> str:
         # No pod arrived.
         return f"{text}."
     # Break ties in one metric by the other.
-    best, others = _lowest(waits[cheapest]), _cheapest_of(fastest, cost)
+    best = _lowest(waits[cheapest])  # the fastest of the cheapest
+    others = _cheapest_of(fastest, cost)  # the cheapest of the fastest
     if not best or np.isnan(cost[others[0]]):
+        # The cheapest variants have no pending time that can be ranked, or the fastest variants have no such cost.
         best = best or cheapest
         text += f"; the 95th percentile pending time is shortest with {joined(others)}."
     elif set(cheapest) <= set(fastest):

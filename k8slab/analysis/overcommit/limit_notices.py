@@ -23,7 +23,8 @@ def unchecked_limit_notices(run: RunRecord, containers: PodContainers) -> list[N
     """Return a notice for each resource of which a container may have exceeded its limit unnoticed."""
     notices = []
     for resource in AXES:
-        if not (limits := _unchecked_limits(run, containers, resource)):
+        limits = _unchecked_limits(run, containers, resource)
+        if not limits:
             continue
         shown = joined(limits[:_NAMES_SHOWN])
         listing = f", such as {shown}" if len(limits) > _NAMES_SHOWN else f": {shown}"
@@ -37,31 +38,34 @@ def unchecked_limit_notices(run: RunRecord, containers: PodContainers) -> list[N
 
 
 def _unchecked_limits(run: RunRecord, containers: PodContainers, resource: str) -> list[str]:
-    """Describe each such limit once for a workload."""
+    """Describe the limits that containers without their own usage may have exceeded, once for each workload."""
     world, state = run.world, run.world.state
-    column, axis = state.schema.index(resource), AXES[resource]
+    column = state.schema.index(resource)
+    axis = AXES[resource]
     rows = np.array([row for row, pod in containers.declared.items() if _has_own_limits(pod, axis)], dtype=np.int64)
     if not len(rows):
         return []
-    peaks, series = run.deliveries[resource].pod_peaks(), world.usage.series
+    peaks = run.deliveries[resource].pod_peaks()
+    series = world.usage.series
     is_measured = np.zeros(len(rows), dtype=np.bool_)
     if series is not None and isinstance(series.source, RecordedSeries) and column in series.resources:
         is_measured = series.of_pods[rows] >= 0
     found: dict[tuple[str, str], str] = {}
     for row, has_samples in zip(rows.tolist(), is_measured.tolist(), strict=True):
-        owner, declared = state.pod_owner.item(row), containers.declared[row]
+        owner = state.pod_owner.item(row)
+        declared = containers.declared[row]
         subject = world.workloads.names[owner] if owner >= 0 else state.pod_name(row)
         limits = containers.limits(row, resource, state.pod_request.item(row, column))
-        for item in declared.running:
+        for container in declared.running:
             # Any container may account for all of a measured sum. An assumed usage is a fraction of each request.
-            share = 1.0 if has_samples else item.requests[axis] / max(declared.requests[axis], 1)
-            is_named = item.name in containers.shares[resource].names(row)
-            if not is_named and peaks[row] * share > limits.get(item.name, np.inf) + 1:
-                amount = format_amount(resource, round(limits[item.name]))
-                found.setdefault((subject, item.name), f"{amount} of {item.name} in {subject}")
+            share = 1.0 if has_samples else container.requests[axis] / max(declared.requests[axis], 1)
+            is_named = container.name in containers.shares[resource].names(row)
+            if not is_named and peaks[row] * share > limits.get(container.name, np.inf) + 1:
+                amount = format_amount(resource, round(limits[container.name]))
+                found.setdefault((subject, container.name), f"{amount} of {container.name} in {subject}")
     return list(found.values())
 
 
 def _has_own_limits(pod: DeclaredPod, axis: int) -> bool:
-    """Return whether a container has a limit that is not that of the whole pod."""
-    return len(pod.running) > 1 and any(item.limits[axis] for item in pod.running)
+    """Return whether a container has a limit and is not the pod's only running container."""
+    return len(pod.running) > 1 and any(container.limits[axis] for container in pod.running)

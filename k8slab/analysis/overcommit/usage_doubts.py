@@ -20,14 +20,21 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.runtime.world import World
 
-# A node has more than its allocatable amount, and Prometheus extrapolates rates.
+# The factors by which usage may exceed a bound without a notice. A node has more than its allocatable amount, and
+# Prometheus extrapolates rates.
 _ABOVE_CAPACITY: Final = 1.25
 _ABOVE_LIMIT: Final = {CPU: 1.25, MEMORY: 1.0}
 _LABELS: Final = {CPU: "CPU", MEMORY: "memory"}
 
 
 class _Excess(NamedTuple):
-    """The highest usage of a pod, or of one of its containers, and the bound that it exceeds."""
+    """The highest usage of a pod, or of one of its containers, and the bound that it exceeds.
+
+    pod_row   : the pod's row in the state
+    peak      : the highest usage
+    bound     : the largest node's allocatable amount, the pod's GPU request or a limit, in the unit of `peak`
+    container : the container's name, or "" for the whole pod
+    """
 
     pod_row: int
     peak: float
@@ -37,7 +44,8 @@ class _Excess(NamedTuple):
 
 def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
     """Return at most one notice for each resource."""
-    world, series = run.world, run.world.usage.series
+    world = run.world
+    series = run.world.usage.series
     if series is None or not isinstance(record := series.source, RecordedSeries) or record.usage.subject == "job":
         return []
     # A table without dates may be an experiment with more demand than fits.
@@ -47,8 +55,10 @@ def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
     rows = rows[np.unique(series.of_pods[rows], return_index=True)[1]]
     notices = []
     for column, track in series.resources.items():
-        name, peaks = world.state.schema.names[column], series.peaks(rows, column)
-        label, is_device = _LABELS.get(name, "GPU"), is_gpu(name)
+        name = world.state.schema.names[column]
+        peaks = series.peaks(rows, column)
+        label = _LABELS.get(name, "GPU")
+        is_device = is_gpu(name)
         found = _above_capacity(world, rows, peaks, column) if is_measured or is_device else []
         if found:
             worst = max(found, key=lambda excess: excess.peak / excess.bound)
@@ -71,37 +81,44 @@ def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
 
 
 def _above_capacity(world: World, rows: Ints, peaks: Floats, column: int) -> list[_Excess]:
-    state, name = world.state, world.state.schema.names[column]
+    """Find the pods that used more than the largest node has or, for GPUs, more than the devices they requested."""
+    state = world.state
+    name = world.state.schema.names[column]
     bounds = np.full(len(rows), float(state.allocatable[column].max(initial=0)))
     if is_gpu(name):
         # A pod with a share of a GPU may use all of it.
         per_device = 1000 if name == GPU else 1
         bounds = np.ceil(state.pod_request[rows, column] / per_device) * per_device
     exceeds = np.flatnonzero((bounds > 0) & (peaks > _ABOVE_CAPACITY * bounds))
-    return [_Excess(rows.item(at), peaks.item(at), bounds.item(at)) for at in exceeds.tolist()]
+    return [_Excess(rows.item(index), peaks.item(index), bounds.item(index)) for index in exceeds.tolist()]
 
 
 def _above_limits(world: World, series: PodSeries, rows: Ints, peaks: Floats, resource: str) -> list[_Excess]:
+    """Find the pods and containers that used more than their limits in the dump."""
     assert world.delivered is not None
-    axis, column, margin = AXES[resource], world.state.schema.index(resource), _ABOVE_LIMIT[resource]
+    axis = AXES[resource]
+    column = world.state.schema.index(resource)
+    margin = _ABOVE_LIMIT[resource]
     declared = world.delivered.containers.declared
     pod_limits = (world.delivered.cpu_limits if resource == CPU else world.delivered.memory_limits).of(rows)
     found = []
     for row, peak, pod_limit in zip(rows.tolist(), peaks.tolist(), pod_limits.tolist(), strict=True):
         limits = {}
-        if (pod := declared.get(row)) is not None:
-            limits = {item.name: item.limits[axis] for item in pod.containers if item.limits[axis]}
+        pod = declared.get(row)
+        if pod is not None:
+            limits = {container.name: container.limits[axis] for container in pod.containers if container.limits[axis]}
             # A vertical autoscaler may have changed the pod's limit since the dump.
-            pod_limit = pod.limits[axis] or sum(limits.get(item.name, np.inf) for item in pod.running)
-        own = []
+            pod_limit = pod.limits[axis] or sum(limits.get(container.name, np.inf) for container in pod.running)
+        candidates = []
         if peak > margin * min(limits.values(), default=np.inf):
             containers = series.containers(row, column)
             for name, values in zip(containers.names, containers.values, strict=True):
-                own.append(_Excess(row, float(np.fmax.reduce(values, initial=0)), limits.get(name, np.inf), name))
-        # The sum of the limits does not apply to init containers, so named containers are judged by their own.
-        if not own or (pod is not None and pod.limits[axis]):
-            own.append(_Excess(row, peak, pod_limit))
-        found += [excess for excess in own if excess.peak > margin * excess.bound]
+                container_peak = float(np.fmax.reduce(values, initial=0))  # fmax skips NaN
+                candidates.append(_Excess(row, container_peak, limits.get(name, np.inf), name))
+        # The sum of the limits does not apply to init containers, so named containers are judged by their own limits.
+        if not candidates or (pod is not None and pod.limits[axis]):
+            candidates.append(_Excess(row, peak, pod_limit))
+        found += [excess for excess in candidates if excess.peak > margin * excess.bound]
     return found
 
 

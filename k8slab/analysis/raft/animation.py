@@ -20,8 +20,11 @@ if TYPE_CHECKING:
     from k8slab.simulation.raft.run import LabRun
 
 Point = tuple[float, float]
-_MS: Final = 1e6
-_SIZE, _RING_RADIUS, _MEMBER_RADIUS = 460, 165, 34
+_MS: Final = 1e6  # nanoseconds per millisecond
+# Lengths in pixels.
+_SIZE = 460
+_RING_RADIUS = 165
+_MEMBER_RADIUS = 34
 _MAX_MESSAGES: Final = 5000
 _ROLE_COLORS: Final = {
     "follower": "#cfe3f2",
@@ -104,27 +107,40 @@ def animate(run: LabRun, from_ms: float = 0.0, until_ms: float | None = None, *,
         )
     playback = _Playback(from_ns, until_ns, seconds)
     names = [name for name in run.members if any(change.member == name for change in run.record.roles)]
+    # The first member is at the top of the ring.
     angles = [2 * pi * index / len(names) - pi / 2 for index in range(len(names))]
     center = _SIZE / 2
     positions = {
-        name: (center + _RING_RADIUS * cos(a), center + _RING_RADIUS * sin(a))
-        for name, a in zip(names, angles, strict=True)
+        name: (center + _RING_RADIUS * cos(angle), center + _RING_RADIUS * sin(angle))
+        for name, angle in zip(names, angles, strict=True)
     }
     sent = [
-        m
-        for m in run.record.messages
-        if from_ns <= m.sent_ns < until_ns and m.source in positions and m.target in positions and m.source != m.target
+        message
+        for message in run.record.messages
+        if from_ns <= message.sent_ns < until_ns
+        and message.source in positions
+        and message.target in positions
+        and message.source != message.target
     ]
     if len(sent) > _MAX_MESSAGES:
         raise InputError(f"{len(sent):,} messages exceed the limit of {_MAX_MESSAGES:,}: select a shorter interval")
     parts = [_member_svg(playback, run, name, *positions[name]) for name in names]
-    delays_ns = sorted(m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0)
+    delays_ns = sorted(message.arrived_ns - message.sent_ns for message in sent if message.arrived_ns >= 0)
     median_delay_ns = delays_ns[len(delays_ns) // 2] if delays_ns else round(_MS)
-    for m in sent:
-        arrival_ns = m.arrived_ns if m.arrived_ns >= 0 else m.sent_ns + median_delay_ns // 2
-        reach = 1.0 if m.arrived_ns >= 0 else 0.5
+    for message in sent:
+        # A lost message has a negative arrival time. It travels half of the way, in half of the median delay.
+        arrival_ns = message.arrived_ns if message.arrived_ns >= 0 else message.sent_ns + median_delay_ns // 2
+        reach = 1.0 if message.arrived_ns >= 0 else 0.5
         parts.append(
-            _message_svg(playback, m.kind, positions[m.source], positions[m.target], m.sent_ns, arrival_ns, reach)
+            _message_svg(
+                playback,
+                message.kind,
+                positions[message.source],
+                positions[message.target],
+                message.sent_ns,
+                arrival_ns,
+                reach,
+            )
         )
     parts.append(_progress_svg(playback))
     title = f"{from_ns / _MS:,.0f} to {until_ns / _MS:,.0f} ms of simulated time in {seconds:g} s"
@@ -182,6 +198,7 @@ def _message_svg(
     category = next((name for name in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(name)), "")
     start, end = playback.key_time(sent), playback.key_time(arrival_ns)
     if float(end) <= float(start):
+        # A delay that rounds to no playback time gets a short duration, so that the message is shown.
         end = f"{min(1.0, float(start) + 0.0005):.5f}"
     moves = []
     for axis, attribute in ((0, "cx"), (1, "cy")):
@@ -198,7 +215,8 @@ def _message_svg(
 
 def _progress_svg(playback: _Playback) -> str:
     low, high = f"{playback.from_ns / _MS:,.0f} ms", f"{playback.until_ns / _MS:,.0f} ms"
-    width, y = _SIZE - 40, _SIZE - 14
+    width = _SIZE - 40
+    y = _SIZE - 14
     move = playback.animate_tag("width", ["0", str(width)], ["0", "1"])
     return (
         f"<rect x='20' y='{y}' width='{width}' height='5' fill='#e3e3e3'/>"
@@ -209,7 +227,8 @@ def _progress_svg(playback: _Playback) -> str:
 
 
 def _legend_svg() -> str:
-    parts, x = [], 20
+    parts = []
+    x = 20
     names = {"leader": "leader", "candidate": "candidate", "pre_candidate": "pre-candidate", "follower": "follower"}
     for role, text in names.items():
         parts.append(f"<circle cx='{x + 6}' cy='{_SIZE + 8}' r='6' fill='{_ROLE_COLORS[role]}' stroke='#777'/>")

@@ -39,7 +39,7 @@ class FailedWork(NamedTuple):
 
     jobs    : Jobs and the jobs of a queue
     pods    : pods without a workload, in a run without a queue
-    percent : the larger of their shares
+    percent : the share of jobs or the share of pods that failed, whichever is larger
     """
 
     jobs: int = 0
@@ -48,7 +48,11 @@ class FailedWork(NamedTuple):
 
 
 class _Event(NamedTuple):
-    """Some sentences, and the share of the cluster's work that they concern, by which events are ordered."""
+    """Something notable that happened in a run.
+
+    text    : the sentences that describe the event; empty if it did not happen
+    percent : the share of the cluster's work that it concerns. The event with the largest share comes first
+    """
 
     text: str
     percent: float
@@ -72,7 +76,7 @@ def failed_work(run: RunRecord) -> FailedWork:
 
 
 def headline(run: RunRecord) -> str:
-    """Return the text of a run. The sentences about an ordinary run are left out where the events need their words."""
+    """Return the text of a run. Sentences that are not about events are dropped as needed to meet the word limit."""
     value = {name: number for name, (number, _) in run.built_in_metrics.items()}
     events = [_failures(run, value), _overload(value), _failed_work(run, value), _unscheduled(value)]
     events = sorted((event for event in events if event.text), key=lambda event: -event.percent)
@@ -86,11 +90,11 @@ def headline(run: RunRecord) -> str:
         f"{counted(int(value['pods_arrived']), 'pod')} arrived {period}; "
         f"{running} {'was' if running == '1' else 'were'} running on average."
     )
-    # A reader must learn of an interruption, however long the text is.
     optional = [arrivals, _waits(value, has_events=bool(events)), _utilization(value)]
     # The user asked for what a reporter measures, so its sentences are the last to be left out.
     position = 1 if run.interrupted else 0
     optional[position:position] = run.reporter_sentences
+    # A reader must learn of an interruption, however long the text is. The sentence about arrivals reports it.
     required = 1 if run.interrupted or not events else 0
     rejections = _rejections(run)
     while len(optional) > required and len(_sentences(*lead, *optional, rejections).split()) > MAX_WORDS:
@@ -162,6 +166,7 @@ def _node_failures(run: RunRecord) -> str:
 
 
 def _downtime_percent(run: RunRecord) -> float:
+    """Return the mean number of failed nodes, as a percentage of the failed and ready nodes."""
     faults = _node_faults(run)
     failed_nodes = float((faults["end_ns"] - faults["start_ns"]).astype(np.float64).sum()) / max(run.until_ns, 1)
     return _percent(failed_nodes, failed_nodes + run.built_in_metrics["nodes_ready_mean"][0])
@@ -177,7 +182,8 @@ def _spot_interruptions(value: Values) -> str:
 def _container_failures(run: RunRecord, value: Values) -> str:
     if not value["faults_told"] and not value["healing_told"]:
         return ""
-    reasons, faults = run.frames.healing["reason"], run.frames.faults
+    reasons = run.frames.healing["reason"]
+    faults = run.frames.faults
     counts = {
         "were OOM-killed": (reasons == OOM_KILLED).sum(),
         "crashed": (reasons == CRASHED).sum(),
@@ -219,7 +225,7 @@ def _unscheduled(value: Values) -> _Event:
 
 def _waits(value: Values, *, has_events: bool) -> str:
     if not value["pending_max"] > 0 and not value["pods_never_placed"]:
-        # After an outage, this would read as if all had been well.
+        # After an outage, the sentence would read as if all had been well.
         return "" if has_events else "Every pod was scheduled on arrival."
     p95, p99 = (format_metric(value[f"pending_{name}"], "s") for name in ("p95", "p99"))
     unscheduled = "" if _unscheduled(value).text else _never_scheduled(value)
@@ -265,6 +271,7 @@ def _percent(part: float, total: float) -> float:
 
 
 def _share(percent: float) -> str:
+    """Format a positive percentage so that it does not round to zero."""
     return format_metric(percent, "percent") if percent >= 0.05 else "less than 0.1\u00a0%"
 
 

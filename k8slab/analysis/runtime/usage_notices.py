@@ -28,7 +28,7 @@ _NAMES_SHOWN: Final = 3
 
 
 class UsageReporter(Reporter):
-    """Adds only notices."""
+    """Reports assumed, unused and doubtful usage as notices. It adds no metrics or frames."""
 
     def notices(self, run: RunRecord) -> list[Notice]:
         series = run.world.usage.series
@@ -44,13 +44,17 @@ def assumed_usage(run: RunRecord, resource: str, workload: str | None = None) ->
         raise UnknownName("resource", resource, state.schema.names)
     if workload is not None and workload not in world.workloads.names:
         raise UnknownName("workload", workload, world.workloads.names)
-    row, pods = state.schema.index(resource), np.flatnonzero(run.history.arrived_ns < NEVER)
+    row = state.schema.index(resource)
+    pods = np.flatnonzero(run.history.arrived_ns < NEVER)
     if workload is not None:
         pods = pods[state.pod_owner[pods] == world.workloads.owner(workload)]
     if is_gpu(resource):
         pods = pods[state.pod_request[pods, row] > 0]
-    assumed = pods[~np.isin(state.pod_owner[pods], list(usage.loads_by_owner) if resource == CPU else [])]
-    series, is_generated = usage.series, False
+    # The CPU usage of a workload with a load follows from that load.
+    owners_with_load = list(usage.loads_by_owner) if resource == CPU else []
+    assumed = pods[~np.isin(state.pod_owner[pods], owners_with_load)]
+    series = usage.series
+    is_generated = False
     if series is not None and isinstance(series.source, RecordedSeries):
         assumed = assumed[~series.covers(assumed, row)]
     else:
@@ -67,7 +71,7 @@ def assumed_usage(run: RunRecord, resource: str, workload: str | None = None) ->
 
 
 def _whole_request_notices(run: RunRecord) -> list[Notice]:
-    """Return a notice if placement reads the usage of a trace's pods, which have none of their own."""
+    """Return a notice if placement reads the usage of a trace's pods, which have no measured usage."""
     plugins = node_plugins_of(run.world.policy)
     readers = [f"the plugin {plugin.name}" for plugin in plugins if reads_usage(plugin.source)]
     readers += [str(item) for item in run.simulation.autoscalers if isinstance(item, Descheduler) and item.by_usage]
@@ -82,7 +86,10 @@ def _whole_request_notices(run: RunRecord) -> list[Notice]:
 
 
 def _record_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints) -> list[Notice]:
-    notices, usage, names = [], record.usage, run.world.state.schema.names
+    """Return notices about the measurements that the run did not use, and about the usage that they do not cover."""
+    notices = []
+    usage = record.usage
+    names = run.world.state.schema.names
     members = [number for numbers in record.members.values() for number in numbers]
     unmatched = np.setdiff1d(np.arange(len(usage.names)), np.append(series_of_pods, members))
     if len(unmatched):
@@ -108,9 +115,11 @@ def _record_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints
 
 
 def _load_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints) -> list[Notice]:
+    """Return notices if a given load replaced measured CPU usage, or if a load assumed a constant replica count."""
     notices = []
     given = [owner for owner, load in run.world.usage.loads_by_owner.items() if not isinstance(load, MeasuredLoad)]
     series = series_of_pods[np.isin(run.world.state.pod_owner, given) & (series_of_pods >= 0)]
+    # The differences of `first` are the numbers of samples in each series.
     if CPU in record.tracks and np.diff(record.tracks[CPU].first)[series].any():
         message = f"{record.origin}: the CPU usage of workloads with a load is not used, as their pods share that load"
         notices.append(Notice("unmatched-usage", message))

@@ -33,7 +33,9 @@ def render(comparison: Comparison, recipe: str | None = None) -> str:
 
     recipe : Python code that loads the inputs, for the example; by default it is derived from their `source`
     """
-    metrics, manifest, ranked = shown_metrics(comparison), comparison.manifest(), comparison.ranked()
+    metrics = shown_metrics(comparison)
+    manifest = comparison.manifest()
+    ranked = comparison.ranked()
     references = [comparison.baseline] if comparison.current is None else [comparison.CURRENT, comparison.baseline]
     examples = comparison.example_placements()
     return template("report.html").render(
@@ -124,23 +126,31 @@ def _rows(comparison: Comparison, metrics: Sequence[str]) -> list[dict[str, Any]
 def _differences(comparison: Comparison, reference: str, metrics: Sequence[str]) -> dict[str, Any]:
     """Tables of the differences from one reference. A secondary metric is omitted if all policies tie on it."""
     ranked = comparison.ranked()
-    tables, tested = [], 0
+    tables = []
+    tested = 0
     for metric in metrics:
         frame = comparison.differences(reference, metric)
         tested = int(frame["p_value"].notna().sum())
         if len(frame) and (metric == comparison.headline or (frame["verdict"] != "equal").any()):
             rows = sorted(frame.itertuples(), key=lambda row: ranked.index(row.policy))
             tables.append({"label": style.sentence(label_of(metric)), "rows": [_difference(row) for row in rows]})
+    # A two-sided sign-flip test gives at least p = 2 ** (1 - seeds). Holm's correction multiplies that by `tested`.
     smallest_p = min(1.0, math.ldexp(tested, 1 - comparison.paired_seeds))
     return {"reference": reference, "tables": tables, "tested": tested, "smallest_p": smallest_p}
 
 
 def _difference(row: Any) -> dict[str, Any]:
+    if math.isnan(row.p_value):
+        p_text = ""
+    elif row.p_value < 0.001:
+        p_text = "< 0.001"
+    else:
+        p_text = f"{row.p_value:.3f}"
     return {
         "policy": row.policy,
         "difference": number(row.metric, row.difference, signed=True),
         "interval": interval_text(row, signed=True),
-        "p": "" if math.isnan(row.p_value) else "< 0.001" if row.p_value < 0.001 else f"{row.p_value:.3f}",
+        "p": p_text,
         "verdict": verdict_text(row),
         "distinguishable": row.distinguishable,
     }
@@ -149,8 +159,12 @@ def _difference(row: Any) -> dict[str, Any]:
 def _node_order_row(row: Any) -> dict[str, Any]:
     if not row.uses_node_order:
         verdict = "no: random ties"
+    elif row.sensitive:
+        verdict = "yes"
+    elif row.order_range:
+        verdict = "within seed range"
     else:
-        verdict = "yes" if row.sensitive else "within seed range" if row.order_range else "no effect measured"
+        verdict = "no effect measured"
     values = (row.given, row.smallest_first, row.largest_first, row.order_range, row.seed_range)
     cells = ["" if math.isnan(value) else number(row.metric, value) for value in values]
     return {"policy": row.policy, "cells": cells, "verdict": verdict, "sensitive": row.sensitive}

@@ -31,17 +31,19 @@ def number(value: float, *, signed: bool = False) -> str:
     """
     if math.isinf(value):
         return "failed" if not signed or value < 0 else "others failed"
-    return f"{value:{'+' if signed and round(value, 2) else ''}z,.2f}".replace("-", "−")
+    # A value that rounds to zero has no sign. The format option z drops the minus of a negative zero.
+    sign = "+" if signed and round(value, 2) else ""
+    return f"{value:{sign}z,.2f}".replace("-", "−")
 
 
 def ratio_text(ratio: float) -> str:
-    """Format a geometric mean ratio. Those of allocations differ in the third decimal."""
+    """Format a geometric mean ratio. It has three decimals, because ratios of allocations differ only in the third."""
     return "failed" if math.isinf(ratio) else f"{ratio:,.3f}"
 
 
 def with_interval(value: float, row: Any, *, signed: bool = False) -> str:
     """Format a value with the `low` and `high` of its row, unless they are equal or missing."""
-    if not row.high > row.low:
+    if not row.high > row.low:  # also true for NaN
         return number(value, signed=signed)
     return f"{number(value, signed=signed)} ({number(row.low, signed=signed)} to {number(row.high, signed=signed)})"
 
@@ -55,7 +57,8 @@ def suite_text(result: SuiteComparison) -> str:
 
 def inputs_text(result: SuiteComparison) -> str:
     """Count the inputs, and say whether they are synthetic."""
-    suite, count = result.manifest()["suite"], len(result.inputs)
+    suite = result.manifest()["suite"]
+    count = len(result.inputs)
     noun = "window" if "logs" in suite else "input"
     synthetic = _synthetic_count(result)
     if synthetic == count:
@@ -69,7 +72,7 @@ def _synthetic_count(result: SuiteComparison) -> int:
 
 
 def metric_arguments(result: SuiteComparison) -> dict[str, str]:
-    """Return the arguments metric and better, as far as a call needs them to rank as this result does."""
+    """Return the arguments `metric` and `better` that repeat this ranking. Defaults are left out."""
     suite = result.manifest()["suite"]
     if not suite.get("other_metric"):
         return {}
@@ -90,26 +93,33 @@ def _worst_first(result: SuiteComparison, policy: str) -> list[Any]:
 
 
 def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) -> str:
-    """Give the wins, the aggregates and the cautions. Figures that the table has give way to cautions."""
-    name, rows = result.subject, list(result.summary().itertuples())
-    own = next(row for row in rows if row.policy == name)
+    """Give the wins, the aggregates and the cautions.
+
+    The cautions are always included. The `extras`, which the table also shows, are added only within the word limit.
+    """
+    name = result.subject
+    rows = list(result.summary().itertuples())
+    subject = next(row for row in rows if row.policy == name)
     others = [row for row in rows if row.policy != name]
     rival = "the best other policy on each" if len(others) > 1 else others[0].policy
-    heading, cautions = result.heading(result.metric), list(map(str, result.cautions))
+    heading = result.heading(result.metric)
+    cautions = list(map(str, result.cautions))
     wins = (
         f"On {suite_text(result)} ({inputs_text(result)}, {counted(len(result.seeds), 'seed')}), "
-        f"{name} wins {own.wins}, ties {own.ties} and loses {own.losses} against {rival}."
+        f"{name} wins {subject.wins}, ties {subject.ties} and loses {subject.losses} against {rival}."
     )
     interquartile = (
-        f"Its interquartile mean of {heading} is {with_interval(own.iqm, own)}, against "
+        f"Its interquartile mean of {heading} is {with_interval(subject.iqm, subject)}, against "
         f"{with_interval(others[0].iqm, others[0])} for {others[0].policy}; "
         f"{'higher' if result.higher_is_better else 'lower'} is better."
     )
-    figures, extras = [], [interquartile]
+    figures = []
+    extras = [interquartile]
     if not differ_in_scale and not is_unclear:
-        figures, extras = [interquartile], []
+        figures = [interquartile]
+        extras = []
     elif not is_unclear:  # otherwise a caution has the ratios
-        figures = [_ratio_sentence(heading, own, others)]
+        figures = [_ratio_sentence(heading, subject, others)]
     if not cautions:
         extras.append(_worst_sentence(result))
     for sentence in extras:
@@ -144,11 +154,15 @@ def _worst_sentence(result: SuiteComparison) -> str:
 
 def worst_call(result: SuiteComparison, policy: str) -> str:
     """Return the Python call that repeats a policy's worst input."""
-    manifest, worst, seeds = result.manifest(), worst_row(result, policy), result.seeds
+    manifest = result.manifest()
+    worst = worst_row(result, policy)
+    seeds = result.seeds
     names = {"policy": policy, "other": worst.best_other}
+    # A custom policy cannot be passed by name, so the call uses a variable, which a comment explains.
     custom = {variable: name for variable, name in names.items() if name not in manifest["built_in"]}
     listed = ", ".join(variable if variable in custom else repr(name) for variable, name in names.items())
-    command, suite = manifest["suite"]["command"], repr(f"{manifest['suite']['name']}:{worst.input}")
+    command = manifest["suite"]["command"]
+    suite = repr(f"{manifest['suite']['name']}:{worst.input}")
     if manifest["suite"].get("in_memory"):
         suite = f"suite.select({worst.input!r})"
     argument = "policies" if command == "compare" else "queues"

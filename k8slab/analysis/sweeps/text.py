@@ -38,9 +38,10 @@ def _never_recovered(sweep: Sweep) -> str:
 
 
 def _extremes(sweep: Sweep, metric: str) -> list[str]:
-    """Give the range of the means that can be ranked, and then the others."""
+    """Give the range of the means that can be ranked, and then the range of the incomplete means."""
     intervals = sweep.intervals(metric)
-    number, subject = NumberFormat(intervals), sweep.heading(metric)
+    number = NumberFormat(intervals)
+    subject = sweep.heading(metric)
     rows = intervals.assign(ranked=sweep.trials.omissions(metric).ranked).dropna(subset="mean")
     rows = rows.sort_values("mean", kind="stable")
     if rows.empty:
@@ -60,8 +61,10 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     elif len(ranked) > 1:
         which = "every combination" if len(ranked) == len(intervals) else f"{len(ranked):,} combinations"
         result = f"is {number(lowest.mean)} for {which}"
+    elif len(intervals) > 1:
+        result = f"is {low}"
     else:
-        result = f"is {low}" if len(intervals) > 1 else f"is {number(lowest.mean)}"
+        result = f"is {number(lowest.mean)}"
     if others.empty:
         return [f"{opening} {result}."]
     names = sweep.describe(others.index[0]) if len(others) == 1 else f"{len(others):,} combinations"

@@ -30,12 +30,18 @@ def changed_settings(base: Simulation, other: Simulation) -> dict[str, tuple[str
         if manifests[0].get(key) != manifests[1].get(key) and hasattr(base, key):
             name = "workload" if key == "parts" else key
             leaves = list(_differing(name, getattr(base, key), getattr(other, key))) or [(name, "", "")]
+            # Values that differ can have the same short text.
             changes |= {path: (a, b) if a != b else ("original", "modified") for path, a, b in leaves}
     return changes
 
 
 def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, str]]:
-    """Yield the fields in which two versions of the same objects differ, or else the whole values."""
+    """Yield the path and the two texts of each difference between two values.
+
+    Tuples of equal length are compared item by item, and other tuples by the items that only one side has. Two
+    dataclasses with the same short text are compared field by field, except policies and queues. All other values are
+    compared whole.
+    """
     if first is second:
         return
     if isinstance(first, tuple) and isinstance(second, tuple) and len(first) == len(second):
@@ -54,11 +60,14 @@ def _differing(path: str, first: Any, second: Any) -> Iterator[tuple[str, str, s
 
 
 def _text(value: Any) -> str:
+    """Describe the value of a setting briefly: a plain value as it is, and an object by its name or its type."""
     if isinstance(value, tuple | list):
         text = " + ".join(dict.fromkeys(map(_text, value))) or "none"
         return text if len(text) <= _MAX_NAME_WIDTH else counted(len(value), "item")
     if value is None or isinstance(value, str | int | float | dict):
-        return f"{value:g}" if isinstance(value, float) else "none" if value in (None, {}) else str(value)
+        if isinstance(value, float):
+            return f"{value:g}"
+        return "none" if value in (None, {}) else str(value)
     size = f" of {len(value):,}" if isinstance(value, Sized) else ""
     name = "" if isinstance(value, Fault) else getattr(value, "name", "")
     return str(name or type(value).__name__ + size)
@@ -70,7 +79,9 @@ def side_names(changes: dict[str, tuple[str, str]]) -> tuple[str, str]:
         return changes["policy"]
     first, second = (", ".join(f"{name}={texts[side]}" for name, texts in changes.items()) for side in (0, 1))
     fits = 0 < max(len(first), len(second)) <= _MAX_NAME_WIDTH
-    return (first, second) if fits else ("original", "modified" if changes else "repeated")
+    if fits:
+        return first, second
+    return "original", "modified" if changes else "repeated"
 
 
 def table(result: Counterfactual, metrics: Sequence[str]) -> TextTable:
@@ -85,11 +96,12 @@ def table(result: Counterfactual, metrics: Sequence[str]) -> TextTable:
         for row in result.frame.set_index("metric").loc[list(metrics)].itertuples()
     ]
     cells = TextTable(rows, columns=["metric", *result.names, "difference", "verdict"])
+    # The verdict, which is the last column, needs more than one pair of runs.
     return cells if len(result.pairs) > 1 else cells.iloc[:, :-1]
 
 
 def _mean_texts(result: Counterfactual, row: Any) -> list[str]:
-    """Return the mean of each side, with what it leaves out."""
+    """Return the mean of each side, with a mark if the mean leaves out some runs or values."""
     marks = omission_marks(result.trials, row.Index)
     return [
         format_metric(mean, row.unit) + (f" ({mark})" if mark else "")
@@ -129,7 +141,8 @@ def render(result: Counterfactual, difference: RunExplanation | None) -> str:
     from k8slab.analysis.page import section
     from k8slab.analysis.trials.report import means_figures, page
 
-    changed, (first, second) = result.changed_metrics, result.names
+    changed = result.changed_metrics
+    first, second = result.names
     text = (
         f"Means over the seeds. A difference is {second} minus {first} (pp: percentage points), with its 95 % "
         "confidence interval if the seeds differ."

@@ -42,13 +42,17 @@ class TrialPlots(PlotNamespace):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        result, trials = self._result, self._result.trials
+        result = self._result
+        trials = self._result.trials
         if not trials.metrics:
             raise InputError("nothing to plot: no run succeeded")
         metric = metric or result.main_metrics[0]
-        intervals, values, rows = trials.intervals(metric), trials.values(metric), np.arange(len(trials.keys))
+        intervals = trials.intervals(metric)
+        values = trials.values(metric)
+        rows = np.arange(len(trials.keys))
         ax = style.new_axes(ax, 7.6, min(1.5 + 0.35 * len(rows), 20))
         if values.shape[1] > 1:
+            # The points of the runs go just below the interval of their row.
             ax.scatter(
                 values.ravel(), rows.repeat(values.shape[1]) + 0.28, s=9, color=style.theme().faint, linewidths=0
             )
@@ -68,7 +72,7 @@ class TrialPlots(PlotNamespace):
     __call__ = means
 
     def _annotate(self, ax: Axes, metric: str) -> str:
-        """Draw what one kind of experiment adds to `means`, and return a note if it replaces the usual one."""
+        """Draw what one kind of experiment adds to `means`, and return a note to replace the usual note, if any."""
         return ""
 
     def __repr__(self) -> str:
