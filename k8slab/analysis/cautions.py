@@ -11,8 +11,9 @@ from k8slab.datasets.traces.card import CHANGE_CODES
 if TYPE_CHECKING:
     from k8slab.domain.notices import Notice
 
-# Every other notice is a caution, so that a new one is not lost. `methods` states the changes to a trace, the note of a
-# resampled table explains its unreliable intervals, and the rest is about parts of a file that no result depends on.
+# Every notice that is not listed here is a caution, so that a new kind of notice is not lost. The listed ones are
+# left out because `methods` states the changes to a trace, the note of a resampled table explains its unreliable
+# intervals, and no result depends on the skipped parts of a file.
 _NOT_CAUTIONS: Final = (*CHANGE_CODES, "unreliable-interval", "skipped-columns", "skipped-sheets", "skipped-text")
 _MAX_CAUTIONS: Final = 5
 

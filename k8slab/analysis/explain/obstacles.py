@@ -27,7 +27,11 @@ _LACKS_ROOM: Final = (Cause.FULL, Cause.FRAGMENTED, Cause.OVERTAKEN)
 
 
 class _Restriction(NamedTuple):
-    """An obstacle without which the pods would fit, and the nodes, bool[N], that they could then use."""
+    """An obstacle without which the pods would fit.
+
+    finding : the obstacle
+    nodes   : bool[N]  the nodes that the pods could use without the obstacle
+    """
 
     finding: Finding
     nodes: Mask
@@ -54,7 +58,7 @@ class Obstacles:
         return self._outage(finding, recovered) or self._past_outage(finding) or finding
 
     def unless_full(self, finding: Finding) -> Finding:
-        """Return an obstacle to pods that have room, unless that room is too little for the backlog."""
+        """Return `finding` if the free capacity holds the backlog. Otherwise the main cause is a full cluster."""
         if self._backlog(self._fit.matching).fits_in(self._fit.free[:, self._fit.matching]):
             return finding
         return self._full("").along_with(finding)
@@ -66,6 +70,7 @@ class Obstacles:
 
     @cached_property
     def _own_backlog(self) -> Backlog:
+        # With the mask itself instead of a copy, `_backlog` would call this property again.
         return self._backlog(self._fit.matching.copy())
 
     @cached_property
@@ -81,7 +86,8 @@ class Obstacles:
     # -- nodes that could not hold the pods even if they were empty -------------------------
 
     def _missing_nodes(self) -> Finding | None:
-        available, capacity = self._all_available, self._capacity
+        available = self._all_available
+        capacity = self._capacity
         if not len(available.domains_with_room(capacity)):
             if self._anywhere is not self._fit and len(self._anywhere.domains_with_room(capacity)):
                 key = self._fit.demand.topology_key
@@ -100,11 +106,13 @@ class Obstacles:
     # -- outages ------------------------------------------------------------------------------
 
     def _outage(self, finding: Finding, recovered: Ints) -> Finding | None:
-        """Return the nodes that are down, cordoned or being removed as the cause, if they are."""
-        available, unavailable = self._all_available, self._fit.unavailable
+        """Return the nodes that are down, cordoned or being removed as the cause, if they explain the wait."""
+        available = self._all_available
+        unavailable = self._fit.unavailable
         if not len(unavailable):
             return None
-        if len(awaited := np.intersect1d(recovered, unavailable)):
+        awaited = np.intersect1d(recovered, unavailable)
+        if len(awaited):
             names = listed(map(self._state.node_name, awaited.tolist()))
             return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} It started as soon as {names} became available.")
         if finding.cause is not Cause.CONSTRAINTS:
@@ -125,13 +133,14 @@ class Obstacles:
         backlog = self._backlog(nodes)
         start_ns = np.maximum(outages.start_ns, backlog.start_ns)
         end_ns = np.minimum(outages.end_ns, self._state.now_ns)
-        counts = (end_ns > start_ns) & self._all_available.with_room(self._capacity)[outages.node]
+        # An outage counts if it overlaps the time of the backlog, and if its node could hold one of the pods.
+        is_relevant = (end_ns > start_ns) & self._all_available.with_room(self._capacity)[outages.node]
         resource = self._fit.scarcest
-        lost = self._capacity[resource, outages.node[counts]] @ (end_ns - start_ns)[counts].astype(np.float64)
-        if not counts.any() or lost < _OUTAGE_SHARE * backlog.work[resource]:
+        lost = self._capacity[resource, outages.node[is_relevant]] @ (end_ns - start_ns)[is_relevant].astype(np.float64)
+        if not is_relevant.any() or lost < _OUTAGE_SHARE * backlog.work[resource]:
             return None
-        names = listed(map(self._state.node_name, np.unique(outages.node[counts]).tolist()))
-        span = f"{format_duration(start_ns[counts].min())} and {format_duration(end_ns[counts].max())}"
+        names = listed(map(self._state.node_name, np.unique(outages.node[is_relevant]).tolist()))
+        span = f"{format_duration(start_ns[is_relevant].min())} and {format_duration(end_ns[is_relevant].max())}"
         return Finding(
             Cause.UNAVAILABLE,
             f"{_lead(finding)} The backlog had built up between {span}, with {names} down or cordoned.",
@@ -175,7 +184,7 @@ class Obstacles:
         return {}
 
     def _rejecting(self, nodes: Mask) -> list[str]:
-        """Return the filters that reject some of these nodes, if each node is rejected by one."""
+        """Return the filters that reject some of these nodes, if every node is rejected by some filter."""
         names = [name for name, rejected in self._rejections.items() if (rejected & nodes).any()]
         return names if names and not (nodes & ~self._rejected).any() else []
 
@@ -187,7 +196,8 @@ class Obstacles:
         if not self._rejections:
             return None
         nodes = self._fit.with_room(self._capacity)
-        if not (names := self._rejecting(nodes)):
+        names = self._rejecting(nodes)
+        if not names:
             return None
         count = int(nodes.sum())
         which = "the only node" if count == 1 else f"all {count:,} nodes"
@@ -214,7 +224,8 @@ class Obstacles:
 
     def _excluded_nodes(self) -> _Restriction | None:
         """Name the taints and selectors that kept the pods off available nodes that would hold them."""
-        fit, filters = self._fit, self._diagnosis.filters
+        fit = self._fit
+        filters = self._diagnosis.filters
         excluded = filters.available() & ~fit.matching
         if not excluded.any() or self._diagnosis.is_pinned(fit.demand.pods.item(0)):
             return None
@@ -225,7 +236,7 @@ class Obstacles:
         reasons = fit.exclusions(excluded)
         if not reasons:
             return None
-        counts = ", ".join(f"{item.nodes:,} {item.reason}" for item in reasons)
+        counts = ", ".join(f"{exclusion.nodes:,} {exclusion.reason}" for exclusion in reasons)
         detail = f"{counted(int(excluded.sum()), 'other node')} had room for it: {counts}."
         return _Restriction(Finding(Cause.EXCLUDED, detail, reasons[0].plugin, reasons[0].taint_key), nodes)
 
@@ -247,10 +258,12 @@ class Obstacles:
         return f"Enough was free in total, but fewer than {self._fit.demand.needed:,} of its pods fit at once."
 
     def _full(self, shortage: str) -> Finding:
-        """Return the finding for pods for which, but for the backlog, enough is free in total."""
+        """Return the finding for pods that have enough free capacity in total, but that no packing would hold."""
         others = len(self._own_backlog.pods) - self._own_backlog.own
-        company = f" along with the {counted(others, 'other waiting pod')}" if others else ""
-        return Finding(Cause.FULL, f"{shortage} No tighter packing would hold it{company}.".lstrip(), self._resource)
+        with_others = f" along with the {counted(others, 'other waiting pod')}" if others else ""
+        return Finding(
+            Cause.FULL, f"{shortage} No tighter packing would hold it{with_others}.".lstrip(), self._resource
+        )
 
     def _lack_of_room(self, *, has_room: bool) -> Finding:
         detail = self._pieces() if has_room else self._shortage()
@@ -269,7 +282,8 @@ class Obstacles:
 
     def _can_repack(self) -> bool:
         """Return whether the matching nodes could hold their pods and the backlog."""
-        state, nodes = self._state, self._anywhere.matching
+        state = self._state
+        nodes = self._anywhere.matching
         backlog = self._backlog(nodes)
         if not backlog.fits_in(self._fit.free[:, nodes]):
             return False
@@ -289,7 +303,7 @@ class Obstacles:
         return self._fit.demand.needed > 1 and queue.when_blocked == "skip" and queue.allocate is None
 
     def _overtaken(self) -> Finding | None:
-        """Name the later arrivals that were preferred to the pods, if these and all older ones would fit instead."""
+        """Name the later arrivals that were scheduled first, if the pods and all older pods fit in their place."""
         state, fit = self._state, self._fit
         overtakers = self._diagnosis.overtakers(fit.demand.pods.item(0), fit.matching)
         is_starved = not len(overtakers) and self._can_starve

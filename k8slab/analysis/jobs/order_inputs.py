@@ -56,16 +56,18 @@ def order_notices(world: World) -> list[Notice]:
     if table.count < 2:
         return []
     inputs = scheduler.order_inputs(world.clock.now())
-    attributes, columns, of_user = set[str](), set[str](), set[str]()
+    attributes = set[str]()
+    columns = set[str]()
+    custom_attributes = set[str]()  # the attributes that the user's own orders read
     for order in filter(None, (queue.order, queue.backfill_order)):
-        read = set[str]()
+        order_attributes = set[str]()
         for job in np.unique(np.linspace(0, table.count - 1, _WATCHED_JOBS).astype(np.int64)).tolist():
             with suppress(Exception), np.errstate(all="ignore"):  # the run reports the errors of real passes
-                order(_WatchedJob(QueuedJob(inputs, job), read, columns))  # type: ignore[arg-type]
-        attributes |= read
-        # The built-in orders that read GPUs use cores for jobs without them.
+                order(_WatchedJob(QueuedJob(inputs, job), order_attributes, columns))  # type: ignore[arg-type]
+        attributes |= order_attributes
+        # The built-in orders that read GPUs use cores for jobs without GPUs, so they need no notice.
         if not str(getattr(order, "__module__", "")).startswith("k8slab."):
-            of_user |= read
+            custom_attributes |= order_attributes
     values = {}
     with suppress(UnknownName):
         values = {f"value in the column {name!r}": table.column(name) for name in sorted(columns)}
@@ -75,15 +77,19 @@ def order_notices(world: World) -> list[Notice]:
         for name, column in values.items()
         if len(pd.unique(column[: table.count])) == 1
     ]
-    absent = [Notice(ABSENT_RESOURCE, text) for text in _absent_request_texts(queue.name, of_user, table)]
+    absent = [Notice(ABSENT_RESOURCE, text) for text in _absent_request_texts(queue.name, custom_attributes, table)]
     return [*(Notice("order-input", text, table.count) for text in texts), *absent]
 
 
 def _absent_request_texts(queue: str, attributes: set[str], table: JobTable) -> list[str]:
-    """Describe the requests that an order reads although no job has them, and name those that the jobs have."""
+    """Describe the requests that an order reads although no job has them, and name the jobs' actual requests."""
     requested = [name for name in nonzero_resources(table.resources, table.total[: table.count].T) if name != PODS]
-    has = {"gpus": table.total_gpus[: table.count].any(), "cpu": CPU in requested, "memory_bytes": MEMORY in requested}
-    present = {_REQUESTS[attribute]: attribute for attribute, is_requested in has.items() if is_requested}
+    by_attribute = {
+        "gpus": table.total_gpus[: table.count].any(),
+        "cpu": CPU in requested,
+        "memory_bytes": MEMORY in requested,
+    }
+    present = {_REQUESTS[attribute]: attribute for attribute, is_requested in by_attribute.items() if is_requested}
     absent = {_REQUESTS[name]: name for name in sorted(attributes & _REQUESTS.keys()) if _REQUESTS[name] not in present}
     others = [f"{word} (job.{attribute})" for word, attribute in present.items()]
     others += [name for name in requested if is_scalar(name) and name not in MILLI_PER_UNIT]

@@ -51,21 +51,24 @@ class ReplayPlots(TrialPlots):
         self.cdf = result.cdf
 
     def _annotate(self, ax: Axes, metric: str) -> str:
-        own = self._result.own_summary
-        if own is None:
+        """If the trace was resampled, add the values of the trace itself and mark the unreliable intervals."""
+        trace_summary = self._result.own_summary
+        if trace_summary is None:
             return ""
-        rows = np.arange(len(own))
-        ax.scatter(own[metric], rows - 0.28, s=22, marker="D", color=style.COLORS[1], linewidths=0)
+        rows = np.arange(len(trace_summary))
+        ax.scatter(trace_summary[metric], rows - 0.28, s=22, marker="D", color=style.COLORS[1], linewidths=0)
         doubts = self._result.doubts(metric)
-        ax.set_yticks(rows, [f"{queue} {MARK}" if queue in doubts else queue for queue in own["queue"]])
+        ax.set_yticks(rows, [f"{queue} {MARK}" if queue in doubts else queue for queue in trace_summary["queue"]])
         samples = counted(len(self._result.trials.seeds), "sample")
         return f"95 % intervals from {samples} (gray). Diamonds: {OWN}." + (f" {MARK} Unreliable." if doubts else "")
 
 
 def render(comparison: QueueComparison, about: Mapping[str, Any], remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
-    jobs, manifest = next(iter(comparison.runs.values())).frames.jobs, comparison.manifest()
-    source, seeds = manifest["parts"][0]["source"] or "a workload", len(comparison.trials.seeds)
+    jobs = next(iter(comparison.runs.values())).frames.jobs
+    manifest = comparison.manifest()
+    source = manifest["parts"][0]["source"] or "a workload"
+    seeds = len(comparison.trials.seeds)
     facts = [
         ("jobs", f"{len(jobs):,}"),
         ("tenants", f"{jobs['tenant'].nunique():,}"),
@@ -166,6 +169,7 @@ def _sections(comparison: QueueComparison, distributions: list[dict[str, str]]) 
     runs = comparison.runs
     column = "total_wait_s" if waits_again(comparison.frame) else "wait_s"
     waits = next(iter(runs.values())).frames.jobs[column].fillna(0).to_numpy()
+    # The Gantt charts show the consecutive jobs with the longest total wait. The convolution is a moving sum.
     first = int(np.convolve(waits, np.ones(min(_GANTT_JOBS, len(waits))), "valid").argmax())
     shown_jobs = slice(first, first + _GANTT_JOBS)
     ends_s = [run.frames.jobs["end_s"].iloc[shown_jobs].fillna(run.until_ns / SECOND_NS).max() for run in runs.values()]
@@ -174,7 +178,9 @@ def _sections(comparison: QueueComparison, distributions: list[dict[str, str]]) 
         embed_plot(partial(job_plots.gantt, run, first, _GANTT_JOBS, until=until_s), 4.2, f"Gantt chart under {name}")
         for name, run in runs.items()
     ]
-    shares = [embed_plot(partial(job_plots.shares, run), 3.4, f"Tenant shares under {q}") for q, run in runs.items()]
+    shares = [
+        embed_plot(partial(job_plots.shares, run), 3.4, f"Tenant shares under {queue}") for queue, run in runs.items()
+    ]
     texts = {
         "Distributions": "A job's completion time (JCT) runs from its submission to its end. Its bounded slowdown is "
         "its JCT divided by its run time, which counts as at least 10 s.",
@@ -184,4 +190,6 @@ def _sections(comparison: QueueComparison, distributions: list[dict[str, str]]) 
         "hold.",
     }
     figures = distributions, charts, shares
-    return [section(*item, figures=shown) for item, shown in zip(texts.items(), figures, strict=True)]
+    return [
+        section(*title_and_text, figures=shown) for title_and_text, shown in zip(texts.items(), figures, strict=True)
+    ]

@@ -38,7 +38,9 @@ class NodeGroupReporter(Reporter):
         }
 
     def metrics(self, run: RunRecord) -> Metrics:
-        world, until_ns, cloud = run.world, run.until_ns, run.world.parts.cloud
+        world = run.world
+        until_ns = run.until_ns
+        cloud = run.world.parts.cloud
         if cloud is None:
             return {}
         hours = [(min(lease.ended_ns, until_ns) - lease.launched_ns) / _HOUR_NS for lease in cloud.leases]
@@ -88,8 +90,10 @@ def _mean_prices(cloud: Cloud, until_ns: int) -> list[float]:
     """Return the hourly price of each lease, averaged over its time."""
     prices = []
     for lease in cloud.leases:
+        # The span is at least 1 ns, because the cost is divided by its length.
         span_ns = np.array([lease.launched_ns, max(min(lease.ended_ns, until_ns), lease.launched_ns + 1)])
-        if (steps := cloud.price_steps.get(lease.group)) is None:
+        steps = cloud.price_steps.get(lease.group)
+        if steps is None:
             prices.append(cloud.groups[lease.group].price_per_hour)
         else:
             prices.append(np.diff(steps.cost_until(span_ns)).item() * _HOUR_NS / np.diff(span_ns).item())
@@ -135,8 +139,10 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
         launched = np.array([lease.launched_ns for lease in leases], dtype=np.int64)
         joined = np.array([lease.joined_ns for lease in leases], dtype=np.int64)
         ended = np.array([lease.ended_ns for lease in leases], dtype=np.int64)
-        launched_count, joined_count = _mean_count(launched, ended, edges), _mean_count(joined, ended, edges)
-        if (steps := cloud.price_steps.get(number)) is None:
+        launched_count = _mean_count(launched, ended, edges)
+        joined_count = _mean_count(joined, ended, edges)
+        steps = cloud.price_steps.get(number)
+        if steps is None:
             cost_per_hour = launched_count * group.price_per_hour
         else:
             cost_per_hour = _mean_cost(steps, launched, ended, edges)
@@ -166,9 +172,8 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
 def _mean_count(start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the mean number of open intervals [start, end) in each bin."""
     lengths = np.diff(edges).astype(np.float64)
-    return (_time_after(start, edges) - _time_after(np.maximum(end, start), edges)) / np.where(
-        lengths > 0, lengths, 1.0
-    )
+    open_ns = _time_after(start, edges) - _time_after(np.maximum(end, start), edges)
+    return open_ns / np.where(lengths > 0, lengths, 1.0)
 
 
 def _mean_cost(steps: PriceSteps, start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:

@@ -40,9 +40,13 @@ def _faults(run: RunRecord) -> list[SpotInterruptions]:
 
 
 def _spot_groups(run: RunRecord) -> list[str]:
-    cloud, faults = run.world.parts.cloud, _faults(run)
-    labels = {} if cloud is None else {group.name: group.node_labels() for group in cloud.node_groups}
-    return [name for name, item in labels.items() if is_spot(item) or any(fault.reclaims(item) for fault in faults)]
+    """Return the names of the node groups that have a spot label or that a spot fault can interrupt."""
+    cloud = run.world.parts.cloud
+    faults = _faults(run)
+    by_group = {} if cloud is None else {group.name: group.node_labels() for group in cloud.node_groups}
+    return [
+        name for name, labels in by_group.items() if is_spot(labels) or any(fault.reclaims(labels) for fault in faults)
+    ]
 
 
 def _costs(run: RunRecord) -> Metrics:
@@ -69,7 +73,9 @@ def _losses(run: RunRecord) -> Metrics:
     nodes = interruptions(run.frames.faults)
     stays = run.frames._built_in("pod_intervals").join(nodes, on="node", how="inner")
     stays = stays[~node_bound_pods(run.world, stays["pod_row"].to_numpy())]
+    # A killed pod was still on its node at the termination.
     is_killed = (stays["start_s"] < stays["terminated_s"]) & (stays["terminated_s"] < stays["end_s"])
+    # A pod is also lost if it ended after the warning without succeeding.
     is_cut = (stays["end_s"] >= stays["warned_s"]) & ~stays["ended_by"].isin(["succeeded", "running"])
     lost = stays[is_killed | is_cut]
     return {
@@ -85,6 +91,7 @@ def _lost_work_s(run: RunRecord, stays: pd.DataFrame) -> float:
     stays = stays.assign(job=run.frames.job_outcomes.table.jobs_of(stays["pod_row"].to_numpy())).query("job >= 0")
     progress = run.world.parts.progress
     if progress is None:
+        # Without a record of progress, all the time that a job ran on the node is lost.
         ran_s = (stays[["end_s", "terminated_s"]].min(axis="columns") - stays["start_s"]).clip(lower=0)
         return float(ran_s.groupby([stays["job"], stays["start_s"]]).max().sum())
     losses = pd.DataFrame(progress.losses, columns=Loss._fields, dtype=np.int64).merge(stays, on="job")
@@ -95,7 +102,8 @@ def _lost_work_s(run: RunRecord, stays: pd.DataFrame) -> float:
 def _fault_notices(run: RunRecord) -> list[Notice]:
     from k8slab.simulation.node_autoscaling.interruptions import spot_offerings
 
-    faults, cloud = _faults(run), run.world.parts.cloud
+    faults = _faults(run)
+    cloud = run.world.parts.cloud
     if not faults:
         return []
     notices = [
@@ -108,7 +116,8 @@ def _fault_notices(run: RunRecord) -> list[Notice]:
         if not spot_offerings(run.world, fault)
     ]
     rows = map(run.world.state.node_row, interruptions(run.frames.faults).index)
-    if unmanaged := sum(cloud is None or cloud.group_of()[row] < 0 for row in rows):
+    unmanaged = sum(cloud is None or cloud.group_of()[row] < 0 for row in rows)
+    if unmanaged:
         message = (
             f"{counted(int(unmanaged), 'interrupted node')} had no node group or pool, so no machine replaced them. "
             "Add a node autoscaler with their group."

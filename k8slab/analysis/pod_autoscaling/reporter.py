@@ -68,13 +68,14 @@ def _last_table(frame: pd.DataFrame) -> pd.DataFrame:
 def _container_notices(run: RunRecord, controller: VerticalAutoscalerLoop) -> list[Notice]:
     """Return notices about the containers of a dump that did not get their own recommendation."""
     declared = {part.name: part.declared for part in run.world.workload_parts if isinstance(part, ImportedWorkload)}
-    added_up, left_out = [], []
+    added_up = []
+    left_out = []
     recommended = set(controller.log.rows().workload.tolist())
     for number, (workload, sized) in enumerate(zip(controller.sized, controller.containers, strict=True)):
         if (pod := declared.get(workload.name)) is None or number not in recommended:
             continue
         if not isinstance(sized, WholePod):
-            regular = [item.name for item in pod.containers if item.kind == "regular"]
+            regular = [container.name for container in pod.containers if container.kind == "regular"]
             left_out += [f"{name} in {workload.name}" for name in regular if name not in sized.names]
         elif len(pod.running) > 1:
             added_up.append(workload.name)
@@ -95,5 +96,6 @@ def _container_notices(run: RunRecord, controller: VerticalAutoscalerLoop) -> li
 
 
 def _listing(names: list[str]) -> str:
+    """List the first names and count the rest. A single further name is listed, not counted."""
     rest = len(names) - _NAMES_SHOWN
     return joined([*names[:_NAMES_SHOWN], f"{rest:,} more"] if rest > 1 else names)

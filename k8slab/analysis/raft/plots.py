@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 __all__ = ["ROLE_COLORS", "LabPlots", "ablation_plot", "animate", "distribution_plot", "log_picture", "timeline"]
 
-_MS: Final = 1e6
+_MS: Final = 1e6  # nanoseconds per millisecond
 # Roles differ in lightness and hatching, so that they are distinguishable in grayscale.
 ROLE_COLORS: Final = {
     "follower": "#cfe3f2",
@@ -267,7 +267,11 @@ def timeline(
     lanes = {member: -float(row) for row, member in enumerate(members)}
     ax = style.new_axes(ax, 10.0, 1.3 + 0.75 * len(members))
     _draw_roles(ax, run, lanes, from_ns, until_ns)
-    sent = [m for m in run.record.messages if from_ns <= m.sent_ns <= until_ns and {m.source, m.target} <= lanes.keys()]
+    sent = [
+        message
+        for message in run.record.messages
+        if from_ns <= message.sent_ns <= until_ns and {message.source, message.target} <= lanes.keys()
+    ]
     shown = len(sent) <= _MAX_MESSAGES if messages is None else messages
     kinds = _draw_messages(ax, sent, lanes) if shown else []
     _draw_actions(ax, run, from_ns, until_ns, len(members))
@@ -285,12 +289,11 @@ def timeline(
         for role, color in ROLE_COLORS.items()
     ]
     lines = [Line2D([], [], color=_MESSAGE_STYLES[kind][0], label=_MESSAGE_STYLES[kind][1]) for kind in kinds]
-    if shown and any(m.arrived_ns < 0 for m in sent):
+    if shown and any(message.arrived_ns < 0 for message in sent):
         lines.append(Line2D([], [], color=style.theme().ink, marker="x", linestyle="", markersize=5, label="lost"))
     style.legend(ax, handles=[*roles, *lines])
-    note = "Numbers are terms. Dashed lines mark injected actions." + (
-        "" if shown or messages is False else f" {len(sent):,} messages omitted; select a shorter interval."
-    )
+    omission = "" if shown or messages is False else f" {len(sent):,} messages omitted; select a shorter interval."
+    note = "Numbers are terms. Dashed lines mark injected actions." + omission
     return style.finish(ax, "Raft roles and terms over time", "Simulated time (ms)", "Member", note=note, grid="x")
 
 
@@ -309,7 +312,8 @@ def _draw_roles(ax: Axes, run: LabRun, lanes: Mapping[str, float], from_ns: int,
         ends = [change.at_ns for change in changes[1:]] + [run.ended_ns]
         term_shown = None
         for change, end in zip(changes, ends, strict=True):
-            start, stop = max(change.at_ns, from_ns) / _MS, min(end, until_ns) / _MS
+            start = max(change.at_ns, from_ns) / _MS
+            stop = min(end, until_ns) / _MS
             if stop <= start:
                 continue
             ax.add_patch(
@@ -350,18 +354,19 @@ def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) ->
     """Draw messages as lines between lanes, and return the categories that occur."""
     segments: dict[str, list[list[tuple[float, float]]]] = {}
     crosses = []
-    delays_ns = [m.arrived_ns - m.sent_ns for m in sent if m.arrived_ns >= 0]
+    delays_ns = [message.arrived_ns - message.sent_ns for message in sent if message.arrived_ns >= 0]
     median_delay_ns = float(np.median(delays_ns)) if delays_ns else 1.0
-    for m in sent:
-        start, stop = lanes[m.source], lanes[m.target]
+    for message in sent:
+        start, stop = lanes[message.source], lanes[message.target]
         edge = _BAR_HEIGHT / 2 if stop > start else -_BAR_HEIGHT / 2
-        begin = (m.sent_ns / _MS, start + edge)
-        if m.arrived_ns < 0:
-            end = ((m.sent_ns + median_delay_ns / 2) / _MS, (start + stop) / 2)
+        begin = (message.sent_ns / _MS, start + edge)
+        if message.arrived_ns < 0:
+            # A lost message ends halfway, after half of the median delay.
+            end = ((message.sent_ns + median_delay_ns / 2) / _MS, (start + stop) / 2)
             crosses.append(end)
         else:
-            end = (m.arrived_ns / _MS, stop - edge)
-        segments.setdefault(_message_category(m.kind), []).append([begin, end])
+            end = (message.arrived_ns / _MS, stop - edge)
+        segments.setdefault(_message_category(message.kind), []).append([begin, end])
     alpha = 0.9 if len(sent) < 300 else 0.45
     for category, lines in segments.items():
         color = _MESSAGE_STYLES[category][0]
@@ -373,19 +378,19 @@ def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) ->
 
 def _draw_actions(ax: Axes, run: LabRun, from_ns: int, until_ns: int, lanes: int) -> None:
     missed = [miss.action for miss in run.missed_actions]
-    last = -np.inf
+    last_label_ms = -np.inf
     for action in sorted(run.schedule.actions, key=lambda action: action.at_ns):
         at_ns = action.at_ns
         if isinstance(action, Request) or not from_ns <= at_ns <= until_ns:
             continue
         ax.axvline(at_ns / _MS, color=style.theme().ink, linewidth=0.8, linestyle=(0, (3, 2)), zorder=1)
         # Omit labels that would overlap.
-        if at_ns / _MS - last > 0.12 * (until_ns - from_ns) / _MS:
-            last = at_ns / _MS
+        if at_ns / _MS - last_label_ms > 0.12 * (until_ns - from_ns) / _MS:
+            last_label_ms = at_ns / _MS
             text = f" {type(action).__name__.lower()} {getattr(action, 'member', '')}".rstrip()
             if action in missed:
                 text += " (missed)"
-            ax.text(last, 0.7, text, fontsize=8, color=style.theme().ink, va="top", clip_on=True)
+            ax.text(last_label_ms, 0.7, text, fontsize=8, color=style.theme().ink, va="top", clip_on=True)
 
 
 # -- logs ----------------------------------------------------------------------------
@@ -500,7 +505,7 @@ def distribution_plot(
         raise InputError("times is empty: expected at least one series")
     ax = style.new_axes(ax)
     references = published or {}
-    # Curves that the axes already have keep their colors to themselves.
+    # Skip the colors of the curves that the axes already have.
     drawn = len(ax.get_legend_handles_labels()[0])
     for position, (name, series) in enumerate(times.items(), start=drawn):
         values, trials = _finite_times(series)
@@ -545,6 +550,7 @@ def distribution_plot(
 
 def _finite_times(series: Times) -> tuple[npt.NDArray[np.float64], int]:
     """Return the sorted finite times, and the total count including infinite times."""
+    # `Elections` has the attribute time, and `Replication` has latency. Anything else is array-like.
     raw = getattr(series, "time", getattr(series, "latency", series))
     values = np.sort(np.asarray(raw, dtype=np.float64))
     if not len(values) or not np.isfinite(values[0]):
@@ -569,6 +575,7 @@ _METRIC_LABELS: Final = {
 
 def ablation_plot(ablation: Ablation, metric: str = "unserved_percent", ax: Axes | None = None) -> Axes:
     """Plot a metric against the fault level, with one line and 95% confidence band per configuration."""
+    # This call only checks the name of the metric.
     ablation.value(metric, "both", ablation.frame["level_percent"].iloc[0] / 100)
     y, title = _METRIC_LABELS[metric]
     ax = style.new_axes(ax)

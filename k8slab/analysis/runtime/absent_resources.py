@@ -1,4 +1,4 @@
-"""The resources of a finished run, for the notices about those that it lacks."""
+"""Notices about resources that a finished run refers to but lacks."""
 
 from __future__ import annotations
 
@@ -18,12 +18,14 @@ _NAME_THE_REQUEST = ("too-large", "gpu-name")
 
 def resource_notices(run: RunRecord, others: Iterable[Notice]) -> list[Notice]:
     """Return the notices about absent resources that neither the inputs nor `others` already give."""
-    simulation, state = run.simulation, run.world.state
+    simulation = run.simulation
+    state = run.world.state
     names = state.schema.names
     offered = nonzero_resources(simulation.cluster.schema.names, simulation.cluster.allocatable)
     offered += nonzero_resources(names, state.allocatable)
     # The cloud has the groups of the node autoscalers and of custom controllers.
-    if (cloud := run.world.parts.cloud) is not None:
+    cloud = run.world.parts.cloud
+    if cloud is not None:
         offered += [name for group in cloud.node_groups for name in group.instance_type.resources]
     resources = Resources(names, list(dict.fromkeys(offered)), nonzero_resources(names, state.pod_request.T))
     known = [*others, *(notice for part in simulation.parts for notice in getattr(part, "notices", ()))]

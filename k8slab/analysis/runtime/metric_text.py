@@ -12,7 +12,7 @@ from k8slab.analysis.runtime.result_names import DISPLACED
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
 
-# The metrics that leave out the recoveries that never ended, and the metric that counts those.
+# The metrics that leave out the recoveries that never ended, and the metric that counts such recoveries.
 RECOVERY_TIMES: Final = ("recovery_mean", "recovery_max")
 UNFINISHED_RECOVERIES: Final = "recoveries_unfinished"
 # The words in the names of metrics that are never negative.
@@ -21,6 +21,7 @@ _AMOUNTS: Final = frozenset({
     "stranded", "placed", "unplaced", "pods", "jobs", "nodes", "evictions", "preemptions", "failures",
     "overload", "response", "energy", "carbon", "traffic", "oom", "kills", "throttled", "elasticity",
 })  # fmt: skip
+# The other words that the name of such a metric may contain.
 _QUALIFIERS: Final = frozenset({
     "mean", "avg", "median", "p50", "p90", "p95", "p99", "min", "max", "total", "time", "used", "pod", "job", "node",
     "cpu", "memory", "gpu", "ms", "s", "seconds", "minutes", "h", "hours", "percent",
@@ -59,7 +60,8 @@ def format_metric(value: float, unit: str) -> str:
         text = f"{value:.2g}"
     elif unit in _DECIMALS or unit in _SYMBOLS:
         # The mean of a count over several seeds can have a fraction.
-        text = f"{value:z,.{1 if unit == 'count' and value % 1 else _DECIMALS.get(unit, 1)}f}"
+        decimals = 1 if unit == "count" and value % 1 else _DECIMALS.get(unit, 1)
+        text = f"{value:z,.{decimals}f}"
     else:
         text = f"{value:,.0f}" if abs(value) >= 1000 else f"{value:z,.4g}"
     return f"{text}\u00a0{unit_symbol(unit)}".rstrip()

@@ -31,7 +31,8 @@ _LEAD_HEIGHT: Final = 3.7  # inches
 
 def render(run: RunRecord, against: Counterfactual | None = None, remedies: Sequence[dict[str, Any]] = ()) -> str:
     """Return the report as self-contained HTML with embedded plots. The output is deterministic."""
-    manifest, seeds = run.manifest(), 1 if against is None else len(against.pairs)
+    manifest = run.manifest()
+    seeds = 1 if against is None else len(against.pairs)
     metrics = section("Metrics", _note(run, against), table=_metric_table(run, against))
     lead = embed_plot(partial(timeline, run), _LEAD_HEIGHT, "Running and pending pods over time")
     recovery = render_sections(RecoveryReporter().sections(run))
@@ -85,10 +86,14 @@ def _facts(run: RunRecord) -> list[tuple[str, str]]:
 def _sections(run: RunRecord) -> list[dict[str, Any]]:
     """Return the built-in sections, apart from the recoveries, which the report does not fold."""
     reporters = [reporter for reporter in built_in_reporters() if not isinstance(reporter, RecoveryReporter)]
-    return render_sections([item for reporter in reporters for item in reporter.sections(run)])
+    return render_sections([part for reporter in reporters for part in reporter.sections(run)])
 
 
 def _metric_table(run: RunRecord, against: Counterfactual | None) -> pd.DataFrame:
+    """Return the compared metrics, if any, and then the run's other metrics, with dashes in the comparison columns.
+
+    Metrics that end in "_told" are omitted if they are zero.
+    """
     table = pd.DataFrame(columns=["metric", run.simulation.policy.name]) if against is None else against.table()
     rows = [
         [metric_label(name), format_metric(value, unit), *"-" * (table.shape[1] - 2)]

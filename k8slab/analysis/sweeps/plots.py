@@ -111,7 +111,8 @@ class SweepPlots(TrialPlots):
             The axes of the plot.
         """
         free = iter(sorted(self._free_parameters(where, x, y), key=lambda name: -len(self._sweep.grid[name])))
-        x, y = x or next(free, None), y or next(free, None)
+        x = x or next(free, None)
+        y = y or next(free, None)
         if x is None or y is None:
             raise InputError("a heatmap needs two parameters that `where` does not fix. Use plot.line() for one")
         return _draw_heatmap(_Section.of(self._sweep, metric, x, y, where), ax)
@@ -129,7 +130,19 @@ class SweepPlots(TrialPlots):
 
 @dataclass(frozen=True, eq=False)
 class _Section:
-    """One metric over the values of one or two parameters. `mean`, `low` and `high` are float64[rows, x values]."""
+    """One metric over the values of one or two parameters.
+
+    x, x_labels      : the parameter on the x axis, and its values
+    rows, row_labels : the second parameter and its values, or None and one empty label
+    mean, low, high  : float64[rows, x values]  the means and their confidence intervals
+    heading          : the display name of the metric
+    number           : the format of the metric's values
+    seeds            : the words on the number of seeds, for the subtitle
+    fixed            : the words on the values of the other parameters, for the subtitle
+    unfinished       : int64[rows, x values]  the number of recoveries that each mean leaves out
+    runs             : int64[rows, x values]  the number of runs behind each mean
+    planned_runs     : the number of runs behind a complete mean
+    """
 
     x: str
     x_labels: tuple[Label, ...]
@@ -142,18 +155,20 @@ class _Section:
     number: NumberFormat
     seeds: str
     fixed: str
-    unfinished: Ints  # [rows, x values]: the recoveries that the means leave out
-    runs: Ints  # [rows, x values]: the runs behind each mean
+    unfinished: Ints
+    runs: Ints
     planned_runs: int
 
     @classmethod
     def of(cls, sweep: Sweep, metric: str | None, x: str, rows: str | None, where: Where) -> _Section:
         if not sweep.metrics:
             raise InputError(f"nothing to plot: {sweep.failure_summary()}")
-        metric, grid = metric or sweep.main_metrics[0], sweep.grid
+        metric = metric or sweep.main_metrics[0]
+        grid = sweep.grid
         fixed = {name: 0 for name in grid if name not in (x, rows)}
         fixed |= {name: sweep.position(name, value) for name, value in (where or {}).items()}
         intervals = sweep.intervals(metric)
+        # Arrange the row numbers of `intervals` with one axis per parameter, and slice them to [rows, x values].
         numbers = np.arange(len(intervals)).reshape([len(labels) for labels in grid.values()])
         numbers = np.atleast_2d(numbers[tuple(fixed.get(name, slice(None)) for name in grid)])
         if rows is not None and list(grid).index(x) < list(grid).index(rows):
@@ -170,7 +185,9 @@ class _Section:
             style.sentence(sweep.heading(metric)),
             NumberFormat(intervals),
             seeds_note(seeds),
-            fixed=describe_combination({name: grid[name][at] for name, at in fixed.items() if len(grid[name]) > 1}),
+            fixed=describe_combination(
+                {name: grid[name][index] for name, index in fixed.items() if len(grid[name]) > 1}
+            ),
             unfinished=sweep.trials.omissions(metric).unfinished.sum(axis=1)[numbers],
             runs=seeds,
             planned_runs=len(sweep.seeds),
@@ -237,7 +254,8 @@ def _mark_unfinished(ax: Axes, section: _Section, positions: Floats) -> list[Any
     rows, columns = np.nonzero(section.unfinished)
     if not len(rows):
         return []
-    x, mean = positions[columns], section.mean[rows, columns]
+    x = positions[columns]
+    mean = section.mean[rows, columns]
     if not _is_numeric(section.x_labels):
         x = x + _shift(rows, len(section.row_labels))
     cross: dict[str, Any] = {"marker": "x", "markersize": 9, "linestyle": "", "clip_on": False}
@@ -254,7 +272,7 @@ def _shift(row: Any, rows: int) -> Any:
 
 
 def _scale_numeric_axis(ax: Axes, values: Floats) -> None:
-    """Use a logarithmic axis if the values are spaced geometrically, and put the ticks on them if they are few."""
+    """Use a logarithmic axis if the values are spaced geometrically, with a tick on each value if there are few."""
     geometric = values.min() > 0 and values.max() >= _LOG_AXIS_RATIO * values.min()
     if geometric and np.median(values) < values.max() / 4:
         ax.set_xscale("log")
@@ -289,6 +307,7 @@ def _draw_heatmap(section: _Section, ax: Axes | None) -> Axes:
 
 
 def _label_categories(axis: Axis, labels: Sequence[Label]) -> None:
+    # -(-a // b) divides and rounds up. An axis of names gets twice as many ticks as an axis of numbers.
     step = -(-len(labels) // _MAX_TICKS) if _is_numeric(labels) else -(-len(labels) // (2 * _MAX_TICKS))
     texts = [label_text(label) for label in labels[::step]]
     crowded = axis.axes.xaxis is axis and len(texts) * max(map(len, texts)) > 36

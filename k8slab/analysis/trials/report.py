@@ -61,7 +61,9 @@ def means_figures(result: TrialResult, metrics: Sequence[str]) -> list[dict[str,
 
 def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Section]:
     """Return the table of differences from the default baseline, unless there are none."""
-    keys, rows, baselines = result.trials.keys, [], set()
+    keys = result.trials.keys
+    rows = []
+    baselines = set()
     for metric in metrics:
         frame = result.differences(metric=metric)
         values = frame.iloc[:, keys.shape[1] :]
@@ -82,5 +84,7 @@ def differences_sections(result: TrialResult, metrics: Sequence[str]) -> list[Se
     table = pd.DataFrame(rows, columns=[*keys, "baseline", "metric", "difference", "95 % CI", "p-value", "verdict"])
     reference = "its baseline"
     if len(baselines) == 1:
-        reference, table = baselines.pop(), table.iloc[:, np.arange(table.shape[1]) != keys.shape[1]]
+        # The text names the only baseline, so drop its column. That column follows the keys.
+        reference = baselines.pop()
+        table = table.iloc[:, np.arange(table.shape[1]) != keys.shape[1]]
     return [section("Differences", f"Each row minus {reference}, paired by seed.", table=table)] if rows else []

@@ -33,8 +33,9 @@ def seeds_note(seeds: Ints, noun: str = "seed") -> str:
 
 
 def omission_marks(trials: Trials, metric: str) -> list[str]:
-    """Return a few words for each variant's mean, such as "7 of 20 runs". They are empty if it leaves out nothing."""
-    omissions, marks = trials.omissions(metric), []
+    """Return a few words for each variant's mean, such as "7 of 20 runs". A complete mean has an empty mark."""
+    omissions = trials.omissions(metric)
+    marks = []
     for used, runs, unfinished in zip(omissions.used, omissions.runs, omissions.unfinished, strict=True):
         # After an interruption, the combinations of a sweep have different seeds.
         total = len(trials.seeds) if trials.pairwise else int(runs.sum())
@@ -84,7 +85,7 @@ def omission_cautions(result: TrialResult, metrics: Iterable[str]) -> list[str]:
 
 
 def _where(trials: Trials, counts: Ints, describe: Callable[[int], str]) -> str:
-    """Name the variant that has a count, or say how many have one."""
+    """Name the variant whose count is not zero. If there are several such variants, give their number."""
     affected = np.flatnonzero(counts)
     if len(affected) > 1:
         return f" in {len(affected):,} {'combinations' if trials.pairwise else 'variants'}"
@@ -112,13 +113,15 @@ class NumberFormat:
         if (values != np.round(values)).any():
             largest = float(np.abs(values).max())
             detail = float(np.median(widths[widths > 0])) if (widths > 0).any() else largest / 100
+            # Show two significant digits of `detail`, but at most about six of the largest value.
             self._decimals = max(0, 1 - math.floor(math.log10(max(detail, largest / 10_000))))
 
     def __call__(self, value: float, *, signed: bool = False) -> str:
         """Return a number as text."""
         if not math.isfinite(value):
             return "n/a"
-        return f"{value:{'+' if signed and value else ''}z,.{self._decimals}f}".replace("-", "−")
+        sign = "+" if signed and value else ""
+        return f"{value:{sign}z,.{self._decimals}f}".replace("-", "−")
 
     def interval(self, row: Any, *, signed: bool = False) -> str:
         """Return the confidence interval of a row; empty if it has no width."""
@@ -136,7 +139,8 @@ def key_cells(keys: pd.DataFrame) -> list[list[str]]:
 
 def table(result: TrialResult, metrics: Iterable[str]) -> TextTable:
     """Return one row of text per variant."""
-    rows, headings = key_cells(result.trials.keys), list(result.trials.keys)
+    rows = key_cells(result.trials.keys)
+    headings = list(result.trials.keys)
     names = list(metrics)
     result.trials.warn(names)
     for metric in names:

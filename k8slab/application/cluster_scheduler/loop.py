@@ -61,8 +61,13 @@ class SchedulingLoop:
         observer: SchedulerObserver | None,
         attempts: Counter[AttemptResult],
     ) -> None:
-        self._cache, self._placer, self._inbox, self._binder = cache, placer, inbox, binder
-        self._clock, self._observer, self._attempts = clock, observer, attempts
+        self._cache = cache
+        self._placer = placer
+        self._inbox = inbox
+        self._binder = binder
+        self._clock = clock
+        self._observer = observer
+        self._attempts = attempts
         self._queue = PendingQueue()
         self._bindings = Bindings(cache, self._queue, binder, clock, self._count, self._report_error)
         self._preemptions = Preemptions(cache, binder, self._bindings, observer, self._report_error)
@@ -73,14 +78,16 @@ class SchedulingLoop:
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
         """Schedule while `keep_running` is true. With `once`, return True as soon as no pod is left to try."""
-        stop, is_done = threading.Event(), False
+        stop = threading.Event()
+        is_done = False
         try:
             for kind in sorted(self._unlisted):
                 Feed(source, kind, self._inbox.put, stop, kind in self._cache.optional_kinds).start()
             self._wait_for_lists(keep_running)
             while not is_done and keep_running():
                 self.busy_since_ns = self._clock.now()
-                is_busy, self.busy_since_ns = self._step(), 0
+                is_busy = self._step()
+                self.busy_since_ns = 0
                 is_done = once and not (is_busy or self._is_waiting())
                 self._receive(0 if is_busy else _TICK_S)
             return is_done
@@ -108,7 +115,8 @@ class SchedulingLoop:
         if self._binder is not None:
             self._binder.close(timeout_s)
         for _ in range(self._inbox.qsize()):
-            if isinstance(message := self._inbox.get(), Answer) and message.error is None:
+            message = self._inbox.get()
+            if isinstance(message, Answer) and message.error is None:
                 self._handle(message)
 
     def _step(self) -> bool:
@@ -166,7 +174,8 @@ class SchedulingLoop:
         self._listed_ns = self._listed_ns or now_ns
         is_partly_bound: dict[tuple[str, ...], bool] = {}
         for key in changed_pods:
-            if (pod := self._cache.pending(key)) is None:
+            pod = self._cache.pending(key)
+            if pod is None:
                 self._queue.remove(key)
                 continue
             if pod.group not in is_partly_bound:
@@ -179,8 +188,10 @@ class SchedulingLoop:
 
     def _schedule(self, keys: list[ObjectKey]) -> None:
         """Try pods in order: each gang at the turn of its first pod, and the pods between gangs as one batch."""
-        self._started_ns, batch = self._clock.now(), list[ObjectKey]()
+        self._started_ns = self._clock.now()
+        batch = list[ObjectKey]()
         self._undiagnosed.difference_update(keys)
+        # The groups that have had their turn. None means that the pods are not a gang, as for the empty group.
         gangs: dict[tuple[str, ...], Gang | None] = {(): None}
         for key, group in [(pod.stored.key, pod.group) for pod in self._pending(keys)]:
             if group not in gangs and not self._is_out_of_time():
@@ -189,7 +200,7 @@ class SchedulingLoop:
                     self._schedule_pods(batch)
                     batch = self._schedule_gang(gang)
             if group not in gangs:
-                self._queue.postpone(key, 0)
+                self._queue.postpone(key, 0)  # This step is out of time, so the group waits for a later step.
             elif gangs[group] is None:
                 batch.append(key)
         self._schedule_pods(batch)
@@ -209,10 +220,12 @@ class SchedulingLoop:
         return [pod for pod, obstacle in zip(pods, obstacles, strict=True) if not obstacle]
 
     def _schedule_pods(self, keys: list[ObjectKey]) -> None:
-        if not (pods := self._without_obstacles(self._pending(keys))):
+        pods = self._without_obstacles(self._pending(keys))
+        if not pods:
             return
         self._placer.place(pods)
-        placed, failed = [pod for pod in pods if pod.node], [pod for pod in pods if not pod.node]
+        placed = [pod for pod in pods if pod.node]
+        failed = [pod for pod in pods if not pod.node]
         volumes = choose_volumes(self._cache, placed)
         for pod in placed:
             self._bindings.start([pod], volumes, self._started_ns)
@@ -235,7 +248,7 @@ class SchedulingLoop:
             self._queue.take(key)
             self._undiagnosed.discard(key)
         # Without a minimum count, only a pause shows that all pods have been created. If the previous leader has
-        # bound some of them, it has made that pause, and another would give their room to other pods.
+        # bound some of the pods, it has already paused, and a second pause would give their capacity to other pods.
         added_ns = max(self._queue[key].added_ns for key in keys)
         is_resumed = bool(peers) and added_ns == self._listed_ns
         until_ns = 0 if gang.min_count or is_resumed else added_ns + GANG_PAUSE_NS
@@ -252,7 +265,8 @@ class SchedulingLoop:
         return []
 
     def _place_gang(self, gang: Gang, pods: list[PodEntry], needed: int, peers: list[PodEntry]) -> None:
-        reason, message = "SchedulerError", gang.problem
+        reason = "SchedulerError"
+        message = gang.problem
         if not message and len(pods) < needed:
             message = f"gang {gang.name} needs {needed + len(peers)} pods, but fewer are ready to be scheduled."
         elif not message and self._placer.place_gang(pods, needed, gang.topology_key, peers):
@@ -268,7 +282,8 @@ class SchedulingLoop:
             return
         elif not message and self._is_due(pods):
             cause = self._placer.explain_gang(pods, gang.topology_key)
-            reason, message = "Unschedulable", f"gang {gang.name} needs {counted(needed, 'pod')} at once, but {cause}"
+            reason = "Unschedulable"
+            message = f"gang {gang.name} needs {counted(needed, 'pod')} at once, but {cause}"
         if message and peers:
             message = f"The gang is partly bound, with {counted(len(peers), 'pod')} on nodes: {message}"
         for pod in pods:
@@ -294,6 +309,7 @@ class SchedulingLoop:
                 if self._clock.now() > deadline_ns:
                     return
                 if diagnosis.node_row >= 0 or diagnosis.ends_nomination:
+                    # A nomination changed, so the remaining pods need a new snapshot.
                     break
             self._sync(self._clock.now())
 
@@ -319,12 +335,14 @@ class SchedulingLoop:
         self._report_failure(pod, "SchedulerError", message)
 
     def _report_failure(self, pod: PodEntry, reason: str, message: str, ends_nomination: bool = False) -> None:
-        key, now_ns = pod.stored.key, self._clock.now()
+        key = pod.stored.key
+        now_ns = self._clock.now()
         entry = self._queue[key]
         entry.explain_ns = now_ns + _EXPLAIN_INTERVAL_NS if reason == "Unschedulable" else 0
         if message == entry.message and now_ns < entry.reported_ns + _REPEAT_INTERVAL_NS and not ends_nomination:
             return
-        entry.message, entry.reported_ns = message, now_ns
+        entry.message = message
+        entry.reported_ns = now_ns
         _LOG.info("Cannot schedule %s/%s: %s", key.namespace, key.name, message)
         if self._binder is not None:
             self._binder.report_failure(pod.stored, reason, message, ends_nomination)

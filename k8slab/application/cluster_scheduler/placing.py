@@ -37,6 +37,7 @@ _UNRESERVED: Final = (
 _NO_CLAIM_YET: Final = 'waiting for ephemeral volume controller to create the persistentvolumeclaim "{}"'
 _NO_NODES: Final = "no nodes available to schedule pods"
 _MAX_NAMED_NODES: Final = 3
+_MAX_PRIORITY: Final = 2**31 - 1  # a priority is an int32
 _NO_PREEMPTION: Final = "preemption: this scheduler does not preempt without --preempt."
 
 
@@ -57,7 +58,12 @@ class Diagnosis(NamedTuple):
 
 
 class _Trial(NamedTuple):
-    """The node of each pod of a batch, or -1, and the devices of the placed ones."""
+    """A placement of a batch that the cache has not assumed yet.
+
+    pods    : the pods, in the order in which they were tried
+    nodes   : int64[pods]  the node row of each pod, or -1
+    devices : the devices of the placed pods only, or None
+    """
 
     pods: Sequence[PodEntry]
     nodes: Ints
@@ -65,13 +71,15 @@ class _Trial(NamedTuple):
 
 
 class CachePlacer:
-    """A `PlacementService` on a cache, which is replaced whenever the cache's revision changes.
+    """A `PlacementService` on a cache. The service is replaced whenever the cache's revision changes.
 
-    Unless it `waits_for_kernels`, it places with NumPy while a thread compiles a kernel that it needs.
+    If `waits_for_kernels` is false, pods are placed with NumPy while a thread compiles a missing kernel.
     """
 
     def __init__(self, policy: Policy, cache: Cache, seed: int, *, waits_for_kernels: bool = True) -> None:
-        self._given_policy, self._cache, self._seed = policy, cache, seed
+        self._given_policy = policy
+        self._cache = cache
+        self._seed = seed
         self._running_kernels = nullcontext if waits_for_kernels else without_compiling
         self.preempts = policy.post_filter is not None
         self._reset()
@@ -96,9 +104,11 @@ class CachePlacer:
     def obstacles(self, pods: Sequence[PodEntry]) -> list[str]:
         """Return why this scheduler cannot bind each pod on any node; "" if it can try."""
         self._sync()
-        state, obstacles = self._cache.state, [pod.problem for pod in pods]
+        state = self._cache.state
+        obstacles = [pod.problem for pod in pods]
         readable = [index for index, problem in enumerate(obstacles) if not problem]
-        if claiming := claiming_pods(state.pod_columns(_rows([pods[index] for index in readable]))):
+        claiming = claiming_pods(state.pod_columns(_rows([pods[index] for index in readable])))
+        if claiming:
             ledger = claim_ledger(state.node_columns())
             for position, pod in claiming.items():
                 volumes = {key: claim for key, claim, _ in ledger.pod_volumes(pod)}
@@ -129,7 +139,10 @@ class CachePlacer:
             self._assume(self._try(pods))
 
     def place_gang(self, pods: Sequence[PodEntry], needed: int, topology_key: str, peers: Sequence[PodEntry]) -> bool:
-        """Like `place`, but assume none unless `needed` fit. With a key, all share the domain of their bound `peers`.
+        """Like `place`, but assume no pod unless `needed` pods fit. Return whether they fit.
+
+        With a topology key, all pods go to one domain, which is the domain of the bound `peers` if there are any.
+
 
         As in simulations, the largest pod goes first. The given order is tried next, because pod affinity may need it.
         A policy that spreads can leave gaps that are too small for the later pods, so the last resort is to pack them.
@@ -175,10 +188,14 @@ class CachePlacer:
             yield None
         if not key or (label := state.node_columns().labels.get(key)) is None:
             return
+        # Nodes that are ruled out get the domain -1.
         domain_of = np.where(state.node_alive, label.codes, -1)
-        if rows := [peer.row for peer in peers if peer.row >= 0]:
+        rows = [peer.row for peer in peers if peer.row >= 0]
+        if rows:
+            # Only the domain of the bound peers is allowed.
             domain_of[domain_of != domain_of[state.pod_node[rows[0]]]] = -1
         if not self._policy.may_overfill:
+            # Rule out the domains that lack free capacity for the smallest requests. The extra row is for domain -1.
             free = np.zeros((len(label.values) + 1, len(state.schema)))
             np.add.at(free, domain_of, np.maximum(state.allocatable - state.requested, 0).T)
             least = np.sort(state.pod_request[_rows(pods)], axis=0)[:needed].sum(axis=0, dtype=np.float64)
@@ -209,19 +226,24 @@ class CachePlacer:
         return _Trial(pods, found.node_rows, None if found.devices is None else found.devices[found.node_rows >= 0])
 
     def _assume(self, trial: _Trial) -> None:
-        if placed := np.flatnonzero(trial.nodes >= 0).tolist():
+        placed = np.flatnonzero(trial.nodes >= 0).tolist()
+        if placed:
             self._cache.assume([trial.pods[index].stored.key for index in placed], trial.nodes[placed], trial.devices)
 
     # -- Pods that were not placed -----------------------------------------------------
 
     def may_preempt(self, pods: Sequence[PodEntry]) -> list[bool]:
         """Return for which pods a diagnosis can change a nomination."""
-        state, rows = self._cache.state, _rows(pods)
-        lowest = state.pod_priority.min(where=state.pod_node >= 0, initial=2**31 - 1) if self.preempts else 2**31 - 1
+        state = self._cache.state
+        rows = _rows(pods)
+        if self.preempts:
+            lowest = state.pod_priority.min(where=state.pod_node >= 0, initial=_MAX_PRIORITY)
+        else:
+            lowest = _MAX_PRIORITY
         return list((state.pod_priority[rows] > lowest) | (state.pod_nominated[rows] >= 0))
 
     def diagnose(self, pods: Sequence[PodEntry]) -> Iterator[Diagnosis]:
-        """Yield a diagnosis for each unplaced pod. Stop reading after one that changes a nomination."""
+        """Yield a diagnosis for each unplaced pod. The caller must stop after a diagnosis changes a nomination."""
         self._sync()
         if not (pods and self._cache.state.node_alive.any()):
             yield from [Diagnosis(_NO_NODES)] * len(pods)
@@ -231,6 +253,7 @@ class CachePlacer:
         known: dict[int, Diagnosis] = {}
         for index, number in enumerate(filter_classes(snapshot.pods).tolist()):
             spec = snapshot.pods.spec(index)
+            # Pods of one filter class share a diagnosis, unless custom plugins, claims or a nomination can affect it.
             if number not in known or not is_built_in or spec.claims or spec.nominated_to:
                 known[number] = self._diagnose(snapshot, index)
             yield known[number]
@@ -240,7 +263,8 @@ class CachePlacer:
         return replace(nodes, objects=replace(nodes.objects, budgets=self._cache.budgets()))
 
     def _diagnose(self, snapshot: SchedulingSnapshot, pod: int) -> Diagnosis:
-        evaluation, is_nominated = self._policy.evaluate_snapshot(snapshot, pod), snapshot.nominated_node(pod) >= 0
+        evaluation = self._policy.evaluate_snapshot(snapshot, pod)
+        is_nominated = snapshot.nominated_node(pod) >= 0
         if evaluation.chosen >= 0:
             return Diagnosis("")
         if not self.preempts:
@@ -259,15 +283,19 @@ class CachePlacer:
 
     def explain_gang(self, pods: Sequence[PodEntry], topology_key: str) -> str:
         """Return how many pods of a gang fit together, and why the next does not."""
-        state, pods = self._cache.state, self._largest_first(pods)
+        state = self._cache.state
+        pods = self._largest_first(pods)
         if not state.node_alive.any():
             return _NO_NODES
-        chosen, rows = self._try(pods).nodes, _rows(pods)
+        chosen = self._try(pods).nodes
+        rows = _rows(pods)
         self._service.forget(rows)
-        placed, text = np.flatnonzero(chosen >= 0), f"they do not fit in one domain of {topology_key}."
+        placed = np.flatnonzero(chosen >= 0)
+        text = f"they do not fit in one domain of {topology_key}."
         if len(placed) < len(pods):
             snapshot = self._policy.snapshot(state.node_columns(), state.pod_columns(rows))
             snapshot.assume_all(placed, chosen[placed])
+            # argmin finds the first pod without a node.
             evaluation = self._policy.evaluate_snapshot(snapshot, int(chosen.argmin()))
             text = f"only {len(placed)} can be placed: {evaluation.message()}"
         text += self._closed_nodes_text()
