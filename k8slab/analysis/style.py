@@ -38,11 +38,13 @@ INK: Final = "#222222"
 FAINT: Final = "#6b6b6b"
 RULE: Final = "#e3e3e3"
 _BLACK: Final = COLORS[-1]
-ACCENT, SECOND = COLORS[0], COLORS[1]
+ACCENT = COLORS[0]
+SECOND = COLORS[1]
 # TrueType instead of matplotlib's default, Type 3 fonts, which many publishers reject.
 EMBEDDED_FONTS: Final[dict[Any, Any]] = {"pdf.fonttype": 42, "ps.fonttype": 42}
 # The ids of the artists that `save_figure` removes or moves.
-SUBTITLE, SIDE_LEGEND = "k8slab-subtitle", "k8slab-legend"
+SUBTITLE = "k8slab-subtitle"
+SIDE_LEGEND = "k8slab-legend"
 
 # resource -> (divisor from the stored unit, display unit)
 _DISPLAY_UNITS: Final = {"cpu": (1000.0, "cores"), "gpu": (1000.0, "GPUs"), "pods": (1.0, "pods")}
@@ -71,7 +73,7 @@ _DARK: Final = Theme(ink="#e8e8e8", faint="#a8a8a8", spine="#6b6b6b", rule="#383
 
 
 class _AutomaticLayout(TightLayoutEngine):
-    """A tight layout that yields to `subplots_adjust`. A constrained one would make `tight_layout` fail."""
+    """A tight layout that yields to `subplots_adjust`. A constrained layout would make `tight_layout` fail."""
 
     def __init__(self, figure: Figure) -> None:
         super().__init__()
@@ -107,7 +109,7 @@ class ReturnedFigure(PaperFigure):
 def theme() -> Theme:
     """Return the neutral colors that suit the background of matplotlib's current style, such as `dark_background`."""
     background = mpl.rcParams["axes.facecolor"]
-    if to_rgba(background)[3] == 0:
+    if to_rgba(background)[3] == 0:  # transparent axes show the figure's background
         background = mpl.rcParams["figure.facecolor"]
     red, green, blue, alpha = to_rgba(background)
     is_dark = alpha > 0 and red + green + blue < 1.5
@@ -224,7 +226,8 @@ def new_axes(ax: Axes | None, width: float = 7.2, height: float = 4.0) -> Axes:
         import matplotlib.pyplot as plt
 
         _, ax = plt.subplots(figsize=(width, height), layout="constrained", FigureClass=PaperFigure)
-    figure, cell = ax.figure, ax.get_subplotspec()
+    figure = ax.figure
+    cell = ax.get_subplotspec()
     if isinstance(figure, Figure) and figure.get_layout_engine() is None and _has_default_layout(figure):
         assert cell is not None
         rows, columns = cell.get_topmost_subplotspec().get_gridspec().get_geometry()
@@ -242,7 +245,8 @@ def _has_default_layout(figure: Figure) -> bool:
 
 def panel_inches(ax: Axes) -> tuple[float, float] | None:
     """Return the width and the height of the grid cells of `ax`, or None if it has the figure to itself."""
-    if (cell := ax.get_subplotspec()) is None:
+    cell = ax.get_subplotspec()
+    if cell is None:
         return None
     cell = cell.get_topmost_subplotspec()
     rows, columns = cell.get_gridspec().get_geometry()
@@ -261,8 +265,9 @@ def _font_scale(ax: Axes) -> float:
 
 
 def _fit_panel(ax: Axes, title: Text, note: Text | None) -> None:
-    """Wrap the texts of one of several plots, so that they stay out of its neighbors."""
-    if (panel := panel_inches(ax)) is None:
+    """Wrap the texts of one of several plots, so that they do not overlap the neighboring plots."""
+    panel = panel_inches(ax)
+    if panel is None:
         return
     width, height = panel
     names = ax.yaxis.get_tightbbox()
@@ -303,7 +308,8 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
     x_label, y_label = with_duration_ticks(ax.xaxis, x), with_duration_ticks(ax.yaxis, y)
     # A title that repeats a label must also lose its unit.
     title = title.replace(x, x_label).replace(y, y_label)
-    scale, subtitle = _font_scale(ax), None
+    scale = _font_scale(ax)
+    subtitle = None
     heading = ax.set_title(
         title, loc="left", fontsize=12 * scale, color=theme().ink, pad=22 if note else 10, fontweight="bold"
     )
@@ -362,13 +368,14 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
         handles = [
             artist for artist in artists + ax.containers if not _AUTOMATIC_LABEL.fullmatch(artist.get_label() or "")
         ]
-    panel, size = panel_inches(ax), 9 * _font_scale(ax)
+    panel = panel_inches(ax)
+    size = 9 * _font_scale(ax)
     place: dict[str, Any] = {"loc": "upper left", "bbox_to_anchor": (1.01, 1.0)}
     if panel is not None and panel[0] < _SIDE_LEGEND_INCHES:
         longest = max((len(handle.get_label()) for handle in handles), default=0)
         columns = max(characters(0.85 * panel[0], size) // (longest + 6), 1)
         place |= {"ncols": columns, "columnspacing": 1.0}
-    # The labels are set afterwards, because matplotlib omits those that start with an underscore.
+    # The labels are set afterwards, because matplotlib omits labels that start with an underscore.
     box = ax.legend(
         handles,
         [" "] * len(handles),
@@ -392,7 +399,8 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
 
 def _lower_legend(ax: Axes) -> None:
     """In a narrow panel, put the legend below the labels that the x axis has so far."""
-    panel, box = panel_inches(ax), ax.get_legend()
+    panel = panel_inches(ax)
+    box = ax.get_legend()
     if panel is not None and panel[0] < _SIDE_LEGEND_INCHES and box is not None and box.get_gid() == SIDE_LEGEND:
         labels = ax.xaxis.get_tightbbox()
         inches = 0.03 + (0 if labels is None else (ax.bbox.y0 - labels.y0) / ax.figure.dpi)

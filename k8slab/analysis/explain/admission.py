@@ -47,8 +47,10 @@ class PastAdmission:
             return Finding(Cause.QUOTA, "", queue.name).along_with(
                 self._overtaken(workload) or self._full(entry, demand)
             )
-        if misfits := latest_misfits(past.scheduler, workload):
-            return self._without_placement(self._fit(demand, [item.flavor for item in misfits if item.flavor][:1]))
+        misfits = latest_misfits(past.scheduler, workload)
+        if misfits:
+            flavors = [misfit.flavor for misfit in misfits if misfit.flavor]
+            return self._without_placement(self._fit(demand, flavors[:1]))
         if not is_behind:
             return Finding(Cause.QUEUE_ORDER if entry.mode is FIT else Cause.QUOTA, "", queue.name)
         behind = Finding(Cause.QUEUE_ORDER, "", queue.name, "queueingStrategy")
@@ -65,7 +67,8 @@ class PastAdmission:
         numbers, codes = np.unique(jobs.template[demand.pods], return_inverse=True)
         edited = []
         for number in numbers.tolist():
-            tolerations, spec = jobs.templates[number].tolerations, jobs.templates[number].spec
+            tolerations = jobs.templates[number].tolerations
+            spec = jobs.templates[number].spec
             for name in flavors:
                 tolerations, spec = self._controller.kueue.config.flavors[name].applied_to(tolerations, spec)
             edited.append((tolerations, spec))
@@ -73,7 +76,7 @@ class PastAdmission:
         return Fit(filters, demand, pods=replace(pods, tolerations=all_tolerations, specs=all_specs))
 
     def _without_placement(self, fit: Fit) -> Finding:
-        """Blame the topology only if the flavor's nodes have room without it."""
+        """Blame the topology only if the flavor's nodes have room for the pods without the topology."""
         obstacles = Obstacles(self._diagnosis, fit)
         if fit.fits:
             return obstacles.unless_full(Finding(Cause.TOPOLOGY, ""))
@@ -82,6 +85,7 @@ class PastAdmission:
     def _full(self, entry: Assignment, demand: Demand) -> Finding | None:
         """Return a finding if an admission would not help, because the nodes of each flavor have too little free."""
         flavors = list(entry.workload.queue.levels)
+        # If Kueue does not edit pods, all flavors give the same fit.
         fits = (self._fit(demand, [name]) for name in (flavors if self._controller.edits_pods else flavors[:1]))
         last = None
         for fit in fits:

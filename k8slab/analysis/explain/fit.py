@@ -24,8 +24,10 @@ _NAMES_LISTED: Final = 3
 
 
 class Demand(NamedTuple):
-    """Pending pods, int64[n] with the largest first, of which `needed` must start together.
+    """Pending pods that need nodes: one pod, or a gang.
 
+    pods         : int64[n]  the rows of the pods, largest first
+    needed       : the number of pods that must start together
     topology_key : the node label whose value all of them must share, or ""
     peer_node    : a node in the domain that they must use, or -1
     """
@@ -88,7 +90,7 @@ class Fit:
     def tolerating(self, key: str) -> Fit:
         """Return the fit of the same pods if they tolerated a taint."""
         added = Toleration(key, "Exists")
-        tolerations = Codes.of([(*(self._pods.tolerations[at] or ()), added) for at in range(len(self._pods))])
+        tolerations = Codes.of([(*(self._pods.tolerations[pod] or ()), added) for pod in range(len(self._pods))])
         return Fit(self._filters, self.demand, pods=replace(self._pods, tolerations=tolerations))
 
     def _matching(self, *, all_available: bool) -> Mask:
@@ -96,7 +98,8 @@ class Fit:
 
     def _domains(self) -> Ints:
         """Return int64[N]: the topology domain of each node, or -1 if the pods cannot use it."""
-        key, peer = self.demand.topology_key, self.demand.peer_node
+        key = self.demand.topology_key
+        peer = self.demand.peer_node
         if not key:
             return np.zeros(self._state.node_count, dtype=np.int64)
         codes = (self._state.node_label(key) or Codes.none(self._state.node_count)).codes.astype(np.int64)
@@ -137,20 +140,21 @@ class Fit:
         return self.with_room(self.free)
 
     def with_room(self, free: Ints, nodes: Mask | None = None) -> Mask:
-        """Return those of some nodes, by default the matching ones, whose amounts suffice for one of the pods."""
+        """Return the `nodes` whose free amounts suffice for one of the pods. The default is the matching nodes."""
         nodes = self.matching if nodes is None else nodes & (self._domain >= 0)
         return np.asarray(nodes & (free >= self._smallest[:, None]).all(axis=0))
 
     def domains_with_room(self, free: Ints, nodes: Mask | None = None) -> Ints:
-        """Return the domains in which some nodes, by default the matching ones, may hold the pods.
+        """Return the domains in which `nodes` may hold the pods. The default is the matching nodes.
 
-        It judges only by the free amounts, int64[R, N].
+        Only the free amounts, int64[R, N], are checked.
         """
         nodes = self.matching if nodes is None else nodes
         free, domain = free[:, nodes], self._domain[nodes]
         if (free.sum(axis=1) < self._total).any():
             return domain[:0]
         requested = self._smallest > 0
+        # An upper bound on the number of pods that each node holds.
         slots = (free[requested] // self._smallest[requested, None]).min(axis=0, initial=self.demand.needed)
         enough = np.bincount(domain, slots) >= self.demand.needed
         if self.demand.topology_key:
@@ -208,9 +212,10 @@ class Fit:
         """Return the nodes that each filter rejects, apart from the static filters and those for amounts."""
         filters = self._profile.filters
         by_amount = (plugins.NodeResourcesFit, *DEVICE_FILTERS)
-        names = {item.name for item in filters if not (is_static(item) or isinstance(item, by_amount))}
+        names = {plugin.name for plugin in filters if not (is_static(plugin) or isinstance(plugin, by_amount))}
         rejections = [(filters[index].name, rejection.nodes) for index, rejection in self.evaluation.rejections]
-        if (prefilter := self.evaluation.prefilter) is not None:
+        prefilter = self.evaluation.prefilter
+        if prefilter is not None:
             rejections.insert(0, (prefilter.plugin, prefilter.outside))
         rejected: dict[str, Mask] = {}
         for name, nodes in rejections:
@@ -239,6 +244,7 @@ class Fit:
         if self.has_constraints and suitable.any():
             nodes = with_templates(self._nodes, list(compress(templates, suitable)))
             evaluation = self._profile.evaluate_snapshot(self._filters.policy.snapshot(nodes, self._pods), 0)
+            # The nodes of the suitable templates follow the real nodes.
             suitable[suitable] = evaluation.feasible[self._state.node_count :]
         return np.asarray(suitable)
 
@@ -249,7 +255,7 @@ class Fit:
 
     @cached_property
     def scarcest(self) -> int:
-        """The first lacking resource, or else that with the largest request for the most that one node has free."""
+        """The first lacking resource, or else the resource with the highest ratio of request to largest free amount."""
         if len(self.lacking):
             return int(self.lacking[0])
         return int((self._smallest / np.maximum(self.free[:, self.matching].max(axis=1, initial=0), 1e-9)).argmax())
@@ -284,7 +290,7 @@ class Fit:
 
 def _edited_kinds(filters: PastFilters, pods: PodColumns) -> Kinds:
     """Return kinds whose keys hold values, since the codes of edited pods are not those of the state."""
-    return {(pods.tolerations[at], pods.specs[at], *key): at for key, at in filters.kinds(pods).items()}
+    return {(pods.tolerations[pod], pods.specs[pod], *key): pod for key, pod in filters.kinds(pods).items()}
 
 
 def amount_text(resource: str, amount: int) -> str:

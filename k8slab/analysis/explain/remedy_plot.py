@@ -18,7 +18,14 @@ _COST_LABELS: Final = ("no added cost", "adds cost or capacity")
 
 
 class Bar(NamedTuple):
-    """One remedy. `note` is written beside its bar. It is not usable if it is only evidence, or may be chance."""
+    """The bar of one remedy.
+
+    label           : the name of the remedy
+    removed_percent : the share of the wait that the remedy removes; negative if the wait grows
+    note            : the text beside the bar
+    adds_cost       : whether the remedy adds cost or capacity
+    is_usable       : False if the remedy is only evidence of a cause, or if its effect may be chance
+    """
 
     label: str
     removed_percent: float

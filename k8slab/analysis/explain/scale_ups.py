@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from k8slab.analysis.explain.diagnosis import Diagnosis
     from k8slab.analysis.runtime.record import RunRecord
 
-# An autoscaler that has launched nothing after so many scans or batches, plus the longest time for which
-# cluster-autoscaler collects new pods, does not intend to.
+# An autoscaler is assumed to have given up if it launches nothing within _ROUNDS scans or batches plus _COLLECTION_NS,
+# the longest time for which cluster-autoscaler collects new pods.
 _ROUNDS: Final = 3
 _COLLECTION_NS: Final = 30 * SECOND_NS
 
@@ -37,7 +37,12 @@ _COLLECTION_NS: Final = 30 * SECOND_NS
 class _Launches(NamedTuple):
     """The leases of a cloud, as columns of length L.
 
-    booted_ns : when the node joined or its launch timed out, or NEVER
+    group       : the number of the node group
+    node        : the node's row, or -1 if it never joined
+    launched_ns : when the node was launched
+    booted_ns   : when the node joined or its launch timed out, or NEVER
+    ended_ns    : when the lease ended, or NEVER
+    timed_out   : whether the lease ended because the node did not join in time
     """
 
     group: Ints
@@ -74,16 +79,17 @@ class PastScaleUps:
         self._avoided = [] if karpenter is None else karpenter.avoided
         self._templates = tuple(group.template for group in cloud.groups)
         rows = [
-            (item.group, item.node_row, item.launched_ns, min(item.joined_ns, item.ended_ns), item.ended_ns)
-            for item in cloud.leases
+            (lease.group, lease.node_row, lease.launched_ns, min(lease.joined_ns, lease.ended_ns), lease.ended_ns)
+            for lease in cloud.leases
         ]
-        timed_out = np.array([item.end == TIMED_OUT for item in cloud.leases], dtype=np.bool_)
+        timed_out = np.array([lease.end == TIMED_OUT for lease in cloud.leases], dtype=np.bool_)
         self._launches = _Launches(*np.array(rows, dtype=np.int64).reshape(-1, 5).T, timed_out)  # type: ignore[call-arg]
 
     @cached_property
     def _backoffs(self) -> list[Backoff]:
         if isinstance(self._scaler, ClusterAutoscaler):
             return decision_log(self._diagnosis.run).backoffs
+        # Karpenter keeps no log of backoffs. Each failed launch makes its group unavailable for a fixed time.
         actions = self._diagnosis.run.world.sink.columns("node_scaling")
         failed = actions["action"] == "scale-up-failed"
         numbers = {group.name: number for number, group in enumerate(self._groups)}
@@ -97,14 +103,16 @@ class PastScaleUps:
         """The times at which a finding can change without a change of the state."""
         launches = self._launches
         times = [*launches.launched_ns.tolist(), *launches.ended_ns[launches.timed_out].tolist()]
-        return times + [at_ns for item in (*self._backoffs, *self._avoided) for at_ns in (item.start_ns, item.end_ns)]
+        return times + [
+            at_ns for pause in (*self._backoffs, *self._avoided) for at_ns in (pause.start_ns, pause.end_ns)
+        ]
 
     def _booting(self) -> Mask:
         now_ns = self._state.now_ns
         return np.asarray((self._launches.launched_ns <= now_ns) & (now_ns < self._launches.booted_ns))
 
     def booting_nodes(self, nodes: Ints) -> Finding | None:
-        """Name the last to join of those of some nodes that are booting."""
+        """Of the given nodes that are booting, name the node that joins last."""
         launches = self._launches
         (booting,) = (self._booting() & np.isin(launches.node, nodes)).nonzero()
         if not len(booting):
@@ -132,8 +140,9 @@ class PastScaleUps:
             return cutoff.along_with(at_limit)
         can_grow = suitable.copy()
         can_grow[list(limits)] = False
-        backoffs, avoided = self._current(self._backoffs, can_grow), self._current(self._avoided, can_grow)
-        can_grow[[item.group for item in (*backoffs, *avoided)]] = False
+        backoffs = self._current(self._backoffs, can_grow)
+        avoided = self._current(self._avoided, can_grow)
+        can_grow[[backoff.group for backoff in (*backoffs, *avoided)]] = False
         considered_ns = self._considered_ns(pod)
         booting = self._booting() & suitable[self._launches.group]
         if can_grow.any():
@@ -175,10 +184,13 @@ class PastScaleUps:
 
     def _current(self, backoffs: list[Backoff], groups: Mask) -> list[Backoff]:
         now_ns = self._state.now_ns
-        return [item for item in backoffs if groups[item.group] and item.start_ns <= now_ns < item.end_ns]
+        return [
+            backoff for backoff in backoffs if groups[backoff.group] and backoff.start_ns <= now_ns < backoff.end_ns
+        ]
 
     def _cutoff(self, pod: int, suitable: Mask) -> Finding | None:
-        scaler, priority = self._scaler, self._state.pod_priority.item(pod)
+        scaler = self._scaler
+        priority = self._state.pod_priority.item(pod)
         if not isinstance(scaler, ClusterAutoscaler) or priority >= scaler.expendable_pods_priority_cutoff:
             return None
         setting = "expendable_pods_priority_cutoff"
@@ -187,7 +199,8 @@ class PastScaleUps:
 
     def _reached_limits(self, suitable: Mask) -> dict[int, GroupLimit]:
         """Return by group the first limit that one more node would exceed."""
-        launches, now_ns = self._launches, self._state.now_ns
+        launches = self._launches
+        now_ns = self._state.now_ns
         exists = (launches.launched_ns <= now_ns) & (now_ns < launches.ended_ns)
         sizes = np.bincount(launches.group[exists], minlength=len(self._groups))
         reached: dict[int, GroupLimit] = {}
@@ -213,7 +226,8 @@ class PastScaleUps:
         """Return whether some launches would hold a pod, and the pending pods before it that are small enough."""
         if not booting.any():
             return False
-        state, arrived_ns = self._state, self._diagnosis.run.history.arrived_ns
+        state = self._state
+        arrived_ns = self._diagnosis.run.history.arrived_ns
         capacity = np.array([self._templates[group].available for group in self._launches.group[booting].tolist()])
         pods = state.pending_rows()
         pods = pods[(arrived_ns[pods] < arrived_ns[pod]) | ((arrived_ns[pods] == arrived_ns[pod]) & (pods <= pod))]
@@ -249,11 +263,14 @@ class PastScaleUps:
         launches = self._launches
         is_late = launches.timed_out & (launches.group == backoff.group) & (launches.ended_ns == backoff.start_ns)
         if is_late.any():
-            what, setting = "a node had not joined in time", self._timeout_setting
+            what = "a node had not joined in time"
+            setting = self._timeout_setting
         elif self._fails_at_random[backoff.group]:
-            what, setting = "the cloud had rejected a launch", "launch_failure"
+            what = "the cloud had rejected a launch"
+            setting = "launch_failure"
         else:
-            what, setting = "the cloud had no capacity for it during a fault", "faults"
+            what = "the cloud had no capacity for it during a fault"
+            setting = "faults"
         return self._unused_group(Cause.LAUNCH_FAILED, backoff, what, setting)
 
     def _interruption(self, backoff: Backoff) -> Finding:
@@ -269,14 +286,17 @@ class PastScaleUps:
         return Finding(cause, detail, group, setting)
 
     def _delay(self, can_grow: Mask, considered_ns: int, end_ns: int) -> Finding | None:
-        """Name the autoscaler's timer, unless it goes on launching nothing, as when it has halted."""
-        scaler, now_ns = self._scaler, self._state.now_ns
+        """Name the timer that delays a launch. Return None if no launch follows soon, as when the autoscaler halts."""
+        scaler = self._scaler
+        now_ns = self._state.now_ns
         assert scaler is not None
         setting = "scan_interval" if isinstance(scaler, ClusterAutoscaler) else "batch_max"
         patience_ns = _ROUNDS * duration_ns(getattr(scaler, setting)) + _COLLECTION_NS
         launches = self._launches
         later = can_grow[launches.group] & (launches.launched_ns > now_ns)
-        failures_ns = [item.start_ns for item in self._backoffs if can_grow[item.group] and item.start_ns > now_ns]
+        failures_ns = [
+            backoff.start_ns for backoff in self._backoffs if can_grow[backoff.group] and backoff.start_ns > now_ns
+        ]
         next_ns = min([int(launches.launched_ns[later].min(initial=end_ns)), *failures_ns[:1]])
         if next_ns - max(now_ns, considered_ns) > patience_ns:
             return None

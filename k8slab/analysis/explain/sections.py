@@ -12,7 +12,7 @@ from k8slab.analysis.page import section
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.table_layout import column_groups
 
-# The columns of numbers in the table of the longest waits, the most telling first.
+# The columns of numbers in the table of the longest waits, the most important first.
 _FACTS: Final = (LABELS.at, LABELS.requested, LABELS.free, LABELS.most_free, LABELS.place, LABELS.pending)
 _ESTIMATED: Final = " Shares with a margin (95 % confidence) are estimated from a sample of moments."
 

@@ -55,7 +55,8 @@ class Document(NamedTuple):
 def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) -> Document:
     """Return the data of the page."""
     columns = _requested_columns(timelines)
-    variants, notices = [], []
+    variants = []
+    notices = []
     for whole in timelines:
         timeline = _within(whole, window)
         events = _thinned(timeline.events)
@@ -88,20 +89,22 @@ def build_document(timelines: Sequence[Timeline], axis: Axis, window: Window) ->
 
 def _cause_legend(timelines: Sequence[Timeline]) -> list[dict[str, str]]:
     """Return the causes that occur, in the order of their definition. A loaded run may have others, which go last."""
-    found = {cause for item in timelines for cause in (*item.causes.pending, *item.causes.longest["cause"])}
+    found = {cause for timeline in timelines for cause in (*timeline.causes.pending, *timeline.causes.longest["cause"])}
     meanings = {cause.value: MEANINGS[cause] for cause in Cause if cause in found}
     meanings |= dict.fromkeys(sorted(found - {*Cause, UNCHECKED}), "")
     return [{"name": name, "meaning": meaning, "color": cause_color(name)} for name, meaning in meanings.items()]
 
 
 def _requested_columns(timelines: Sequence[Timeline]) -> list[str]:
-    """Return the resources that pods request, with the one to show first: GPUs if most pods do, or else CPU."""
-    requested = [column for item in timelines for column in request_columns(item.pods) if item.pods[column].any()]
+    """Return the resources that pods request. GPUs come first if most pods request them, and otherwise CPU."""
+    requested = [
+        column for timeline in timelines for column in request_columns(timeline.pods) if timeline.pods[column].any()
+    ]
 
     def rank(column: str) -> tuple[bool, ...]:
         resource = resource_of(column) or ""
         is_common_gpu = is_gpu(resource) and any(
-            column in item.pods and item.pods[column].median() > 0 for item in timelines
+            column in timeline.pods and timeline.pods[column].median() > 0 for timeline in timelines
         )
         return not is_common_gpu, resource != CPU, resource == PODS
 
@@ -139,17 +142,17 @@ def _thinned(events: pd.DataFrame) -> pd.DataFrame:
 
 
 def _aggregated(timeline: Timeline, window: Window) -> Timeline:
-    """Replace the stays by one for each node and time bin, with the mean requests and no pod."""
+    """Replace the stays by one stay for each node and time bin, with the mean requests and no pod."""
     stays = timeline.stays
     node_count = len(timeline.nodes)
     bins = int(np.clip(MAX_BARS // max(node_count, 1), 1, _MAX_TIME_BINS))
     edges = np.linspace(window.start, window.end, bins + 1)
-    at = np.maximum(np.concatenate([stays["start"], stays["end"]]), window.start)
+    positions = np.maximum(np.concatenate([stays["start"], stays["end"]]), window.start)
     nodes = np.tile(stays["node"], 2)
     means = {}
     for column in request_columns(stays):
         change = np.concatenate([stays[column], -stays[column]])
-        means[column] = (node_integrals(at, nodes, change, edges, node_count) / np.diff(edges)).ravel().round(2)
+        means[column] = (node_integrals(positions, nodes, change, edges, node_count) / np.diff(edges)).ravel().round(2)
     node, time_bin = np.divmod(np.arange(node_count * bins), bins)
     cells = pd.DataFrame({"pod": -1, "node": node, "start": edges[time_bin], "end": edges[time_bin + 1], **means})
     cells = cells[cells[PODS] > 0].assign(ended_by="")
@@ -160,6 +163,7 @@ def _aggregated(timeline: Timeline, window: Window) -> Timeline:
 def _peaks(steps: Steps, window: Window) -> Steps:
     """Return the largest value in each of a fixed number of bins."""
     edges = np.linspace(window.start, window.end, _PEAK_BINS, endpoint=False)
+    # Start with the value at each bin's left edge, which is 0 before the first step.
     peaks = np.append(0.0, steps.value)[np.searchsorted(steps.start, edges, side="right")]
     inside = (steps.start >= window.start) & (steps.start < window.end)
     np.maximum.at(peaks, np.searchsorted(edges, steps.start[inside], side="right") - 1, steps.value[inside])

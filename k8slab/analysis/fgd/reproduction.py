@@ -49,7 +49,13 @@ _KINDS: Final = ("no GPU", "partial GPU", "1 GPU", "2 GPUs", "4 GPUs", "8 GPUs",
 
 @dataclass(frozen=True)
 class Figure:
-    """One of the paper's figures. `height` is in inches."""
+    """One of the paper's figures.
+
+    name   : a short key, such as "fig7a"
+    title  : the paper's name for the figure, such as "Figure 7(a)"
+    draw   : draws the figure on given axes
+    height : the height in inches
+    """
 
     name: str
     title: str
@@ -217,7 +223,8 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
     unallocated_percent = 100.0 - results["alloc_100"]
     for slot, policy in enumerate(policies):
         by_share = unallocated_percent[results["policy"] == policy].groupby(results["share"])
-        mean, deviation = by_share.mean().reindex(shares), by_share.std(ddof=1).reindex(shares)
+        mean = by_share.mean().reindex(shares)
+        deviation = by_share.std(ddof=1).reindex(shares)
         x = np.arange(len(shares)) + (slot - (len(policies) - 1) / 2) * width
         ax.bar(x, mean, width * 0.92, color=style.color(policies[policy]), label=_NAMES.get(policy, policy))
         ax.errorbar(x, mean, deviation, fmt="none", ecolor=style.theme().ink, elinewidth=0.8)
@@ -229,7 +236,7 @@ def unallocated_by(results: pd.DataFrame, which: str, what: str, ax: Axes | None
 
 
 def _positions(frame: pd.DataFrame) -> dict[str, int]:
-    """Return the index of each policy's style. Policies that are not the study's come last, and take unused ones."""
+    """Return the index of each policy's style. Policies outside the study come last and get the unused styles."""
     present = frame["policy"].unique().tolist()
     positions = {policy: index for index, policy in enumerate(_ORDER) if policy in present}
     unused = (index for index in itertools.count() if index not in positions.values())
@@ -253,7 +260,7 @@ def render(result: Reproduction) -> str:
     results = result.results
     drawn = figures(results, result.curves, result.failures)
     images = {figure.name: embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn}
-    # Figure 9(a) has the unallocated GPUs of the default trace. Without that trace, every figure has those of others.
+    # The lead figure shows unallocated GPUs. Figure 9(a) needs the default trace; without it, any figure will do.
     lead = images.pop("fig9a" if "fig9a" in images else next(iter(images), ""), None)
     manifest = result.manifest()
     policies = list(_positions(results))

@@ -46,7 +46,11 @@ _UNSTARTED: Final = {
 class Segments(NamedTuple):
     """The K intervals in which jobs held a constant set of pods, by job and time. All columns are int64[K].
 
-    ended_by : an index into SEGMENT_ENDS
+    job              : the job's number in the table
+    start_ns, end_ns : the interval
+    pods             : the number of bound pods
+    milli_gpus       : the GPUs that these pods request, in thousandths
+    ended_by         : an index into SEGMENT_ENDS
     """
 
     job: Ints
@@ -70,7 +74,8 @@ class JobOutcomes:
         """The jobs."""
         if isinstance(self.world.scheduler, JobScheduler):
             return self.world.scheduler.parts.table
-        table, owned = self.world.jobs.new_table(), np.flatnonzero(self.world.state.pod_owner >= 0)
+        table = self.world.jobs.new_table()
+        owned = np.flatnonzero(self.world.state.pod_owner >= 0)
         self.world.jobs.register(table, owned, self.history.arrived_ns[owned])
         return table
 
@@ -98,6 +103,7 @@ class JobOutcomes:
         arrived = table.per_job(np.add, (self.history.arrived_ns < NEVER).astype(np.int64))
         is_held = np.zeros(state.pod_count, dtype=np.bool_)
         is_held[self._held_rows] = True
+        # The first condition that holds decides.
         conditions = {
             COMPLETED: table.per_job(np.logical_and, state.pod_phase == SUCCEEDED),
             FAILED: self.end_ns < NEVER,
@@ -130,11 +136,13 @@ class JobOutcomes:
     def names(self, jobs: Ints) -> npt.NDArray[np.object_]:
         """Return the trace's id of each job, or else the name of its gang or its pod."""
         pods = self.world.state.pod_columns(self.table.members[self.table.first[jobs]])
-        names, unnamed = np.empty(len(jobs), dtype=object), np.arange(len(jobs))
+        names = np.empty(len(jobs), dtype=object)
+        unnamed = np.arange(len(jobs))
         for key in (JOB, GANG):
             if key in pods.labels and len(unnamed):
                 column = pods.labels[key].take(unnamed)
-                names[unnamed], unnamed = column.to_array(), unnamed[column.codes < 0]
+                names[unnamed] = column.to_array()
+                unnamed = unnamed[column.codes < 0]
         names[unnamed] = pods.names.take(unnamed).to_array()
         return names
 
@@ -157,7 +165,9 @@ class JobOutcomes:
         entries = np.flatnonzero((is_cut | (event_type == _BOUND)) & np.isin(pod, pod[is_cut]))
         entries = entries[np.argsort(pod[entries], kind="stable")]
         (cuts,) = is_cut[entries].nonzero()
-        starts, ends, value = entries[cuts - 1], entries[cuts], state.journal.columns(copy=False)["value"]
+        starts = entries[cuts - 1]
+        ends = entries[cuts]
+        value = state.journal.columns(copy=False)["value"]
         began_ns = np.where(event_type[starts] == _RESTARTED, value[starts], time_ns[starts])
         lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
         return np.bincount(pod[ends], weights=lost_s, minlength=state.pod_count).astype(np.float64)
@@ -168,6 +178,7 @@ class JobOutcomes:
         state = self.world.state
         at_ns, _, pod, sign = self.history.bindings()
         job = self.table.jobs_of(pod.astype(np.int64))
+        # Group the entries by job. Pods without a job sort first and are dropped.
         order = np.argsort(job, kind="stable")[np.count_nonzero(job < 0) :]
         job, at_ns, pod, sign = job[order], at_ns[order], pod[order], sign[order]
         # The last entry of each job and time step, and the job's size after it.
@@ -176,11 +187,13 @@ class JobOutcomes:
         first = np.searchsorted(job, job[last])
         sums = (np.append(0, np.cumsum(change)) for change in changes)
         pods, gpus = (total[last + 1] - total[first] for total in sums)
+        # A segment starts at each step that leaves the job with pods, and ends at the job's next step, if any.
         (starts,) = pods.nonzero()
         ends = np.minimum(starts + 1, len(last) - 1)
         job, at_ns = job[last], at_ns[last]
         is_open = (ends == starts) | (job[ends] != job[starts])
         completes = (pods[ends] == 0) & (self.status[job[ends]] == COMPLETED) & (self.end_ns[job[ends]] == at_ns[ends])
+        # The numbers are indices into SEGMENT_ENDS: running, completion, stop, and otherwise resize.
         ended_by = np.select([is_open, completes, (pods[ends] == 0) | (pods[ends] == pods[starts])], [3, 0, 1], 2)
         end_ns = np.where(is_open, self.history.until_ns, at_ns[ends])
         return Segments(job[starts], at_ns[starts], end_ns, pods[starts], gpus[starts], ended_by)
@@ -188,10 +201,13 @@ class JobOutcomes:
     @cached_property
     def totals(self) -> dict[str, Ints]:
         """The counts and times, int64[J], of `JobProgress`, also for a run without one."""
-        table, progress, until_ns = self.table, self.world.parts.progress, self.history.until_ns
+        table = self.table
+        progress = self.world.parts.progress
+        until_ns = self.history.until_ns
         journal = self.world.state.journal.columns(copy=False)
         preempted = (journal["verb"] == EVENT_TYPES.index("LEAVING")) & (journal["value"] == LEAVING.index("preempted"))
         jobs = table.jobs_of(journal["pod_row"][preempted].astype(np.int64))
+        # The pods of a job that are preempted at the same time count as one preemption.
         jobs = np.unique(np.stack([jobs, journal["time_ns"][preempted]])[:, jobs >= 0], axis=1)[0]
         totals = {name: np.zeros(table.count, dtype=np.int64) for name in ("resizes", "overhead_ns", "preemptions")}
         if progress is None:
@@ -214,7 +230,8 @@ class JobOutcomes:
     @property
     def _run_without_gaps(self) -> bool:
         """Whether each job's pods start together and only once, so that a job waits only before its start."""
-        table, event_types = self.table, self.world.state.journal.columns(copy=False)["verb"]
+        table = self.table
+        event_types = self.world.state.journal.columns(copy=False)["verb"]
         is_whole = (table.size[: table.count] == table.min_count[: table.count]).all()
         is_bare = (self.world.state.pod_owner[table.members[: table.member_count]] < 0).all()
         return bool(is_whole and is_bare and not ((event_types == _UNBOUND) | (event_types == _REMOVED)).any())
@@ -226,7 +243,8 @@ class JobOutcomes:
         (entries,) = (np.isin(event_type, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
         entries = entries[(table.jobs_of(pod[entries]) >= 0) & (time_ns[entries] < edges_ns[-1])]
         at_ns = np.maximum(time_ns[entries], edges_ns[0])
-        bins, tenants = len(edges_ns) - 1, len(table.tenants)
+        bins = len(edges_ns) - 1
+        tenants = len(table.tenants)
         position = np.searchsorted(edges_ns, at_ns, side="right") - 1
         cell = table.tenant[table.job_of[pod[entries]]] * bins + position
         fraction_before = (at_ns - edges_ns[position]) / np.diff(edges_ns)[position]
@@ -234,17 +252,19 @@ class JobOutcomes:
         usage = np.zeros((tenants, bins, len(state.schema)))
         for resource in range(len(state.schema)):
             change = sign * state.pod_request[pod[entries], resource]
+            # The mean is the level at the end of a bin, minus each change for the part of the bin before it.
             level = np.bincount(cell, change, tenants * bins).reshape(tenants, bins).cumsum(axis=1)
             absent = np.bincount(cell, change * fraction_before, tenants * bins).reshape(tenants, bins)
             usage[:, :, resource] = np.maximum(level - absent, 0.0)
-        # This is slower, so it is left to the tenants that had a pod on a node with an outage.
-        tenant, node = table.tenant[table.job_of[pod[entries]]], node[entries]
+        # Excluding outages is slower, so it is done only for the tenants that had a pod on a node with an outage.
+        tenant = table.tenant[table.job_of[pod[entries]]]
+        node = node[entries]
         outages = self.history.outages
         for number in np.unique(tenant[np.isin(node, outages.node)]).tolist():
-            own = tenant == number
+            of_tenant = tenant == number
             for resource in range(len(state.schema)):
-                change = sign[own] * state.pod_request[pod[entries[own]], resource]
-                changes = NodeChanges(time_ns[entries[own]], node[own], change).outside(outages)
+                change = sign[of_tenant] * state.pod_request[pod[entries[of_tenant]], resource]
+                changes = NodeChanges(time_ns[entries[of_tenant]], node[of_tenant], change).outside(outages)
                 usage[number, :, resource] = np.maximum(changes.total().means(edges_ns), 0.0)
         return usage
 
@@ -256,6 +276,7 @@ class JobOutcomes:
         if to_completion:
             kinds[WAITING] = ("still-waiting", "No more capacity became available for {0} that still waited: {1}.")
         if to_completion and (deferring := deferring_parts(self.world)):
+            # The message goes through `format` below, so braces must be escaped.
             cause = deferring.replace("{", "{{").replace("}", "}}")
             kinds[WAITING] = (
                 "still-waiting",
@@ -273,8 +294,9 @@ class JobOutcomes:
         return notices
 
     def _absent(self, jobs: Ints) -> str:
-        """Name the resources that these jobs request and no node has, as GPUs under another name."""
-        names, offered = np.array(self.table.resources), self.world.state.allocatable.any(axis=1)
+        """Name the resources that these jobs request and no node has, such as GPUs under another name."""
+        names = np.array(self.table.resources)
+        offered = self.world.state.allocatable.any(axis=1)
         absent = names[self.table.total[jobs].any(axis=0) & ~offered]
         if not len(absent) or not offered.any():
             return ""

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 class _State(StrEnum):
     PENDING = "pending"
-    # It has quota, but no pod on a node.
+    # The job has quota, but no pod on a node.
     NO_ROOM = "no room"
     RUNNING = "running"
     FINISHED = "finished"
@@ -46,7 +46,12 @@ _STATES: Final = {
 
 
 class _Interval(NamedTuple):
-    """A time in which a job has one state. `cause` is None if the job never enters a queue."""
+    """A time in which a job has one state.
+
+    start_ns, end_ns : the start and the end
+    state            : the state of the job
+    cause            : the job's latest event in Kueue's log, or None if the job never enters a queue
+    """
 
     start_ns: int
     end_ns: int
@@ -140,7 +145,8 @@ class KueueOutcomes:
         return self._known_intervals[job]
 
     def _find_intervals(self, job: int) -> Iterator[_Interval]:
-        events, until_ns = self._events[job], self._run.until_ns
+        events = self._events[job]
+        until_ns = self._run.until_ns
         if not events:
             yield _Interval(self._arrivals[job], until_ns, _State.PENDING, None)
             return
@@ -160,7 +166,9 @@ class KueueOutcomes:
         for job in self._arrivals:
             intervals = self._intervals(job)
             local_queue, priority = self._queues[job]
-            admissions = [item.cause for item in intervals if item.cause and item.state is _State.NO_ROOM]
+            admissions = [
+                interval.cause for interval in intervals if interval.cause and interval.state is _State.NO_ROOM
+            ]
             row = {
                 "job": self.names[job],
                 "local_queue": local_queue,
@@ -223,7 +231,7 @@ class KueueOutcomes:
 
     def _interval_at(self, job: int, at_ns: int) -> _Interval | None:
         intervals = self._intervals(job) if job in self._arrivals else []
-        return next((item for item in reversed(intervals) if item.start_ns <= at_ns), None)
+        return next((interval for interval in reversed(intervals) if interval.start_ns <= at_ns), None)
 
     def is_pending(self, job: int, at_ns: int) -> bool:
         """Return whether a job waits for quota after the events of a time."""
@@ -307,7 +315,8 @@ class KueueOutcomes:
             yield Notice(code, f"{text.format(counted(len(jobs), 'job'))} {self.describe(jobs[0], None)}", len(jobs))
 
     def _topology_notices(self) -> Iterator[Notice]:
-        if count := sum(event.reason == NODE_FAILURES for event in self._log):
+        count = sum(event.reason == NODE_FAILURES for event in self._log)
+        if count:
             message = (
                 f"In {counted(count, 'case')}, a job lost a node of its topology assignment, and was evicted and "
                 "placed anew. Kueue would first try to replace only that node, and the job would keep its quota."
@@ -328,14 +337,17 @@ class KueueOutcomes:
         ]
         if not repeated:
             return []
-        queues = sorted({one.queue.name for preemptor, event in repeated for one in (preemptor, event.workload)})
+        queues = sorted(
+            {workload.queue.name for preemptor, event in repeated for workload in (preemptor, event.workload)}
+        )
         preemptor, first = repeated[0]
         message = (
             f"Preemption cycle in the ClusterQueues {joined(queues)}: from {format_duration(first.time_ns)} on, job "
             f"{self.names[preemptor.number]} preempted job {self.names[first.workload.number]} "
             f"{counts[preemptor, first.workload]:,} times, because that job was admitted again each time."
         )
-        if stops := sum(event.kind is EventKind.CYCLE for event in self._log):
+        stops = sum(event.kind is EventKind.CYCLE for event in self._log)
+        if stops:
             message += (
                 f" In {counted(stops, 'case')}, k8slab stopped a preemptor after {CYCLE_REPEATS} rounds until another "
                 "job finished. Kueue would go on, so the later results are approximate."
@@ -344,7 +356,7 @@ class KueueOutcomes:
 
 
 def _total_s(intervals: list[_Interval], state: _State) -> float:
-    return sum(item.length_ns for item in intervals if item.state is state) / SECOND_NS
+    return sum(interval.length_ns for interval in intervals if interval.state is state) / SECOND_NS
 
 
 def _frame(rows: list[dict[str, Any]], columns: tuple[Column, ...]) -> pd.DataFrame:

@@ -143,14 +143,17 @@ class Energy(SteppedReporter):
         return {"energy": (nodes["energy_kwh"].sum(), "kWh"), **carbon}
 
     def notices(self, run: RunRecord) -> list[Notice | str]:
-        curves, used = self._power.frame, run.frames.energy["node_type"]
+        curves = self._power.frame
+        used = run.frames.energy["node_type"]
         problems = [run.assumed_usage("cpu")]
-        if unused := [name for name in curves["node_type"] if name not in (*used.unique(), _ANY_TYPE)]:
+        unused = [name for name in curves["node_type"] if name not in (*used.unique(), _ANY_TYPE)]
+        if unused:
             problems.append(f"The power curves of {_listed(unused, 'node type')} match no node.")
         nodes = run.frames.nodes.join(self._machines(run).drop(columns="zone"), on="node")
         gpus = gpu_columns(run)
         has_gpus = nodes[[f"allocatable_{column}" for column in gpus.values()]].any(axis="columns")
-        if len(lacking := nodes.loc[has_gpus & nodes["gpu_max_watts"].isna(), "node"]):
+        lacking = nodes.loc[has_gpus & nodes["gpu_max_watts"].isna(), "node"]
+        if len(lacking):
             problems.append(
                 f"The power of {_listed(lacking.tolist(), 'node')} does not follow their GPUs. Add gpu_idle_watts and "
                 "gpu_max_watts to the power table."
@@ -185,7 +188,8 @@ class Energy(SteppedReporter):
     def sections(self, run: RunRecord) -> list[Section]:
         from k8slab.analysis.measures.plots import plot_largest, plot_power
 
-        nodes, workloads = run.frames.energy, run.frames.energy_by_workload.set_index("workload")
+        nodes = run.frames.energy
+        workloads = run.frames.energy_by_workload.set_index("workload")
         by_type = nodes.drop(columns="node").groupby("node_type").sum()
         by_type.insert(0, "nodes", nodes.groupby("node_type").size())
         plots = {
@@ -198,12 +202,13 @@ class Energy(SteppedReporter):
     def _machines(self, run: RunRecord) -> pd.DataFrame:
         """Return the zone and the row of the power table for each node's name."""
         nodes = run.frames.nodes.drop_duplicates("node", keep="last").set_index("node", drop=False)
-        launched, cluster = run.frames.node_intervals.dropna(subset="node"), run.simulation.cluster
+        launched = run.frames.node_intervals.dropna(subset="node")
+        cluster = run.simulation.cluster
         types = dict(zip(launched["node"], launched["instance_type"], strict=True))
         if TYPE_LABEL in cluster.labels:
             types |= dict(zip(cluster.names, cluster.labels[TYPE_LABEL].to_array(), strict=True))
         names = [nodes["node"], nodes["node"].map(types), nodes["node_group"]]
-        return self._curves([self._node_type(*own) for own in zip(*names, strict=True)], nodes["zone"])
+        return self._curves([self._node_type(*candidates) for candidates in zip(*names, strict=True)], nodes["zone"])
 
     def _node_type(self, *names: object) -> str:
         """Return the first of a node's names that the power table has."""
@@ -222,7 +227,8 @@ class Energy(SteppedReporter):
 
     def _energy(self, nodes: pd.DataFrame, pods: pd.DataFrame, gpus: pd.DataFrame) -> tuple[Floats, Floats]:
         """Return the kWh of each row of `node_usage` and of `pod_usage`, given the physical GPUs of each node."""
-        row, present_s = pods["row"].to_numpy(), nodes["present_s"].to_numpy()
+        row = pods["row"].to_numpy()
+        present_s = nodes["present_s"].to_numpy()
         node_kwh, pod_kwh = np.zeros(len(nodes)), np.zeros(len(pods))
         for column in ("cpu_milli", *gpus.columns):
             stem = column.removesuffix("_milli")
@@ -240,8 +246,10 @@ class Energy(SteppedReporter):
                 devices = gpus[column].reindex(nodes["node"]).to_numpy()
                 idle_watts, max_watts = devices * nodes[["gpu_idle_watts", "gpu_max_watts"]].fillna(0).to_numpy().T
                 watts = idle_watts + utilization * (max_watts - idle_watts)
-            total, idle = watts * present_s / _JOULES_PER_KWH, idle_watts * present_s / _JOULES_PER_KWH
+            total = watts * present_s / _JOULES_PER_KWH
+            idle = idle_watts * present_s / _JOULES_PER_KWH
             node_kwh += total
+            # Pods share the energy above idle by their usage, and the idle energy by their requests.
             pod_kwh += (total - idle)[row] * _ratio(used, node_used[row])
             pod_kwh += idle[row] * _ratio(requested, np.maximum(capacity, np.bincount(row, requested, len(nodes)))[row])
         return node_kwh, pod_kwh
@@ -259,6 +267,7 @@ class Energy(SteppedReporter):
         """Return the idle energy of machines between their launch and their joining, by time bin."""
         launches = run.frames.node_intervals
         rows = []
+        # The negation includes the machines that never joined, whose joined_s is NaN.
         for launch in launches[~(launches["joined_s"] <= launches["launched_s"])].itertuples():
             has_joined = not pd.isna(launch.node)
             node_type = self._node_type(launch.node, launch.instance_type, launch.group)
@@ -275,9 +284,9 @@ class Energy(SteppedReporter):
         """Return the mean grams per kWh in each row's zone and time."""
         start_s, end_s = (bins[name].to_numpy(dtype=np.float64) + self._start_s for name in ("start_s", "end_s"))
         by_zone = {zone: _step_means(series, start_s, end_s) for zone, series in carbon.groupby("zone")}
-        if "" in by_zone:
+        if "" in by_zone:  # a series without a zone applies to all nodes
             return by_zone[""]
-        # The zone of a machine that never joined is unknown.
+        # The zone of a machine that never joined is unknown, so that machine gets the mean over the zones.
         grams = np.where(bins["node"] == _NEVER_JOINED, np.mean(list(by_zone.values()), axis=0), np.nan)
         for zone, means in by_zone.items():
             grams = np.where(bins["zone"].isin([zone]), means, grams)
@@ -287,11 +296,13 @@ class Energy(SteppedReporter):
         return grams
 
     def _carbon_problems(self, run: RunRecord, carbon: pd.DataFrame) -> list[str]:
-        zones, problems = set(run.frames.nodes["zone"].dropna()) | {""}, []
+        zones = set(run.frames.nodes["zone"].dropna()) | {""}
+        problems = []
         if unused := sorted(set(carbon["zone"]) - zones):
             problems.append(f"The carbon intensities of {_listed(unused, 'zone')} match no node.")
         for zone, series in carbon[carbon["zone"].isin(zones)].groupby("zone"):
             times_s = series["time_s"].to_numpy() - self._start_s
+            # The last value is taken to cover as long a time as the value before it.
             if len(times_s) > 1 and (times_s[0] > 0 or 2 * times_s[-1] - times_s[-2] < run.until_ns / SECOND_NS):
                 subject = f"The carbon intensities of {zone}" if zone else "The carbon intensities"
                 problems.append(f"{subject} do not cover the whole run. The nearest one applies to the rest.")

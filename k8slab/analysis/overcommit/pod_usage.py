@@ -61,6 +61,7 @@ class _Cells:
         USAGE_ROWS.check(size, "the usage of pods")
         self.container = np.repeat(np.arange(len(counts)), counts)
         self.time_bin = first_bin[self.container] + positions_in_groups(counts)
+        # The cell of a container and a bin is `_cell_of_bin_0[container] + bin`.
         self._cell_of_bin_0 = np.where(is_shown, np.cumsum(counts) - counts - first_bin, size)
         self.batches = containers.by_whole_nodes(
             np.bincount(containers.node[is_shown], minlength=self._state.node_count) > 0
@@ -80,7 +81,8 @@ class _Cells:
         self._integrate("serving_s", serving)
         self._note_first_serving(serving)
         for resource in self._resources:
-            requests, demand = containers.requests(chosen, resource), containers.demand(chosen, resource)
+            requests = containers.requests(chosen, resource)
+            demand = containers.demand(chosen, resource)
             self._integrate(_column(resource, "requested"), requests)
             if resource == CPU:
                 self._integrate("cpu_demand_milli", demand)
@@ -93,18 +95,22 @@ class _Cells:
     def _integrate(self, name: str, steps: Steps) -> None:
         from k8slab.kernels.overcommit.cpu_shares import integrate_steps
 
-        ends_ns, total = steps.ends_ns(self.containers.end_ns), self.totals[name]
+        ends_ns = steps.ends_ns(self.containers.end_ns)
+        total = self.totals[name]
         integrate_steps(steps.container, steps.at_ns, ends_ns, steps.amount, self.edges_ns, self._cell_of_bin_0, total)
 
     def _share_cpu(self, chosen: Ints, demand: Steps) -> None:
         capacity = capacity_for_pods(self._state, self._state.schema.index(CPU))
         available = self.totals["cpu_available_milli"]
+        # Without enforcement, `add` records the demand as the usage, so the kernel's usage goes to a scratch array.
         used = self.totals["cpu_used_milli"] if self._is_enforced else np.zeros(len(available))
         add_cpu_shares(self.containers, chosen, demand, capacity, self.edges_ns, self._cell_of_bin_0, used, available)
 
     def _note_first_serving(self, serving: Steps) -> None:
+        """Record in each cell the first time in its bin at which the container serves."""
         serves = serving.amount > 0
-        start_ns, end_ns = serving.at_ns[serves], serving.ends_ns(self.containers.end_ns)[serves]
+        start_ns = serving.at_ns[serves]
+        end_ns = serving.ends_ns(self.containers.end_ns)[serves]
         first_bin = self.edges_ns.searchsorted(start_ns, side="right") - 1
         counts = self.edges_ns.searchsorted(end_ns) - first_bin
         step = np.repeat(np.arange(len(counts)), counts)
@@ -152,6 +158,7 @@ def _frame(run: RunRecord, cells: _Cells) -> pd.DataFrame:
     groups = table.groupby(list(keys), sort=False)
     sums = groups.sum().reset_index()
     pod, time_bin = sums["pod"].to_numpy(), sums["bin"].to_numpy()
+    # `frames.pods` has only the pods that arrived, so its rows differ from the rows of the state.
     pod_row = (np.cumsum(run.history.arrived_ns < NEVER) - 1)[pod]
     pods = run.frames.pods
     frame: dict[str, Any] = {name: pods[name].array.take(pod_row) for name in ("pod", "namespace", "workload")}

@@ -53,7 +53,7 @@ def _is_built_in(name: str) -> bool:
 
 
 def _current_names(comparison: Comparison) -> dict[str, str]:
-    """Map each policy's name to the one that selects it today. They differ for least-stranded in results of 0.2.0."""
+    """Map each policy's name to its current name. The two differ only for least-stranded in results of 0.2.0."""
     names = {policy.name: policy.name for policy in comparison.policies}
     for policy in comparison.policies:
         if policy.name == "least-stranded" and has_earlier_score(policy):
@@ -66,8 +66,9 @@ def _compare_call(comparison: Comparison) -> str:
     names = list(_current_names(comparison).values())
     built_in = [name for name in names if _is_built_in(name)] or [_DEFAULT_POLICY]
     lines = textwrap.wrap(f"policies = {json.dumps(built_in)}", 96, subsequent_indent=" " * 12, break_on_hyphens=False)
-    if own := [name for name in names if not _is_built_in(name)]:
-        lines.append(comment(f"add your own policies: {', '.join(own)}"))
+    custom = [name for name in names if not _is_built_in(name)]
+    if custom:
+        lines.append(comment(f"add your own policies: {', '.join(custom)}"))
     arguments = ["cluster", "workload", "policies"]
     seeds = comparison.seeds
     if list(seeds) != list(range(10)):
