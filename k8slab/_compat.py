@@ -46,13 +46,15 @@ def released_name(module: str, name: str = "") -> str:
     """Return the dotted name that a module, or an object in it, had when it was released."""
     released = _released_paths()
     outer, dot, inner = name.partition(".")
-    if (path := released.get(f"{module}:{outer}")) is not None:
+    path = released.get(f"{module}:{outer}")
+    if path is not None:
         return path.replace(":", ".") + dot + inner
     return ".".join(filter(None, (released.get(module, module), name)))
 
 
 @cache
 def _released_paths() -> dict[str, str]:
+    """Map each current path to its released path. Of several released paths, the first in the table wins."""
     return {new: old for old, new in reversed(aliases().items())}
 
 
@@ -62,7 +64,7 @@ class _ReleasedModule(ModuleType):
     def __getattr__(self, name: str) -> Any:
         if name == "__all__":
             successor = import_module(aliases()[self.__name__])
-            return getattr(successor, name, [one for one in dir(self) if not one.startswith("_")])
+            return getattr(successor, name, [attribute for attribute in dir(self) if not attribute.startswith("_")])
         if f"{self.__name__}.{name}" in aliases():
             return import_module(f"{self.__name__}.{name}")
         return released_attribute(self.__name__, name)

@@ -12,12 +12,16 @@ from matplotlib.ticker import FixedLocator, Formatter, Locator, MaxNLocator, Nul
 _UNIT_SECONDS: Final = {"d": 86_400.0, "h": 3600.0, "min": 60.0, "s": 1.0, "ms": 0.001}
 _LOG_TICKS_S: Final = (0, 0.001, 0.01, 0.1, 1, 10, 60, 600, 3600, 21_600, *(86_400 * 10**power for power in range(5)))
 _MIN_LOG_TICKS: Final = 3
-# An axis uses a unit once it reaches this many of them.
+# An axis uses a unit once it reaches this multiple of the unit.
 _LEAST_COUNT: Final = 3
 
 
 class _LabelUnit(NamedTuple):
-    """The unit of an axis's values: its length in seconds, and the value from which plain numbers are hard to read."""
+    """The unit of an axis's values.
+
+    seconds  : the length of the unit in seconds
+    too_long : the value from which plain numbers are hard to read
+    """
 
     seconds: float
     too_long: float
@@ -27,11 +31,15 @@ _LABEL_UNITS: Final = {" (s)": _LabelUnit(1.0, 600), " (ms)": _LabelUnit(0.001, 
 
 
 def _unit_reaching(seconds: float, count: float) -> str:
+    """Return the largest unit that fits into `seconds` at least `count` times, or "ms" if none does."""
     return next((unit for unit, size in _UNIT_SECONDS.items() if abs(seconds) >= count * size), "ms")
 
 
 class _DurationLocator(Locator):
-    """Round numbers of one unit, or on a logarithmic axis of several. A value of 1 is `seconds` long."""
+    """Puts ticks at round numbers of one unit, or of several units on a logarithmic axis.
+
+    seconds : the length of the axis value 1, in seconds
+    """
 
     def __init__(self, axis: Axis, seconds: float) -> None:
         self._axis = axis

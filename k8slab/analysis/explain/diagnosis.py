@@ -39,7 +39,9 @@ _AVOIDABLE: Final = (Cause.UNAVAILABLE, Cause.MEMORY_PRESSURE, Cause.EXCLUDED, C
 
 def _deleted_nodes(run: RunRecord) -> Ints:
     """Return the nodes that were deleted without a drain, and that no node group can replace."""
-    taints, cloud = run.world.state.node_columns().taints, run.world.parts.cloud
+    taints = run.world.state.node_columns().taints
+    cloud = run.world.parts.cloud
+    # A node without taints has the code -1, which selects the appended False.
     is_deleted = np.array([*(DELETED_TAINT in item for item in taints.values), False])[taints.codes]
     return np.setdiff1d(np.flatnonzero(is_deleted), [] if cloud is None else [item.node_row for item in cloud.leases])
 
@@ -68,7 +70,7 @@ class Diagnosis:
 
     @cached_property
     def outages(self) -> Outages:
-        """The times at which nodes were not ready or cordoned. The last one of a deleted node never ends."""
+        """The times at which nodes were not ready or cordoned. The last outage of a deleted node never ends."""
         outages = self.run.history.outages
         _, removed_ns = self.run.history.node_lifetimes()
         lasts = np.isin(outages.node, self._deleted) & (outages.end_ns == removed_ns[outages.node])
@@ -99,7 +101,8 @@ class Diagnosis:
     @cached_property
     def change_ns(self) -> Ints:
         """The sorted times at which a cause can change."""
-        parts, journal = self.run.world.parts, self.run.world.state.journal.columns(copy=False)
+        parts = self.run.world.parts
+        journal = self.run.world.state.journal.columns(copy=False)
         matters = ~np.isin(EVENT_TYPES, list(OF_CONTAINERS))
         others = [0]
         if parts.kueue is not None:
@@ -117,6 +120,7 @@ class Diagnosis:
     def units_of(self, pods: Ints) -> Ints:
         """Return a number for each pod that is equal for the pods of one job."""
         jobs = np.full(len(pods), -1) if self.queue is None else self.queue.job_of[pods]
+        # A pod without a job gets a negative number of its own.
         return np.where(jobs < 0, -1 - pods, jobs)
 
     def unit_names(self, pods: Ints) -> list[str]:
@@ -211,7 +215,8 @@ class Diagnosis:
 
     def _victims(self, pod: int) -> Finding | None:
         state = self.state
-        if (node := state.pod_nominated.item(pod)) < 0:
+        node = state.pod_nominated.item(pod)
+        if node < 0:
             return None
         pods = state.pods_on(node)
         pods = pods[state.pod_leaving[pods] != 0]
@@ -230,13 +235,14 @@ class Diagnosis:
         return np.unique(nodes[nodes >= 0])
 
     def _recovered_nodes(self, pod: int, end_ns: int) -> Ints:
+        """Return the final nodes that have a node event, such as a change of state, at the end of the wait."""
         events = self.run.world.state.record(0)
         step = slice(events.at_ns.searchsorted(end_ns), events.at_ns.searchsorted(end_ns, side="right"))
         changed = events.node[step][events.pod[step] < 0]
         return np.intersect1d(changed, self._final_nodes(pod, end_ns)) if len(changed) else changed
 
     def _fresh_final_nodes(self, pod: int, end_ns: int) -> Ints:
-        """Return the final nodes that no pod had left before. Otherwise the binding may be due to that instead."""
+        """Return the final nodes that no pod had left before. On other nodes, freed capacity may explain the binding."""
         nodes = self._final_nodes(pod, end_ns)
         return nodes[end_ns < self._first_release_ns[nodes]]
 
@@ -264,8 +270,8 @@ class Diagnosis:
         store = self.run.world.parts.store
         if store is None:
             return np.zeros((2, 0), dtype=np.int64)
-        own = np.array(store.controller, dtype=object) == self.run.world.scheduler.name
-        return np.array([store.asked_ns, store.committed_ns], dtype=np.int64)[:, own]
+        of_scheduler = np.array(store.controller, dtype=object) == self.run.world.scheduler.name
+        return np.array([store.asked_ns, store.committed_ns], dtype=np.int64)[:, of_scheduler]
 
     def capacity(self) -> Ints:
         """Return int64[R, N]: what would be free on each node with only its DaemonSet pods."""
@@ -277,11 +283,11 @@ class Diagnosis:
         return np.asarray(np.maximum(capacity, 0))
 
     def is_pinned(self, pod: int) -> bool:
-        """Return whether a pod is meant for one node, as that of a DaemonSet is."""
+        """Return whether a pod is meant for one node, like the pod of a DaemonSet."""
         return bool(self._is_daemon[pod] or self.state.pod_columns(np.array([pod])).spec(0).node_name)
 
     def movable_pods(self, nodes: Mask) -> Ints:
-        """Return the pods on some nodes, apart from those of DaemonSets."""
+        """Return the pods on some nodes, except the pods of DaemonSets."""
         pods = np.flatnonzero(self.state.pod_node >= 0)
         return np.asarray(pods[nodes[self.state.pod_node[pods]] & ~self._is_daemon[pods]])
 
@@ -300,7 +306,8 @@ class Diagnosis:
 
     def later_arrivals(self, pod: int, nodes: Mask) -> Ints:
         """Return the pods on some nodes that arrived after a pending pod, and started during its wait."""
-        pods, arrived_ns = self.movable_pods(nodes), self.run.history.arrived_ns
+        pods = self.movable_pods(nodes)
+        arrived_ns = self.run.history.arrived_ns
         has_passed = self.state.pod_started[pods] >= self.backlogs.wait_start_ns(pod)
         return np.asarray(pods[(arrived_ns[pods] > arrived_ns[pod]) & has_passed])
 
@@ -316,4 +323,5 @@ class Diagnosis:
     def _is_daemon(self) -> Mask:
         workloads = self.run.world.workloads
         is_daemon = [workloads.spec(owner).kind == "DaemonSet" for owner in range(len(workloads.names))]
+        # A pod without a workload has the owner -1, which selects the appended False.
         return np.asarray(np.array([*is_daemon, False])[self.state.pod_owner])

@@ -260,7 +260,7 @@ def render(result: Reproduction) -> str:
     results = result.results
     drawn = figures(results, result.curves, result.failures)
     images = {figure.name: embed_plot(figure.draw, figure.height, figure.title, figure.title) for figure in drawn}
-    # The lead figure shows unallocated GPUs. Figure 9(a) needs the default trace; without it, any figure will do.
+    # The lead figure shows unallocated GPUs. Figure 9(a) needs the default trace; without it, the first figure leads.
     lead = images.pop("fig9a" if "fig9a" in images else next(iter(images), ""), None)
     manifest = result.manifest()
     policies = list(_positions(results))

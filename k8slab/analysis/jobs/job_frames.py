@@ -82,8 +82,12 @@ def _allocator_notices(run: RunRecord) -> list[Notice]:
 
 def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     """Return one row per submitted job, by submit time."""
-    table, state, jobs = outcomes.table, outcomes.world.state, outcomes.submitted
-    submit_ns, start_ns, end_ns = table.submit_ns[jobs], outcomes.start_ns[jobs], outcomes.end_ns[jobs]
+    table = outcomes.table
+    state = outcomes.world.state
+    jobs = outcomes.submitted
+    submit_ns = table.submit_ns[jobs]
+    start_ns = outcomes.start_ns[jobs]
+    end_ns = outcomes.end_ns[jobs]
     status = outcomes.status[jobs]
     duration_s = _seconds(table.duration_ns[jobs], missing=np.inf)
     jct_s = _seconds(np.where(status == COMPLETED, end_ns - submit_ns, NEVER))
@@ -132,14 +136,20 @@ def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
 
     This is the denominator of finish-time fairness (Mahajan et al. 2020). It is NaN for a run time of 0.
     """
-    table, history, jobs = outcomes.table, outcomes.history, outcomes.submitted
-    start_ns, end_ns = table.submit_ns[jobs], np.minimum(outcomes.end_ns[jobs], history.until_ns)
+    table = outcomes.table
+    history = outcomes.history
+    jobs = outcomes.submitted
+    start_ns = table.submit_ns[jobs]
+    end_ns = np.minimum(outcomes.end_ns[jobs], history.until_ns)
     competes = np.isin(outcomes.status[jobs], [COMPLETED, RUNNING, WAITING, FAILED])
     at_ns = np.concatenate([start_ns, end_ns])
-    order, area = np.argsort(at_ns, kind="stable"), np.zeros(len(at_ns))
+    order = np.argsort(at_ns, kind="stable")
+    # `area` is the integral of the number of competing jobs, up to each job's start and then up to each job's end.
+    area = np.zeros(len(at_ns))
     present = np.concatenate([competes, -1.0 * competes])[order].cumsum()
     area[order[1:]] = (present[:-1] * np.diff(at_ns[order])).cumsum()
-    mean_jobs, share = (area[len(jobs) :] - area[: len(jobs)]) / np.maximum(end_ns - start_ns, 1), np.zeros(len(jobs))
+    mean_jobs = (area[len(jobs) :] - area[: len(jobs)]) / np.maximum(end_ns - start_ns, 1)
+    share = np.zeros(len(jobs))  # each job's largest fraction of any resource
     for resource, name in enumerate(table.resources):
         if name != PODS and (requests := table.total[jobs, resource]).any():
             usable = history.usable(resource)
@@ -228,7 +238,8 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
     metrics["finish_time_fairness_mean"] = (float(jobs["finish_time_fairness"].mean()), "ratio")
     metrics["finish_time_fairness_max"] = (float(jobs["finish_time_fairness"].max()), "ratio")
     if "deadline_s" in jobs:
-        # A job that is unfinished at the end has missed its deadline only if that has passed, or if it cannot finish.
+        # A job that is unfinished at the end has missed its deadline only if the deadline has passed, or if the job
+        # cannot finish.
         is_open = jobs["status"].isin(["running", "waiting", "blocked"])
         until_s = outcomes.history.until_ns / SECOND_NS
         end_s = jobs["end_s"].where(jobs["status"] == "completed", np.where(is_open, until_s, np.inf))
@@ -244,11 +255,15 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
 
 
 def busy_window(outcomes: JobOutcomes, warmup_ns: int = 0) -> Ints:
-    """Return the first submission or the warm-up, and the last end of a job; that of the run if jobs are left.
+    """Return the start and the end of the time in which the cluster had jobs.
+
+    The start is the first submission or the end of the warm-up, whichever is later. The end is the last end of a job,
+    or the end of the run if jobs are left.
 
     A run to completion idles for a while before it gives up on jobs that never start. That time does not count.
     """
-    jobs, until_ns = outcomes.submitted, outcomes.history.until_ns
+    jobs = outcomes.submitted
+    until_ns = outcomes.history.until_ns
     start_ns = max(int(outcomes.table.submit_ns[jobs].min(initial=until_ns)), warmup_ns)
     end_ns = outcomes.end_ns[jobs]
     gave_up = outcomes.to_completion and until_ns < outcomes.world.until_ns
@@ -263,7 +278,8 @@ def bin_edges(window_ns: Ints, bins: int) -> Ints:
 
 
 def _utilization(outcomes: JobOutcomes, window_ns: Ints) -> Metrics:
-    history, metrics = outcomes.history, {}
+    history = outcomes.history
+    metrics = {}
     for resource, name in enumerate(outcomes.table.resources):
         if name == CPU or (name != PODS and outcomes.world.state.pod_request[:, resource].any()):
             capacity = history.usable(resource).means(window_ns).item()

@@ -85,8 +85,8 @@ def gantt(
     ax : matplotlib.axes.Axes, optional
         The axes to draw on. By default, a new figure is created.
     until : str or float, optional
-        The end of the time axis, to give the charts of several runs the same one. By default it is the end of the last
-        job shown. Charts in one figure that show the same jobs share their time axis without it.
+        The end of the time axis, to give the charts of several runs the same axis. By default it is the end of the
+        last job shown. Charts in one figure that show the same jobs share their time axis even without `until`.
 
     Returns
     -------
@@ -106,14 +106,17 @@ def gantt(
     unit = _share_time_axis(ax, f"k8slab-gantt {first} {count}", time_unit(last_s - submit_s.min()))
     scale = 1 / UNIT_SECONDS[unit]
     waiting_color = style.theme().spine
-    rows, width = np.arange(len(jobs)), min(12.0, max(200 / len(jobs), 0.3))
+    rows = np.arange(len(jobs))
+    width = min(12.0, max(200 / len(jobs), 0.3))
     tenants = list(every["tenant"].value_counts().index[:_MAX_TENANTS])
     color_of = {tenant: style.color(position) for position, tenant in enumerate(tenants)}
     colors = [color_of.get(tenant, style.theme().ink) for tenant in jobs["tenant"]]
     parts = _segments(run, first, len(jobs))
-    row, ended_by = parts["job_row"].to_numpy() - first, parts["ended_by"].to_numpy()
+    row = parts["job_row"].to_numpy() - first
+    ended_by = parts["ended_by"].to_numpy()
     start, end = parts["start_s"].to_numpy() * scale, parts["end_s"].to_numpy() * scale
     size = (parts["pods"] / parts.groupby("job_row")["pods"].transform("max")).to_numpy()
+    # Draw each job's whole life as waiting, erase the running parts, and draw them with a width that shows their size.
     ax.hlines(rows, submit_s * scale, end_s * scale, colors=waiting_color, linewidth=width)
     ax.hlines(row, start, end, colors=style.theme().background, linewidth=width)
     ax.hlines(row, start, end, colors=[colors[index] for index in row], linewidth=width * np.maximum(size, 0.25))
@@ -128,8 +131,13 @@ def gantt(
     shown = {name: color for name, color in entries.items() if color in (waiting_color, *colors)}
     bars = [Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()]
     style.legend(ax, handles=[*bars, *marks])
-    labels = 6 if style.panel_inches(ax) else _MAX_JOB_LABELS if len(jobs) <= _MAX_JOB_LABELS else 10
-    step = -(-len(jobs) // labels)
+    if style.panel_inches(ax):
+        labels = 6
+    elif len(jobs) <= _MAX_JOB_LABELS:
+        labels = _MAX_JOB_LABELS
+    else:
+        labels = 10
+    step = -(-len(jobs) // labels)  # rounded up
     ax.set_yticks(rows[::step], jobs["job"].iloc[::step].tolist())
     ax.set_ylim(len(jobs), -1)
     if until is not None:
@@ -143,6 +151,7 @@ def gantt(
 
 def _share_time_axis(ax: Axes, chart: str, unit: str) -> str:
     """Share the x axis with an earlier chart of the same jobs in the figure, if any. Return the unit of the axis."""
+    # The first chart stores its name and its unit in the gid of its axes.
     for other in ax.figure.axes:
         other_chart, _, other_unit = (other.get_gid() or "").rpartition(" ")
         if other is not ax and other_chart == chart:

@@ -34,7 +34,8 @@ def container_quotas(run: RunRecord, workload: str) -> dict[int, float]:
     world = run.world
     if world.delivered is None:
         return {}
-    containers, positions = world.delivered.containers, _positions(run)
+    containers = world.delivered.containers
+    positions = _positions(run)
     quotas = {}
     for row in np.flatnonzero(world.state.pod_owner == world.workloads.owner(workload)).tolist():
         samples = containers.shares[CPU].samples(row)
@@ -51,13 +52,14 @@ def container_quotas(run: RunRecord, workload: str) -> dict[int, float]:
 
 def has_unknown_quota(run: RunRecord, part: Controlled) -> bool:
     """Return whether one of several containers has a CPU limit, but its share of the pod's usage is unknown."""
-    # Limits that the user has set for the whole pod replace those of the dump.
+    # Limits that the user has set for the whole pod replace the limits in the dump.
     if not isinstance(part, ImportedWorkload) or part.declared is None or part.limits:
         return False
     running = part.declared.running
-    has_limit = any(item.limits[AXES[CPU]] for item in running)
+    has_limit = any(container.limits[AXES[CPU]] for container in running)
     return len(running) > 1 and has_limit and not container_quotas(run, part.name)
 
 
 def _positions(run: RunRecord) -> Ints:
+    """Map each pod row to its position in `frames.pods`, which has only the pods that arrived."""
     return np.asarray(np.cumsum(run.history.arrived_ns < NEVER) - 1)

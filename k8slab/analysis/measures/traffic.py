@@ -90,7 +90,10 @@ class Traffic(SteppedReporter):
         # Most rows of a matrix are 0.
         for row, source, destination, rate in flows[flows["bytes_per_second"] > 0].itertuples():
             sent = rate * _seconds_both_serve(availability, source, destination, edges_s)
-            same_node, same_zone = (_overlap(own, source, destination, edges_s) @ sent for own in shares.values())
+            same_node, same_zone = (
+                _overlap(by_workload, source, destination, edges_s) @ sent for by_workload in shares.values()
+            )
+            # The bytes for each of _DISTANCES, and then the unsent bytes.
             parts = [same_node, same_zone - same_node, sent.sum() - same_zone, rate * edges_s[-1] - sent.sum()]
             rows[row] = np.maximum(np.round(parts), 0)
         frame = flows[["source", "destination"]].copy()
@@ -105,8 +108,10 @@ class Traffic(SteppedReporter):
         return {f"traffic_{name}": (frame[f"{name}_bytes"].sum() / _GB, "GB") for name in _DISTANCES} | cost
 
     def notices(self, run: RunRecord) -> list[Notice | str]:
-        frame, problems = run.frames.traffic, []
-        if len(unsent := frame[frame["unsent_bytes"] > 0]):
+        frame = run.frames.traffic
+        problems = []
+        unsent = frame[frame["unsent_bytes"] > 0]
+        if len(unsent):
             problems.append(
                 f"Some traffic, such as that from {unsent['source'].iloc[0]} to {unsent['destination'].iloc[0]}, is "
                 "not counted, because one end had no serving pod for a time. frames.traffic has it as unsent_bytes."
@@ -160,7 +165,7 @@ def _shares(pods: pd.DataFrame, domain: str) -> dict[str, pd.Series[float]]:
     """Return, by workload, the share of its serving time in each bin that it spent in each node or zone."""
     serving_s = pods.groupby(["workload", "start_s", domain], observed=True)["serving_s"].sum()
     shares = serving_s / serving_s.groupby(level=["workload", "start_s"], observed=True).transform("sum")
-    return {str(name): own.droplevel(0) for name, own in shares.groupby(level="workload", observed=True)}
+    return {str(name): series.droplevel(0) for name, series in shares.groupby(level="workload", observed=True)}
 
 
 def _overlap(shares: dict[str, pd.Series[float]], source: str, destination: str, edges_s: Floats) -> Floats:
@@ -174,8 +179,9 @@ def _overlap(shares: dict[str, pd.Series[float]], source: str, destination: str,
 def _seconds_both_serve(availability: pd.DataFrame, source: str, destination: str, edges_s: Floats) -> Floats:
     """Return the time in each bin in which both workloads had a serving pod."""
     changes = [availability[availability["workload"] == name] for name in (source, destination)]
-    times_s = np.unique(np.concatenate([edges_s, *(own["time_s"] for own in changes)]))
+    times_s = np.unique(np.concatenate([edges_s, *(steps["time_s"] for steps in changes)]))
     seconds = np.diff(times_s)
-    for own in changes:
-        seconds *= np.append(0, own["serving"])[own["time_s"].searchsorted(times_s[:-1], side="right")] > 0
+    for steps in changes:
+        # No pod serves before a workload's first change.
+        seconds *= np.append(0, steps["serving"])[steps["time_s"].searchsorted(times_s[:-1], side="right")] > 0
     return np.add.reduceat(seconds, times_s.searchsorted(edges_s[:-1]))

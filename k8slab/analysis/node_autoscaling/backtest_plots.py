@@ -35,7 +35,8 @@ _ELASTICITY_PANELS: Final = {
 
 def render(result: Backtest) -> str:
     """Return the report as HTML with embedded plots."""
-    manifest, metrics = result.manifest(), result.main_metrics
+    manifest = result.manifest()
+    metrics = result.main_metrics
     facts = [
         ("autoscalers", f"{len(result.names):,}"),
         ("seeds", f"{len(manifest['seeds']):,}"),
@@ -47,7 +48,8 @@ def render(result: Backtest) -> str:
     else:
         lead = _embedded_pareto(result, "pending_p95", "wait time")
     sections = [means_section(result, metrics)]
-    if of_reporters := [name for name in manifest.get("custom_units", ()) if result.frame[name].nunique() > 1]:
+    of_reporters = [name for name in manifest.get("custom_units", ()) if result.frame[name].nunique() > 1]
+    if of_reporters:
         figures = [_embedded_pareto(result, metric, _name(result, metric)) for metric in of_reporters]
         sections.append(section("Metrics of reporters", figures=figures))
     sections += folded(differences_sections(result, metrics))

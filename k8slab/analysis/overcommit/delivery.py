@@ -23,7 +23,12 @@ _SMALL_BATCH: Final = 200
 
 
 class Excess(NamedTuple):
-    """The amount that a pod or the pods of a node wanted, and the limit or the capacity that it exceeded."""
+    """A demand above a pod's limit or a node's capacity.
+
+    row    : the row of the pod or of the node
+    demand : the amount that the pod, or the pods of the node, wanted
+    bound  : the limit or the capacity
+    """
 
     row: int
     demand: float
@@ -31,9 +36,9 @@ class Excess(NamedTuple):
 
 
 class Delivery:
-    """One of CPU and memory in a finished run.
+    """What the containers of a finished run got of one resource, which is CPU or memory.
 
-    Working out what each container got is slow, so it is left to the nodes on which that can differ from the demand.
+    Computing the delivered amounts is slow, so it is done only for the nodes on which they can differ from the demand.
     """
 
     def __init__(self, run: RunRecord, containers: Containers, resource: str) -> None:
@@ -50,7 +55,8 @@ class Delivery:
 
     @cached_property
     def _lowest_limits(self) -> Floats:
-        lowest, limits = np.full(len(self._all), np.inf), self._containers.limits(self._all, self._resource)
+        lowest = np.full(len(self._all), np.inf)
+        limits = self._containers.limits(self._all, self._resource)
         np.minimum.at(lowest, limits.container, limits.amount)
         return lowest
 
@@ -62,6 +68,7 @@ class Delivery:
 
     @cached_property
     def _contended(self) -> Mask:
+        """bool[N]: the nodes that may lack capacity, or that have a container whose peak exceeds its lowest limit."""
         contended = self._may_be_short.copy()
         contended[self._containers.node[self._peaks > self._lowest_limits]] = True
         return contended
@@ -69,7 +76,8 @@ class Delivery:
     @cached_property
     def nodes(self) -> Mask:
         """bool[N]: the nodes on which pods may have got something other than the demand of all bound pods."""
-        pod, nodes = self._containers.pod, self._contended.copy()
+        pod = self._containers.pod
+        nodes = self._contended.copy()
         loaded = list(self._run.world.usage.loads_by_owner) if self._resource == CPU else []
         has_gaps = (self._run.history.restarts[pod] > 0) | np.isin(self._state.pod_owner[pod], loaded)
         nodes[self._containers.node[has_gaps]] = True
@@ -80,7 +88,11 @@ class Delivery:
         node = np.tile(self._containers.node[steps.container], 2)
         at_ns = np.append(steps.at_ns, steps.ends_ns(self._containers.end_ns))
         order = np.lexsort((at_ns, node))
-        node, at_ns, level = node[order], at_ns[order], np.cumsum(np.append(steps.amount, -steps.amount)[order])
+        node = node[order]
+        at_ns = at_ns[order]
+        # The changes on each node add up to zero, so one running sum serves all nodes.
+        level = np.cumsum(np.append(steps.amount, -steps.amount)[order])
+        # A level counts only if it lasts: the next change is on the same node, at a later time.
         holds = (np.diff(node, append=-1) == 0) & (np.diff(at_ns, append=0) > 0)
         highest = np.zeros(len(self._capacity))
         np.maximum.at(highest, node[holds], level[holds])
@@ -105,12 +117,13 @@ class Delivery:
         total = np.zeros(len(edges_ns) - 1)
         for chosen in self._containers.by_whole_nodes(self.nodes):
             hosts = np.unique(self._containers.node[chosen])
-            own = np.isin(outages.node, hosts)
-            spans_ns = np.minimum([outages.start_ns[own], outages.end_ns[own]], edges_ns[-1])
+            on_hosts = np.isin(outages.node, hosts)
+            spans_ns = np.minimum([outages.start_ns[on_hosts], outages.end_ns[on_hosts]], edges_ns[-1])
+            # Split the bins at the ends of the outages, so that each outage covers whole bins.
             fine_ns = np.union1d(edges_ns, spans_ns)
             integrals = self._integrals(chosen, hosts, fine_ns)
             for host, first, stop in zip(
-                hosts.searchsorted(outages.node[own]), *fine_ns.searchsorted(spans_ns), strict=True
+                hosts.searchsorted(outages.node[on_hosts]), *fine_ns.searchsorted(spans_ns), strict=True
             ):
                 integrals[host, first:stop] = 0
             time_bin = edges_ns.searchsorted(fine_ns[:-1], side="right") - 1
@@ -121,13 +134,18 @@ class Delivery:
         """Return float64[H, B] for all containers on some sorted nodes. The edges enclose the run."""
         from k8slab.kernels.overcommit.cpu_shares import integrate_steps
 
-        containers, bins = self._containers, len(edges_ns) - 1
-        cell_of_bin_0, used = hosts.searchsorted(containers.node) * bins, np.zeros(len(hosts) * bins)
+        containers = self._containers
+        bins = len(edges_ns) - 1
+        cell_of_bin_0 = hosts.searchsorted(containers.node) * bins
+        used = np.zeros(len(hosts) * bins)
         is_shared = self._contended[containers.node[chosen]] & (self._resource == CPU)
-        if len(shared := chosen[is_shared]):
-            demand, available = containers.demand(shared, CPU), np.zeros(len(used))
+        shared = chosen[is_shared]
+        if len(shared):
+            demand = containers.demand(shared, CPU)
+            available = np.zeros(len(used))
             add_cpu_shares(containers, shared, demand, self._capacity, edges_ns, cell_of_bin_0, used, available)
-        if len(alone := chosen[~is_shared]):
+        alone = chosen[~is_shared]
+        if len(alone):
             steps = containers.demand(alone, self._resource)
             if self._resource == MEMORY:
                 steps = steps.capped(containers.limits(alone, MEMORY))
@@ -138,7 +156,8 @@ class Delivery:
     @cached_property
     def _shortfalls(self) -> Floats:
         """float64[N]: the demand that the pods on each node did not get, in amount * ns."""
-        containers, edges_ns = self._containers, np.array([0, self._run.until_ns])
+        containers = self._containers
+        edges_ns = np.array([0, self._run.until_ns])
         shortfalls = np.zeros(len(self._capacity))
         for chosen in containers.by_whole_nodes(self._contended):
             hosts = np.unique(containers.node[chosen])

@@ -25,7 +25,7 @@ def recommendations_of(run: RunRecord) -> pd.DataFrame | None:
     if FRAME not in run.frames:
         return None
     frame = run.frames._built_in(FRAME)
-    # In a run without the built-in frame, the name may be that of a custom one.
+    # In a run without the built-in frame, the name may belong to a custom frame.
     columns = {"time_ns", "workload", "container", "uncapped_cpu_milli", "uncapped_memory_bytes"}
     return frame if columns <= set(frame) else None
 
@@ -38,6 +38,7 @@ def by_activity(frame: pd.DataFrame) -> list[str]:
 
 
 def recommendations_frame(run: RunRecord, controller: VerticalAutoscalerLoop) -> pd.DataFrame:
+    """Return one row per entry in the controller's log of recommendations."""
     rows = controller.log.rows()
     scalers = [item for item in run.simulation.autoscalers if isinstance(item, VerticalAutoscaler)]
     listed = zip(rows.workload.tolist(), rows.position.tolist(), strict=True)

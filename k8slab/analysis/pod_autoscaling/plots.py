@@ -72,11 +72,13 @@ def recommendations(run: RunRecord, workload: str | None = None) -> Figure:
 
 
 def _draw(ax: Axes, frame: pd.DataFrame, resource: str, until_ns: int, unit_ns: int) -> None:
-    divisor, column = style.for_people(resource)[0], COLUMNS[resource]
+    divisor = style.for_people(resource)[0]
+    column = COLUMNS[resource]
     for position, (container, rows) in enumerate(frame.groupby("container", sort=False)):
         edges = np.append(rows["time_ns"], until_ns) / unit_ns
         target, lower, upper = (rows[f"{kind}_{column}"].to_numpy() / divisor for kind in ("target", "lower", "upper"))
-        prefix, color = f"{container}: " if container else "", style.color(position)
+        prefix = f"{container}: " if container else ""
+        color = style.color(position)
         ax.stairs(target, edges, baseline=None, color=color, linewidth=1.7, zorder=3, label=f"{prefix}target")
         ax.stairs(
             upper, edges, baseline=lower, fill=True, color=color, alpha=0.15, linewidth=0, label=f"{prefix}bounds"

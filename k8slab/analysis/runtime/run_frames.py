@@ -212,7 +212,8 @@ def utilization_frame(run: RunRecord, bins: int = BINS) -> pd.DataFrame:
 def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
     """Return one row per node and time bin. See `RunRecord.node_usage`."""
     world, history = run.world, run.history
-    state, until_ns = world.state, history.until_ns
+    state = world.state
+    until_ns = history.until_ns
     check_node_rows(run, step_ns)
     edges = step_edges_ns(until_ns, step_ns)
     added_ns, removed_ns = history.node_lifetimes()
@@ -230,7 +231,8 @@ def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
         requested = node_integrals(*history.request_changes(row), edges, state.node_count)
         steady = node_load.bound(history, world.usage.steady(row)).outside(node_load.downtimes(world))
         used = node_integrals(*steady, edges, state.node_count)
-        if (series := world.usage.series) and row in series.resources:
+        series = world.usage.series
+        if series and row in series.resources:
             from k8slab.analysis.runtime.sampled_usage import integrals_by_node
 
             used += integrals_by_node(world, series, row, edges)
@@ -250,25 +252,29 @@ def _add_shared_loads(used: Floats, world: World, history: History, edges: Ints)
     """Add each Deployment's load, which its running pods share equally, to the integrals float64[N, B]."""
     at_ns, nodes, pods, sign = history.bindings()
     samples = np.union1d(edges, np.linspace(0, history.until_ns, _LOAD_SAMPLES).astype(np.int64))
-    owners, downtimes = world.state.pod_owner[pods], node_load.downtimes(world)
+    owners = world.state.pod_owner[pods]
+    downtimes = node_load.downtimes(world)
     for owner, load in world.usage.loads_by_owner.items():
-        is_own = owners == owner
-        own = node_load.NodeChanges(at_ns[is_own], nodes[is_own], sign[is_own]).outside(downtimes)
-        grid = np.union1d(samples, own.at_ns)
-        replicas = np.maximum(own.total().value_at(grid[:-1]), 1)
+        of_owner = owners == owner
+        changes = node_load.NodeChanges(at_ns[of_owner], nodes[of_owner], sign[of_owner]).outside(downtimes)
+        grid = np.union1d(samples, changes.at_ns)
+        replicas = np.maximum(changes.total().value_at(grid[:-1]), 1)
         # On a time axis that counts the CPU time of one replica, each pod has a constant usage of 1.
         cpu_time = np.append(0, np.cumsum(load.at((grid[:-1] + grid[1:]) // 2) / replicas * np.diff(grid)))
-        hosts, host = np.unique(own.node, return_inverse=True)
-        at, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (own.at_ns, edges))
-        used[hosts] += node_integrals(at, host, own.change, bounds, len(hosts))
+        hosts, host = np.unique(changes.node, return_inverse=True)
+        positions, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (changes.at_ns, edges))
+        used[hosts] += node_integrals(positions, host, changes.change, bounds, len(hosts))
 
 
 def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:
     """Return float64[nodes, B]: the integral over each bin of one step function per node."""
-    bins, inside = len(edges) - 1, at < edges[-1]
-    at, change = at[inside], change[inside].astype(np.float64)
+    bins = len(edges) - 1
+    inside = at < edges[-1]
+    at = at[inside]
+    change = change[inside].astype(np.float64)
     time_bin = np.searchsorted(edges, at, side="right") - 1
     cell = node[inside].astype(np.int64) * bins + time_bin
+    # A change counts for the rest of its own bin (`first`), and in full for all later bins (the running sum of `net`).
     net, first = (
         np.bincount(cell, weights, nodes * bins).reshape(nodes, bins)
         for weights in (change, change * (edges[time_bin + 1] - at))
@@ -299,6 +305,7 @@ def _effective_faults(faults: dict[str, Any], world: World) -> dict[str, Any]:
     Faults are drawn in advance, so those that start later never happened and are dropped.
     """
     now_ns = world.clock.now() if world.clock.now() < world.until_ns else NEVER
+    # A fault without a node has the row -1, which selects the appended NEVER.
     until = np.append(removed_ns(world), NEVER)[faults["node_row"]]
     order = np.argsort(faults["pod_row"] >= 0, kind="stable")
     effective = order[((faults["start_ns"] < until) & (faults["start_ns"] <= now_ns))[order]]

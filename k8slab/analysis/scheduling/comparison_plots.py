@@ -102,9 +102,10 @@ def allocation_panels(comparison: Comparison, ax: Axes) -> None:
     shown = curves[curves["arrived_percent"] >= _divergence_point(curves, column)]
     runs = shown.groupby(["policy", "arrived_percent"])[column].agg(["mean", "min", "max"])
     order = runs["mean"].groupby("policy").last().sort_values(ascending=False, kind="stable").index
-    figure, name = ax.figure, style.resource_name(comparison.dominant)
+    figure = ax.figure
+    name = style.resource_name(comparison.dominant)
     ax.remove()
-    rows = -(-len(order) // _PANELS)
+    rows = -(-len(order) // _PANELS)  # rounded up
     panels = figure.subplots(rows, _PANELS, sharex=True, sharey=True, squeeze=False)
     for panel, policy in zip(panels.flat, order, strict=False):
         for other in order:
@@ -223,9 +224,9 @@ def _mark_baseline(ax: Axes, baseline: str, rows: pd.DataFrame) -> None:
     # The label is beside the interval, on the side with more room. With one seed, the interval is NaN.
     ends = rows[["mean", "low", "high"]].iloc[row]
     is_left = mean < sum(ax.get_xlim()) / 2
-    at, side, shift = (ends.max(), "left", 8) if is_left else (ends.min(), "right", -8)
+    x, side, shift = (ends.max(), "left", 8) if is_left else (ends.min(), "right", -8)
     ax.annotate(
-        "baseline", (at, row), (shift, 0), textcoords="offset points", ha=side, va="center", fontsize=9, color=faint
+        "baseline", (x, row), (shift, 0), textcoords="offset points", ha=side, va="center", fontsize=9, color=faint
     )
 
 
@@ -297,9 +298,11 @@ def metric_name(metric: str, unit: bool = True) -> str:
     """
     name = _METRICS.get(metric)
     if name is None and metric.endswith("_percent"):
-        stem, word = metric.removesuffix("_percent").removesuffix("_allocated"), "allocated"
+        stem = metric.removesuffix("_percent").removesuffix("_allocated")
+        word = "allocated"
         if stem.startswith("stranded_"):
-            stem, word = stem.removeprefix("stranded_"), "stranded"
+            stem = stem.removeprefix("stranded_")
+            word = "stranded"
         name = f"{style.resource_name(stem)} {word} (% of allocatable)"
     name = name or metric
     return name if unit else name.partition(" (")[0]
@@ -343,10 +346,12 @@ def _divergence_point(curves: pd.DataFrame, column: str) -> float:
 
 def _summary_and_metric(comparison: Comparison | pd.DataFrame, metric: str | None) -> tuple[pd.DataFrame, str]:
     if isinstance(comparison, pd.DataFrame):
-        summary, known = comparison, list(comparison["metric"].unique())
+        summary = comparison
+        known = list(comparison["metric"].unique())
         metric = metric or next((name for name in known if name.endswith(_ALLOCATED)), known[0])
     else:
-        summary, metric = comparison.summary(), metric or comparison.headline
+        summary = comparison.summary()
+        metric = metric or comparison.headline
         known = list(summary["metric"].unique())
     if metric not in known:
         raise UnknownName("metric", metric, known)

@@ -54,7 +54,7 @@ class AdmissionResult:
     request  : int64[R], the request with defaults applied
     message  : the reason for a rejection
     detail   : the usage of the quota that would be exceeded
-    exceeded : that quota
+    exceeded : the quota that would be exceeded
     """
 
     admitted: int
@@ -65,7 +65,9 @@ class AdmissionResult:
 
 
 class AdmissionController:
-    """Charges quotas when pods are created and releases them when pods finish; count/pods on removal.
+    """Charges quotas when pods are created and releases them when pods finish.
+
+    The quota count/pods is released only when a pod is removed.
 
     A pod that is stuck terminating on an unreachable node is treated as finished once a resync finds it past its
     grace period.
@@ -105,7 +107,7 @@ class AdmissionController:
         self._released = released
         self._charged: dict[int, tuple[str, AdmittedPod]] = {}
         self._pod_cache: dict[tuple[str, int, bytes, Limits], tuple[AdmittedPod, str]] = {}
-        self._grace_seconds = -(-grace_ns // SECOND_NS)
+        self._grace_seconds = -(-grace_ns // SECOND_NS)  # rounded up
         # Terminating pod row -> the time until which it counts: one grace period after its deletion timestamp.
         self._terminating: dict[int, int] = {}
         self._seen = state.version
@@ -163,22 +165,25 @@ class AdmissionController:
 
     def request_range(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
         """Return the minimum and maximum, each int64[R], to which limit ranges let this request change."""
-        lower, upper = np.zeros_like(request), np.full_like(request, 2**62)
+        lower = np.zeros_like(request)
+        upper = np.full_like(request, 2**62)  # no maximum
         if namespace in self._rules:
             pod, _ = self._pod(namespace, request, priority)
             low, high = request_bounds(pod.containers[0], self._rules[namespace].limits)
-            for r, name in enumerate(self._state.schema.names):
+            for resource, name in enumerate(self._state.schema.names):
                 unit = _MILLI if unit_of(name) == "milli" else 1
-                lower[r] = -(-low.get(name, 0) * unit // 1)
-                upper[r] = high[name] * unit // 1 if name in high else upper[r]
+                # The bounds can be fractions. Round the minimum up and the maximum down.
+                lower[resource] = -(-low.get(name, 0) * unit // 1)
+                upper[resource] = high[name] * unit // 1 if name in high else upper[resource]
         return lower, upper
 
     def charge_pods(self, pod_rows: Ints) -> None:
         """Charge the quotas for pods that were admitted and have been created."""
-        pods, phases = self._state.pod_columns(pod_rows), self._state.pod_phase[pod_rows].tolist()
+        pods = self._state.pod_columns(pod_rows)
+        phases = self._state.pod_phase[pod_rows].tolist()
         rows = pod_rows.tolist()
         has_own_limits = self._limits_of != self._limits_from_spec
-        # Equal pods are one object, by which each namespace's pods are counted and then charged together.
+        # Equal pods share one cached object. Count the pods of each namespace by its id, and charge them together.
         distinct: dict[int, AdmittedPod] = {}
         counts: defaultdict[str, Counter[int]] = defaultdict(Counter)
         for indices in _equal_pods(pods, phases, is_each_distinct=has_own_limits):
@@ -209,7 +214,8 @@ class AdmissionController:
             self.charge_pods(rows)
             return
         self._charge(*charge, release=True)
-        pods, limits = self._state.pod_columns(rows), self._limits_of(pod_row)
+        pods = self._state.pod_columns(rows)
+        limits = self._limits_of(pod_row)
         if pods.namespaces[0] != charge[0]:
             self._terminating.pop(pod_row, None)
             self.charge_pods(rows)
@@ -229,7 +235,8 @@ class AdmissionController:
 
     def _deletion_times(self) -> dict[int, int]:
         """Return when each pod began to terminate, earliest first."""
-        version, times = self._checkpoint[0], dict(self._checkpoint[1])
+        version = self._checkpoint[0]
+        times = dict(self._checkpoint[1])
         for change in self._state.changes(version):
             if change.event_type != "LEAVING":
                 continue
@@ -243,7 +250,8 @@ class AdmissionController:
         """Read the rest of the journal and renumber the charged pods."""
         self._catch_up()
         self._checkpoint = self._state.version, rows.rekey(self._deletion_times())
-        self._charged, self._terminating = rows.rekey(self._charged), rows.rekey(self._terminating)
+        self._charged = rows.rekey(self._charged)
+        self._terminating = rows.rekey(self._terminating)
         self._pod_cache.clear()
 
     def join(self, intents: IntentPort) -> None:
@@ -415,7 +423,7 @@ class AdmissionController:
         return replace(pod, containers=(container,), priority_class=new.priority_class)
 
     def _request(self, pod: AdmittedPod) -> Ints:
-        """Return the pod's requests as int64[R]."""
+        """Return the pod's requests as int64[R], rounded up."""
         amounts = pod_requests(pod)
         values = [
             1 if name == PODS else amounts.get(name, 0) * (_MILLI if unit_of(name) == "milli" else 1)

@@ -42,7 +42,8 @@ def warm_up(policy: Policy, cache: Cache, scheduler_name: str, nodes: Sequence[S
         for stored in pods:
             cache.save(stored)
         cache.sync()
-        with suppress(PluginError):  # A plugin need not accept these pods. Its real errors come with real ones.
+        # A plugin need not accept the sample pods. Its errors are reported when it fails on real pods.
+        with suppress(PluginError):
             placer.place([pod for stored in pods if (pod := cache.pending(stored.key))])
 
 

@@ -91,7 +91,14 @@ class Controller(Protocol):
 
 @dataclass(frozen=True)
 class ControllerSettings:
-    """The validated attributes of a `Controller`. `period_ns` is None if it only watches events."""
+    """The validated attributes of a `Controller`.
+
+    name           : the name in frames and errors
+    period_ns      : the time between calls, or None if the controller only watches events
+    watches        : the watched events, sorted and distinct
+    groups         : the node groups to which the controller can add nodes
+    metric_sources : the custom metrics by name, as functions of the time in nanoseconds
+    """
 
     name: str
     period_ns: int | None
@@ -110,7 +117,8 @@ def read_settings(controller: object) -> ControllerSettings:
     where = f"controller {name!r}"
     _check_reconcile(controller, where)
     _check_spelling(controller, where)
-    period, declared = getattr(controller, "period", None), getattr(controller, "watches", None) or ()
+    period = getattr(controller, "period", None)
+    declared = getattr(controller, "watches", None) or ()
     watches = (declared,) if isinstance(declared, str) else expect_list(declared, f"{where}: watches", "events", str)
     for event in watches:
         if event not in WATCHABLE_EVENTS:

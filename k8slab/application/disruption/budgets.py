@@ -44,7 +44,7 @@ _budget_pod: Final = lru_cache(BudgetPod)
 
 @dataclass(frozen=True)
 class Budget:
-    """A budget and the pods that it protects: those of a workload, or those that match a selector.
+    """A budget and the pods that it protects: the pods of a workload, or the pods that match a selector.
 
     selector : matches pods in `namespace`; None matches no pods, and () matches all
     workload : a workload's name; if set, the selector is ignored
@@ -58,7 +58,13 @@ class Budget:
 
 
 class _CachedStatus(NamedTuple):
-    """A cached status, valid during `valid_ns` while the budget's pods and their owners' scales are unchanged."""
+    """A cached status, valid during `valid_ns` while the budget's pods and their owners' scales are unchanged.
+
+    status   : the budget's status
+    valid_ns : the times from the computation until the next pod becomes ready
+    owners   : the workloads that own the budget's pods
+    scales   : the desired replicas of each owner at the computation
+    """
 
     status: BudgetStatus
     valid_ns: range
@@ -130,7 +136,9 @@ class DisruptionBudgets:
 
     def restore_admitted(self, admitted: Mapping[str, Mapping[int, int]]) -> None:
         """Replace the result of `admitted`."""
-        self._disrupted = [{str(row): at for row, at in admitted.get(one.name, {}).items()} for one in self.budgets]
+        self._disrupted = [
+            {str(row): at_ns for row, at_ns in admitted.get(budget.name, {}).items()} for budget in self.budgets
+        ]
         self.rematch()
 
     def prepare_compaction(self, rows: RowMap) -> None:
@@ -149,7 +157,7 @@ class DisruptionBudgets:
 
     def _reset_members(self) -> None:
         """Match all pods against the budgets again on the next query."""
-        vars(self).pop("_index", None)
+        vars(self).pop("_index", None)  # clears the cached property
         self._is_protected = np.zeros(0, dtype=np.bool_)
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
         self._protected_by = {}
@@ -162,7 +170,8 @@ class DisruptionBudgets:
     def members(self, number: int) -> Ints:
         """Return the rows of a budget's pods that exist and have not finished."""
         self._match_new_pods()
-        rows, state = self._members[number], self._state
+        rows = self._members[number]
+        state = self._state
         ended = _HAS_ENDED.take(state.pod_phase[rows])
         # Drop finished and removed pods permanently. Keep pods that have a row but have not arrived yet.
         dropped = ended | (~state.pod_alive[rows] & (state.pod_last_node[rows] >= 0))
@@ -239,7 +248,7 @@ class DisruptionBudgets:
         return _CachedStatus(status, valid_ns, owners, [*map(self._scale, owners)])
 
     def admit(self, pod_row: int, now_ns: int) -> tuple[Eviction, str]:
-        """Return an eviction's outcome and rejection message. The budget records an admitted one."""
+        """Return an eviction's outcome and rejection message. The budget records an admitted eviction."""
         state = self._state
         self._match_new_pods()
         matching = self._protected_by.get(pod_row, ())
@@ -273,13 +282,15 @@ class DisruptionBudgets:
 
     def _matches(self, rows: Ints) -> Iterator[tuple[int, Ints]]:
         """Yield the budgets that cover some of these pods, in order, each with the pods that it covers."""
-        (by_owner, keys, index), owners = self._index, self._state.pod_owner[rows]
+        by_owner, keys, index = self._index
+        owners = self._state.pod_owner[rows]
         matched = {
             number: [rows[owners == owner]] for owner in by_owner.keys() & owners.tolist() for number in by_owner[owner]
         }
         if keys:
             pods = self._state.pod_columns(rows)
             columns = {NAMESPACE: pods.namespaces, **{key: pods.labels[key] for key in keys if key in pods.labels}}
+            # Pods with the same namespace and relevant labels match the same budgets, so one of each group is matched.
             group, first = number_distinct_rows([column.codes for column in columns.values()])
             members = RowsByCode(group, len(first), rows)
             for code, pod in enumerate(first.tolist()):
@@ -291,12 +302,14 @@ class DisruptionBudgets:
 
     @cached_property
     def _index(self) -> tuple[dict[int, list[int]], set[str], SelectorIndex]:
-        """The budgets of each workload, and the label keys and the index of the others."""
+        """The budget numbers of each workload, the label keys that selectors use, and an index of the selectors."""
         by_owner: dict[int, list[int]] = {}
         for number, owner in enumerate(self._owners):
             if owner is not None:
                 by_owner.setdefault(owner, []).append(number)
-        selectors = [None if one.workload else in_namespaces((one.namespace,), one.selector) for one in self.budgets]
+        selectors = [
+            None if budget.workload else in_namespaces((budget.namespace,), budget.selector) for budget in self.budgets
+        ]
         keys = {rule.key for selector in selectors for rule in selector or ()}
         return by_owner, keys, SelectorIndex(selectors)
 
