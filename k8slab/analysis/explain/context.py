@@ -86,11 +86,13 @@ def spot_interruption(diagnosis: Diagnosis, pod: int) -> list[str]:
     is_related = state.pod_owner[spans.pod] == owner if owner >= 0 else spans.pod == pod
     nodes = spans.node[is_related & (spans.start_ns < start_ns) & (start_ns <= spans.end_ns)]
     warnings = warnings[np.isin(faults["node_row"][warnings], nodes) & (faults["start_ns"][warnings] <= start_ns)]
+    if not len(warnings):
+        return []
+    row = warnings.item(-1)
     whose = "a node of its workload" if owner >= 0 else "its node"
     return [
         f"Its wait began after the warning of a spot interruption of {state.node_name(faults['node_row'].item(row))}, "
         f"{whose}, at {format_duration(faults['start_ns'][row])}."
-        for row in warnings[-1:].tolist()
     ]
 
 

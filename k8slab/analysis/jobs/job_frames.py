@@ -217,7 +217,11 @@ def job_metrics(outcomes: JobOutcomes, frame: pd.DataFrame, warmup_ns: int, weig
         "jobs_unfinished": (len(jobs) - len(completed), "count"),
         "jobs_too_large": (int((jobs["status"] == "too_large").sum()), "count"),
     }
-    for name, column, unit in (("wait", "wait_s", "s"), ("jct", "jct_s", "s"), ("bounded_slowdown",) * 2 + ("ratio",)):
+    for name, column, unit in (
+        ("wait", "wait_s", "s"),
+        ("jct", "jct_s", "s"),
+        ("bounded_slowdown", "bounded_slowdown", "ratio"),
+    ):
         values = jobs[column].dropna()
         metrics[f"{name}_mean"] = (float(values.mean()), unit)
         metrics |= {f"{name}_p{q}": (float(values.quantile(q / 100)), unit) for q in (50, 95)}

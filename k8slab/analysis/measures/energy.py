@@ -290,7 +290,9 @@ class Energy(SteppedReporter):
         grams = np.where(bins["node"] == _NEVER_JOINED, np.mean(list(by_zone.values()), axis=0), np.nan)
         for zone, means in by_zone.items():
             grams = np.where(bins["zone"].isin([zone]), means, grams)
-        for node, zone in bins.loc[np.isnan(grams), ["node", "zone"]].itertuples(index=False):
+        uncovered = bins.loc[np.isnan(grams), ["node", "zone"]]
+        if len(uncovered):
+            node, zone = next(uncovered.itertuples(index=False))
             place = "no zone" if pd.isna(zone) else zone
             raise InputError(f"the carbon intensity is given by zone, but not for {node!r} in {place}. Add that zone")
         return grams

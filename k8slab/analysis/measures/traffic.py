@@ -152,7 +152,9 @@ class Traffic(SteppedReporter):
         written = dict.fromkeys([*flows["source"], *flows["destination"]])
         names = {name: find_workload(simulation, name, "the traffic table").name for name in written}
         flows = flows.assign(source=flows["source"].map(names), destination=flows["destination"].map(names))
-        for source, destination, _ in flows[flows.duplicated(["source", "destination"])].itertuples(index=False):
+        duplicates = flows[flows.duplicated(["source", "destination"])]
+        if len(duplicates):
+            source, destination, _ = next(duplicates.itertuples(index=False))
             raise InputError(f"the traffic table has two rows from {source!r} to {destination!r}; expected one")
         return flows
 

@@ -187,7 +187,9 @@ class Delivery:
 
     def pod_excess(self) -> Excess | None:
         """Return a pod that wanted more than its limit, if there is one. Its demand must be constant."""
-        for container in np.flatnonzero(self._peaks > self._lowest_limits)[:1].tolist():
-            pod = self._containers.pod.item(container)
-            return Excess(pod, self._peaks.item(container), self._lowest_limits.item(container))
-        return None
+        above_limit = np.flatnonzero(self._peaks > self._lowest_limits)
+        if not len(above_limit):
+            return None
+        container = above_limit.item(0)
+        pod = self._containers.pod.item(container)
+        return Excess(pod, self._peaks.item(container), self._lowest_limits.item(container))
