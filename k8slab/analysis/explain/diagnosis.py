@@ -242,7 +242,7 @@ class Diagnosis:
         return np.intersect1d(changed, self._final_nodes(pod, end_ns)) if len(changed) else changed
 
     def _fresh_final_nodes(self, pod: int, end_ns: int) -> Ints:
-        """Return the final nodes that no pod had left before. On other nodes, freed capacity may explain the binding."""
+        """Return the final nodes that no pod had left before. Elsewhere, freed capacity may explain the binding."""
         nodes = self._final_nodes(pod, end_ns)
         return nodes[end_ns < self._first_release_ns[nodes]]
 

@@ -236,10 +236,10 @@ class CachePlacer:
         """Return for which pods a diagnosis can change a nomination."""
         state = self._cache.state
         rows = _rows(pods)
-        if self.preempts:
-            lowest = state.pod_priority.min(where=state.pod_node >= 0, initial=_MAX_PRIORITY)
-        else:
-            lowest = _MAX_PRIORITY
+        # Without preemption, no pod counts as having a higher priority than a bound pod.
+        lowest = (
+            state.pod_priority.min(where=state.pod_node >= 0, initial=_MAX_PRIORITY) if self.preempts else _MAX_PRIORITY
+        )
         return list((state.pod_priority[rows] > lowest) | (state.pod_nominated[rows] >= 0))
 
     def diagnose(self, pods: Sequence[PodEntry]) -> Iterator[Diagnosis]:
