@@ -143,7 +143,6 @@ class CachePlacer:
 
         With a topology key, all pods go to one domain, which is the domain of the bound `peers` if there are any.
 
-
         As in simulations, the largest pod goes first. The given order is tried next, because pod affinity may need it.
         A policy that spreads can leave gaps that are too small for the later pods, so the last resort is to pack them.
         """
