@@ -256,6 +256,19 @@ def joined(words: Iterable[str]) -> str:
     return f"{', '.join(others)} and {last}" if others else last
 
 
+def shortened(names: Iterable[str], limit: int, *, spare: int = 0) -> str:
+    """Join the first `limit` of one or more names, and count the others, unless there are at most `spare` others.
+
+    >>> shortened("abcd", 2), shortened("abc", 2), shortened("abc", 2, spare=1)
+    ('a, b and 2 more', 'a, b and 1 more', 'a, b and c')
+    """
+    items = list(names)
+    others = len(items) - limit
+    if others <= spare:
+        return joined(items)
+    return joined([*items[:limit], f"{others:,} more"])
+
+
 def comment(text: str) -> str:
     r"""Return a comment for Python or a shell. Control characters are escaped, because a line break would end it.
 

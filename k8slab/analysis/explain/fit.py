@@ -18,7 +18,7 @@ from k8slab.domain.resources import CPU
 from k8slab.policies import Evaluation, plugins
 from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.snapshot import SchedulingSnapshot
-from k8slab.units import format_amount, joined
+from k8slab.units import format_amount, joined, shortened
 
 _NAMES_LISTED: Final = 3
 
@@ -301,6 +301,4 @@ def amount_text(resource: str, amount: int) -> str:
 
 def listed(names: Iterable[str]) -> str:
     """Join the first few of one or more names, and count the others."""
-    items = list(names)
-    rest = len(items) - _NAMES_LISTED
-    return joined([*items[:_NAMES_LISTED], f"{rest:,} more"] if rest > 1 else items)
+    return shortened(names, _NAMES_LISTED, spare=1)

@@ -18,7 +18,7 @@ from k8slab.simulation.health.faults import OomKills
 from k8slab.simulation.overcommit.building import may_exceed_requests
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED, RETRIES
 from k8slab.state.columns import FAILED
-from k8slab.units import counted, format_amount, joined
+from k8slab.units import counted, format_amount, shortened
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -72,8 +72,7 @@ def summary(values: Mapping[Any, float], bound: str = "") -> str:
 
 
 def _names(names: list[str]) -> str:
-    rest = len(names) - _NAMES_SHOWN
-    return joined([*names[:_NAMES_SHOWN], f"{rest:,} more"] if rest > 1 else names)
+    return shortened(names, _NAMES_SHOWN, spare=1)
 
 
 def _failure_notices(run: RunRecord) -> list[Notice]:

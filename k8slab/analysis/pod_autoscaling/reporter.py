@@ -15,7 +15,7 @@ from k8slab.application.pod_autoscaling.vertical_containers import WholePod
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU
 from k8slab.simulation.workloads.imported import ImportedWorkload
-from k8slab.units import counted, format_amount, joined
+from k8slab.units import counted, format_amount, shortened
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
@@ -96,6 +96,4 @@ def _container_notices(run: RunRecord, controller: VerticalAutoscalerLoop) -> li
 
 
 def _listing(names: list[str]) -> str:
-    """List the first names and count the rest. A single further name is listed, not counted."""
-    rest = len(names) - _NAMES_SHOWN
-    return joined([*names[:_NAMES_SHOWN], f"{rest:,} more"] if rest > 1 else names)
+    return shortened(names, _NAMES_SHOWN, spare=1)

@@ -29,7 +29,7 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, collected_warnings, emit_warnings, warn_of_input
 from k8slab.domain.resources import CPU, GPU, is_gpu
 from k8slab.errors import InputError
-from k8slab.units import counted, duration_ns, format_duration, joined
+from k8slab.units import counted, duration_ns, format_duration, joined, shortened
 from k8slab.validation import check_positive
 
 Log = Trace | str | os.PathLike[str]
@@ -329,8 +329,6 @@ def _without_oversized_jobs(log: SourceLog, capacity: Mapping[str, float]) -> So
 
 
 def _left_out_notice(numbers: Sequence[int]) -> Notice:
-    named = [str(number) for number in numbers[:_MAX_NAMED]]
-    if len(numbers) > _MAX_NAMED:
-        named.append(f"{len(numbers) - _MAX_NAMED:,} more")
-    message = f"left out {counted(len(numbers), 'window')} without jobs, or without a load to scale: {joined(named)}"
+    named = shortened(map(str, numbers), _MAX_NAMED)
+    message = f"left out {counted(len(numbers), 'window')} without jobs, or without a load to scale: {named}"
     return Notice("empty-windows", message, len(numbers))

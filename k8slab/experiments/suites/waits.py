@@ -9,7 +9,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
-from k8slab.units import counted, joined
+from k8slab.units import counted, shortened
 
 STARVATION: Final = "starvation"
 
@@ -23,11 +23,9 @@ def no_wait_notice(names: Sequence[str], input_count: int) -> Notice:
     """Name the inputs in which no job waits."""
     if len(names) == input_count > 1:
         return Notice("no-waits", "No job waits in any input.", len(names))
-    named = list(names[:_MAX_NAMED])
-    if len(names) > _MAX_NAMED:
-        named.append(f"{len(names) - _MAX_NAMED:,} more")
+    named = shortened(names, _MAX_NAMED)
     verb = "decides" if len(names) == 1 else "decide"
-    return Notice("no-waits", f"No job waits in {joined(named)}, which {verb} nothing.", len(names))
+    return Notice("no-waits", f"No job waits in {named}, which {verb} nothing.", len(names))
 
 
 def starvation_notice(longest_s: Mapping[str, Floats], leader: str, baseline: str) -> Notice | None:

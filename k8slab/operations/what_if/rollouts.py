@@ -16,7 +16,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.ports.state import is_terminating
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.steady_state import SteadyState
-from k8slab.units import counted, joined
+from k8slab.units import counted, shortened
 
 # Runs the change again, with these strategies by workload, and with this many more nodes.
 Rerun = Callable[[Mapping[str, Strategy], int], SteadyState]
@@ -246,8 +246,8 @@ def _serving(row: RolloutRow) -> str:
     names = row.serving.split(", ") if row.serving else []
     if not names:
         return "None of its pods serves."
-    shown = [*names[:_MAX_NAMED], f"{len(names) - _MAX_NAMED:,} more"] if len(names) > _MAX_NAMED else names
-    return f"{counted(len(names), 'pod')} still {'serves' if len(names) == 1 else 'serve'}: {joined(shown)}."
+    shown = shortened(names, _MAX_NAMED)
+    return f"{counted(len(names), 'pod')} still {'serves' if len(names) == 1 else 'serve'}: {shown}."
 
 
 def _remedy(row: RolloutRow) -> str:
