@@ -59,7 +59,8 @@ def run_sentences(run: RunRecord) -> list[str]:
             sentences.append(change_sentence(subject, pods.changes))
     sentences.append(policy_sentence(simulation.policy.arguments()))
     if isinstance(scheduler := run.world.scheduler, JobScheduler):
-        table, queue = scheduler.parts.table, simulation.queue
+        table = scheduler.parts.table
+        queue = simulation.queue
         jobs = {"estimate_s": table.estimate_ns[: table.count], "duration_s": table.duration_ns[: table.count]}
         # A replay names kube-scheduler's queue after the Kueue configuration.
         if simulation.kueue is None or simulation.kueue.name != queue.name:
@@ -85,7 +86,7 @@ def setting_sentences(rows: Iterable[InputRow]) -> list[str]:
 
 
 def _whole_settings(text: str) -> str:
-    """Shorten a list of settings by leaving out its last ones, so that no value is cut off."""
+    """Shorten a list of settings by leaving out whole settings at the end, so that no value is cut off."""
     if len(text) <= _MAX_ROW_LENGTH:
         return text.rstrip(".") or "see the manifest"
     last_name = None
@@ -100,7 +101,7 @@ def _whole_settings(text: str) -> str:
 
 
 def merged_sentences(by_variant: Mapping[str, Sequence[str]], preposition: str) -> list[str]:
-    """List each sentence once. If only some variants have it, it names them, as in "Under a and b, ..."."""
+    """List each sentence once. A sentence that only some variants have names them, as in "Under a and b, ..."."""
     variants_of: dict[str, list[str]] = {}
     for variant, sentences in by_variant.items():
         for sentence in dict.fromkeys(sentences):
@@ -117,6 +118,6 @@ def merged_sentences(by_variant: Mapping[str, Sequence[str]], preposition: str) 
 
 
 def checksum_sentence(*manifests: Mapping[str, Any]) -> str:
-    """Identify what words cannot: the content of the inputs, the code of plugins, and long lists of settings."""
-    settings = [{key: value for key, value in item.items() if key not in _NOT_SETTINGS} for item in manifests]
+    """Give a checksum for what words cannot identify: the inputs' content, plugin code and long lists of settings."""
+    settings = [{key: value for key, value in manifest.items() if key not in _NOT_SETTINGS} for manifest in manifests]
     return f"The inputs and settings have the checksum {checksum(settings)}."

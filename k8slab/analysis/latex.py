@@ -39,6 +39,7 @@ def _escape_character(character: str) -> str:
     if character in _COMMANDS:
         return _COMMANDS[character]
     if greek := _GREEK.fullmatch(unicodedata.name(character, "")):
+        # Unicode spells the letter "LAMDA".
         return f"$\\{greek[1].lower().replace('lamda', 'lambda')}$"
     return character if character.isprintable() else " "
 
@@ -64,7 +65,8 @@ def latex_table(
     lines.append(r"\end{tabular}")
     if caption is not None or label is not None:
         opening = [r"\begin{table}", r"\centering", rf"\caption{{{_escape_caption(caption or '')}}}"]
-        lines = [*opening, *([] if label is None else [rf"\label{{{label}}}"]), *lines, r"\end{table}"]
+        label_lines = [] if label is None else [rf"\label{{{label}}}"]
+        lines = [*opening, *label_lines, *lines, r"\end{table}"]
     text = "\n".join(lines) + "\n"
     if path is not None:
         write_text(path, text)

@@ -60,7 +60,8 @@ def utilization(placement: Placement, by: str = "node") -> pd.DataFrame:
     if key in cluster.labels or by == "zone":
         owner = cluster.labels.get(key, _missing_codes(len(cluster)))
         return _node_group_frame("zone" if by == "zone" else f"label:{by}", owner, cluster, node_usage(placement))
-    pods, bound = workload, cluster.bound
+    pods = workload
+    bound = cluster.bound
     if by != "namespace" and by not in pods.labels and (bound is None or by not in bound.labels):
         known = {"node", "zone", "namespace", *cluster.labels, *pods.labels, *(bound.labels if bound else ())}
         raise UnknownName("grouping", by, known)
@@ -98,13 +99,13 @@ def utilization_quantiles(placement: Placement, quantiles: Sequence[float] = QUA
     """
     cluster, _ = in_one_schema(placement)
     percent = _percent(node_usage(placement), cluster.allocatable)
-    at = np.asarray(quantiles, dtype=np.float64)
-    if not ((at >= 0) & (at <= 100)).all():
+    levels_percent = np.asarray(quantiles, dtype=np.float64)
+    if not ((levels_percent >= 0) & (levels_percent <= 100)).all():
         raise InputError(f"quantiles: expected percentages from 0 to 100, got {list(quantiles)}")
-    columns = {"quantile_percent": at}
+    columns = {"quantile_percent": levels_percent}
     for resource, values in zip(cluster.schema.names, percent, strict=True):
-        columns[percent_column(resource, "utilization")] = result = np.empty(len(at))
-        kernels.quantiles(values, at, result)
+        columns[percent_column(resource, "utilization")] = result = np.empty(len(levels_percent))
+        kernels.quantiles(values, levels_percent, result)
     return pd.DataFrame(columns)
 
 
@@ -222,7 +223,8 @@ def utilization_over_time(
     if len(edges) < 2 or not (np.diff(edges) > 0).all():
         raise InputError(f"edges_ns: expected at least two increasing window edges, got {edges.tolist()[:6]}")
     codes = np.zeros(len(requests), dtype=np.int32) if group is None else group.codes
-    groups, windows = 1 if group is None else len(group.values), len(edges) - 1
+    groups = 1 if group is None else len(group.values)
+    windows = len(edges) - 1
     means = np.empty((groups, windows, len(schema)))
     kernels.window_means(to_read(requests), to_read(codes), to_read(start_ns), to_read(end_ns), to_read(edges), means)
     columns: dict[str, Any] = {"start_ns": np.repeat(edges[:-1], groups), "end_ns": np.repeat(edges[1:], groups)}
@@ -277,6 +279,7 @@ def _pod_group_frame(column: str, by: str, placement: Placement) -> pd.DataFrame
     requests, node_row, owner = all_pods(cluster, workload, placement, by)
     groups = _with_missing(owner)
     sums = _sums(cluster, requests, node_row, groups)[2]
+    # Usage that is not attributed to a pod goes to the last group, which has no name.
     sums[:, -1] += cluster.foreign.sum(axis=1)
     share = _percent(sums, np.broadcast_to(cluster.totals()[:, None], sums.shape))
     columns: dict[str, Any] = {column: np.array(groups.values, dtype=object)}
@@ -320,7 +323,9 @@ def all_pods(
 
     `cluster` and `workload` come from `in_one_schema`.
     """
-    requests, rows, owner = workload.requests, placement.rows_at_end, _owner(workload, by)
+    requests = workload.requests
+    rows = placement.rows_at_end
+    owner = _owner(workload, by)
     if cluster.bound is not None:
         requests = np.concatenate([requests, cluster.bound.requests])
         rows = np.concatenate([rows, placement.bound_rows_at_end])
@@ -368,6 +373,7 @@ def _missing_codes(count: int) -> Codes[str]:
 def _concat_codes(first: Codes[str], second: Codes[str]) -> Codes[str]:
     """Concatenate two categorical columns, merging their values."""
     code = {value: number for number, value in enumerate(dict.fromkeys((*first.values, *second.values)))}
+    # The appended -1 maps the code of a missing value to itself.
     parts = [
         np.array([*(code[value] for value in column.values), -1], dtype=np.int32)[column.codes]
         for column in (first, second)

@@ -120,11 +120,12 @@ def compare_command(
     from k8slab.policies.python_file import load_policy
     from k8slab.policies.routing import scheduler_names
 
-    chosen, policies = seed_range(seed, seeds, workers), [load_policy(name) for name in policy or ()]
+    chosen_seeds = seed_range(seed, seeds, workers)
+    policies = [load_policy(name) for name in policy or ()]
     if policy and baseline in policy:  # as it was given, such as FILE.py:NAME
         baseline = policies[policy.index(baseline)].name
     if suite is not None:
-        spellings = {item.name: text for item, text in zip(policies, policy or (), strict=True)}
+        spellings = {loaded_policy.name: text for loaded_policy, text in zip(policies, policy or (), strict=True)}
         run = partial(compare, policies=policies or None, baseline=baseline, workers=workers)
         return suite_command(context, ["policy", "baseline"], spellings, run)
     refuse_suite_options(metric, better)
@@ -136,7 +137,7 @@ def compare_command(
                 nodes,
                 pods,
                 policies or None,
-                chosen,
+                chosen_seeds,
                 order=order.value,
                 node_order=node_order.value,
                 gpu_model=gpu_model.value,

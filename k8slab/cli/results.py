@@ -48,7 +48,7 @@ def simulation_files(suffix: str, *, store: bool, differences: bool) -> list[str
 
 
 def report_files(no_report: bool) -> list[str]:
-    """Return the files that `--no-report` leaves out, unless it is given."""
+    """Return the file of the report, or no files if `--no-report` is given."""
     return [] if no_report else [REPORT]
 
 
@@ -110,7 +110,7 @@ def saved_on_interrupt(output: OutputFolder, tables: str, later_files: Sequence[
 class RunLog:
     """The rows of a comparison, each on disk as soon as its run has finished.
 
-    They go to runs.csv, or to runs.partial.csv if that would alter an earlier result.
+    The rows go to runs.csv, or to runs.partial.csv if runs.csv would alter an earlier result.
     """
 
     def __init__(self, output: OutputFolder) -> None:
@@ -144,7 +144,8 @@ def _earlier_files(folder: Path) -> Sequence[str]:
 
     # Only the index lists the optional tables, such as those of Kueue. Folders of release 0.1.0 have none.
     indexed = indexed_files(folder)
-    if manifest.get("kind") in ("sweep", "backtest", "counterfactual", "suite") or "ties" in manifest:  # a placement
+    # The manifest of a placement is recognized by its "ties" entry.
+    if manifest.get("kind") in ("sweep", "backtest", "counterfactual", "suite") or "ties" in manifest:
         return [*indexed, REPORT]
     if manifest.get("kind") == "replay":
         return [*indexed, *REPLAY_FILES, EXPLORER, REMEDIES]

@@ -158,6 +158,7 @@ def simulate_command(
             "nothing to simulate: expected a TOML scenario file or a cluster dump. To start from the example, run: "
             "k8slab simulate --example > scenario.toml && k8slab simulate scenario.toml"
         )
+    # Only to validate --seeds and --workers.
     seed_range(0, seeds, workers)
     if seeds > 1 and against is None:
         raise InputError(f"--seeds {seeds} requires --against. Name a second policy to compare with")

@@ -64,7 +64,8 @@ def suite_command(
 
     options = context.params
     _check_options(context, [*_SHARED_OPTIONS, *own_options])
-    suite, out = load_suite(options["suite"]), Path(options["out"])
+    suite = load_suite(options["suite"])
+    out = Path(options["out"])
     count = options["seeds"] if _is_given(context, "seeds") else suite.seeds
     seeds = seed_range(options["seed"], count, options["workers"])
     with result_folder(out, _FILES) as output:
@@ -82,6 +83,7 @@ def suite_command(
             with saved_on_interrupt(output, "the tables", [REPORT]), report_spinner():
                 files["report"] = output.write_text(REPORT, result.report())
     worst = text.worst_row(result, result.subject)
+    # Build the command that repeats only the worst input.
     command = ["k8slab", suite.command, "--suite", f"{suite.name}:{worst.input}"]
     for name in (result.subject, worst.best_other):
         command += ["-p" if suite.command == "compare" else "-q", spellings.get(name, name)]

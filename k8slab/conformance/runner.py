@@ -225,7 +225,10 @@ class Conformance(FrameResult):
 
     def content_hash(self) -> str:
         """Return the hexadecimal SHA-256 of every case's verdict and differences."""
-        rows = [[r.category, r.id, r.passed, [str(difference) for difference in r.differences]] for r in self.results]
+        rows = [
+            [result.category, result.id, result.passed, [str(difference) for difference in result.differences]]
+            for result in self.results
+        ]
         return hashlib.sha256(json.dumps(rows).encode()).hexdigest()
 
     def to_html(self, path: str | Path) -> Path:
@@ -336,8 +339,8 @@ def _run_case(selected: Suite, case: Case) -> Outcome:
 def exception_difference(error: Exception) -> Difference:
     """Convert an exception to a difference that names the line that raised it."""
     last = traceback.extract_tb(error.__traceback__)[-1:]
-    at = "".join(f" ({Path(frame.filename).name}:{frame.lineno})" for frame in last)
-    return Difference("raises", "nothing", f"{type(error).__name__}: {error}{at}")
+    location = "".join(f" ({Path(frame.filename).name}:{frame.lineno})" for frame in last)
+    return Difference("raises", "nothing", f"{type(error).__name__}: {error}{location}")
 
 
 def _find_duplicates(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
@@ -398,6 +401,7 @@ def records(paths: Iterable[Path]) -> Iterator[tuple[str, Mapping[str, Any]]]:
 
 def _records_of(path: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
     text = read_text(path, "cases")
+    # The end of the name tells .jsonl and .jsonl.gz from .json and .json.gz.
     if ".jsonl" not in path.name[-len(".jsonl.gz") :]:
         yield from _items(parse_json(text, path.name), path.name)
         return

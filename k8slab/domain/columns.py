@@ -57,7 +57,10 @@ def with_room(column: npt.NDArray[S], rows: int, fill: int = 0) -> npt.NDArray[S
 def join_arrays(
     parts: Sequence[tuple[Mapping[str, npt.NDArray[Any]], int]],
 ) -> dict[str, npt.NDArray[Any]]:
-    """Concatenate custom arrays by name, with NaN where a part lacks one. parts : (arrays, number of rows)"""
+    """Concatenate custom arrays by name, with NaN where a part lacks an array.
+
+    parts : pairs of the arrays and the number of rows
+    """
     return {
         name: np.concatenate([arrays.get(name, np.full(count, np.nan)) for arrays, count in parts])
         for name in sorted({name for arrays, _ in parts for name in arrays})
@@ -65,7 +68,10 @@ def join_arrays(
 
 
 def join_times(parts: Sequence[tuple[Ints | None, int]], default: int) -> Ints | None:
-    """Concatenate optional time columns, or return None if all are absent. parts : (times, number of rows)"""
+    """Concatenate optional time columns, or return None if all are absent.
+
+    parts : pairs of the times and the number of rows
+    """
     if all(times is None for times, _ in parts):
         return None
     return np.concatenate([np.full(count, default) if times is None else times for times, count in parts])
@@ -118,6 +124,7 @@ class Codes(Generic[V]):
         """Drop the unused values if there are far more values than rows, as for a few pods of a large state."""
         if len(self.values) <= 64 + len(self.codes):
             return self
+        # Appending -1 makes the missing value the first entry of `used`, even if no row lacks a value.
         used, codes = np.unique(np.append(self.codes, -1), return_inverse=True)
         return Codes((codes[:-1] - 1).astype(np.int32), tuple([self.values[code] for code in used[1:].tolist()]))
 
@@ -126,6 +133,7 @@ class Codes(Generic[V]):
         index = {value: code for code, value in enumerate(self.values)}
         assert len(index) == len(self.values), f"equal values have different codes: {self.values}"
         remap = [index.setdefault(value, len(index)) for value in other.values]
+        # The appended -1 maps the code of a missing value to itself.
         codes = np.array([*remap, -1], dtype=np.int32)[other.codes]
         return Codes(np.concatenate([self.codes, codes]), tuple(index))
 
@@ -165,6 +173,7 @@ class Names(Sequence[str]):
         self._listed: list[str] | None = None if names is None else list(names)
         self._prefix = prefix
         self._count = count if self._listed is None else len(self._listed)
+        # For the result of `take`: the names that were selected from, and the selected rows.
         self._picked: tuple[Names, npt.NDArray[Any]] | None = None
         self._rows: dict[str, int] | None = None
 
@@ -206,6 +215,7 @@ class Names(Sequence[str]):
             digits = name[len(self._prefix) :]
             if name.startswith(self._prefix) and digits.isdecimal():
                 row = int(digits)
+                # The comparison of texts rejects other spellings of the number, such as leading zeros.
                 return row if row < self._count and str(row) == digits else -1
             return -1
         if self._rows is None:

@@ -162,7 +162,7 @@ DeviceAmounts = tuple[tuple[str, int], ...]
 
 
 class StableRepr:
-    """Shows a dataclass field with `repr=False` only if it is set, so that adding one keeps content hashes."""
+    """Shows a dataclass field with `repr=False` only if it is set, so that a new field keeps content hashes."""
 
     def __repr__(self: Any) -> str:
         shown = [item.name for item in fields(self) if item.repr or getattr(self, item.name) not in (item.default, {})]
@@ -178,7 +178,8 @@ class DeviceRequest(StableRepr):
     takes_all   : whether it takes every selected device of a node instead of `count`
     tolerations : (key, operator, value, effect) for the taints of devices
     capacity    : what it needs of each device's capacities
-    resource    : the extended resource that it stands for, or "". It is void on nodes with a device plugin for that
+    resource    : the extended resource that the request stands for, or "". The request does not apply on nodes
+                  that have a device plugin for that resource
     """
 
     name: str
@@ -344,7 +345,7 @@ class PodSpec:
         """Whether only freed capacity or a node change can make such a pod schedulable after a rejection."""
         others = self.pod_terms or self.spread or self.ports or self.gates or self.nominated_to or self.claims
         # With a negative adjustment, a node has more free capacity than its pods' requests suggest.
-        return not others and all(item.held >= 0 for item in self.adjustments)
+        return not others and all(adjustment.held >= 0 for adjustment in self.adjustments)
 
     @property
     def pod_terms(self) -> tuple[PodTerm, ...]:

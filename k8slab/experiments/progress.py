@@ -186,10 +186,10 @@ class _NotebookLine:
 
     def _text(self, elapsed: float) -> str:
         filled = _WIDTH * self._done // self._total
-        left = f", {elapsed * (self._total - self._done) / self._done:,.0f} s left" if self._done else ""
-        left = f", {elapsed:,.0f} s elapsed{left}"
+        time_text = f", {elapsed * (self._total - self._done) / self._done:,.0f} s left" if self._done else ""
+        time_text = f", {elapsed:,.0f} s elapsed{time_text}"
         done = f"{100 * self._done // self._total} %" if self._percent else f"{self._done}/{self._total}"
-        return f"{self._label} {'█' * filled}{'░' * (_WIDTH - filled)} {done}{left}"
+        return f"{self._label} {'█' * filled}{'░' * (_WIDTH - filled)} {done}{time_text}"
 
 
 class _Text(str):

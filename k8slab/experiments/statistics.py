@@ -219,6 +219,7 @@ def sign_flip_p(differences: npt.ArrayLike, *, seed: int = 0) -> float:
     sample = np.asarray(differences, dtype=np.float64)
     n = len(sample)
     if n <= _MAX_EXACT_SIZE:
+        # Row i has the signs given by the bits of i, so the rows are all 2**n sign patterns.
         sums = (1.0 - 2.0 * ((np.arange(2**n)[:, None] >> np.arange(n)) & 1)) @ sample
     else:
         rng = np.random.default_rng(seed)
@@ -346,7 +347,13 @@ def paired_differences(
 
 
 def _exact_difference(gap: float) -> Difference:
-    verdict: Verdict = "equal" if gap == 0.0 else "higher" if gap > 0.0 else "lower"
+    verdict: Verdict
+    if gap == 0.0:
+        verdict = "equal"
+    elif gap > 0.0:
+        verdict = "higher"
+    else:
+        verdict = "lower"
     return Difference(Interval(gap, np.nan, np.nan), np.nan, verdict)
 
 

@@ -1,4 +1,4 @@
-"""The table under every experiment: the value of each metric, by variant and seed, and the values that it lacks."""
+"""The results of any experiment: the value of each metric by variant and seed, and the values that are missing."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _MAX_METRICS_WARNED: Final = 3
 class Omissions:
     """What the means of one metric leave out. Each array is [variants, seeds].
 
-    runs       : the runs that belong to a mean, including those that it leaves out
+    runs       : the runs that belong to a mean, including the runs that the mean leaves out
     used       : the runs with a finite value
     missing    : the runs with NaN, unless there was nothing to measure
     infinite   : the runs with an infinite value
@@ -56,7 +56,7 @@ class Omissions:
         return ranked
 
     def differ(self, baselines: Ints) -> Mask:
-        """Return bool[variants]: whether each mean leaves out something else than the mean of its baseline."""
+        """Return bool[variants]: whether each mean leaves out other values than the mean of its baseline does."""
         differs = (self.lost != self.lost[baselines]) | (self.unfinished != self.unfinished[baselines])
         differ: Mask = (differs & self.runs & self.runs[baselines]).any(axis=1)
         return differ
@@ -99,7 +99,8 @@ class Trials:
         cls, runs: pd.DataFrame, key: str, names: Sequence[str], metrics: Iterable[str], exact: int | Sequence[bool]
     ) -> Trials:
         """Return the trials of variants that are named in the column `key`."""
-        variants, seeds = pd.Index(list(names)).get_indexer(runs[key]), runs["seed"].unique().tolist()
+        variants = pd.Index(list(names)).get_indexer(runs[key])
+        seeds = runs["seed"].unique().tolist()
         return cls(pd.DataFrame({key: list(names)}), seeds, list(metrics), runs, variants, exact)
 
     def select(self, metrics: str | Iterable[str] | None) -> list[str]:
@@ -141,7 +142,7 @@ class Trials:
         )
 
     def warn(self, metrics: str | Iterable[str] | None = None) -> None:
-        """Issue one warning about the NaN and infinite values of the metrics that have not had one."""
+        """Issue one warning about the NaN and infinite values of the metrics that were not yet warned of."""
         names = [name for name in self.select(metrics) if name not in self._warned]
         self._warned.update(names)
         findings = list(filter(None, map(self._finding, names)))
@@ -157,6 +158,7 @@ class Trials:
         emit_warnings([Notice("missing-metric", message, len(findings))])
 
     def _finding(self, metric: str) -> str:
+        """Say in how many runs a metric is NaN or infinite, or return ""."""
         omissions = self.omissions(metric)
         # A variant without any value has no mean that could mislead. It may simply lack the feature that is measured.
         missing = omissions.missing[omissions.used.any(axis=1)]
@@ -184,7 +186,8 @@ class Trials:
     def intervals(self, metric: str) -> pd.DataFrame:
         """Return the mean of each variant with its confidence interval and the number of seeds that have a value."""
         if metric not in self._intervals:
-            values, rows = self.values(metric), []
+            values = self.values(metric)
+            rows = []
             for sample in map(np.compress, self.omissions(metric).used, values):
                 interval = astuple(statistics.mean_interval(sample, self.blocks)) if len(sample) else (np.nan,) * 3
                 rows.append((metric, *interval, len(sample)))
@@ -204,7 +207,7 @@ class Trials:
         return self._with_keys(pd.DataFrame(columns, index=range(len(self.keys))))
 
     def ranked_means(self, metrics: Iterable[str]) -> pd.DataFrame:
-        """Return the means from which to choose a winner, by the first key. Those that cannot be ranked are NaN."""
+        """Return the means from which to choose a winner, by the first key. Means that cannot be ranked are NaN."""
         names = self.select(metrics)
         self.warn(names)
         columns = {name: self.intervals(name)["mean"].where(self.omissions(name).ranked) for name in names}
@@ -236,7 +239,7 @@ class Trials:
             omissions = self.omissions(name)
             understated = (omissions.understated | omissions.understated[baselines])[others]
             is_unequal = np.array([gap.verdict != "equal" for gap in gaps], dtype=np.bool_)
-            # The remaining values cannot decide, because those that are left out could reverse the difference.
+            # The remaining values cannot decide, because the omitted values could reverse the difference.
             for position in np.flatnonzero(omissions.differ(baselines)[others] | (understated & is_unequal)).tolist():
                 gaps[position] = replace(gaps[position], p_value=np.nan, verdict="not distinguishable")
             numbers += others.tolist()

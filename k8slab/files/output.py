@@ -70,6 +70,7 @@ class OutputFolder:
         self._lock_file = self._real_folder / f"{prefix}.lock"
         self._staging = StagingArea(self._real_folder, f"{prefix}.tmp")
         self._action = _writing(self.folder / lock, what) if lock else f"write into the folder {str(self.folder)!r}"
+        # An ordered set of the staged files.
         self._written: dict[str, None] = {}
         self._removed: set[str] = set()
         self._cleanup = ExitStack()
@@ -145,7 +146,7 @@ class OutputFolder:
         try:
             yield
         finally:
-            # Deleted while it is held: filelock rejects a lock that it obtained on a deleted file.
+            # Delete the file while the lock is held. filelock rejects a lock that it obtained on a deleted file.
             with suppress(OSError):
                 self._lock_file.unlink()
             lock.release()
@@ -186,6 +187,7 @@ def check_output_file(path: str | PathLike[str]) -> None:
     path = Path(path)
     with _reporting(_writing(path)):
         _check_destination(path, protect_inputs=True)
+        # Opening the folder, without writing anything, checks that it can be created and locked.
         if not is_stream(path):
             with _folder_of(path, "", create=True):
                 pass
@@ -232,6 +234,7 @@ class AppendLog:
 
 @contextmanager
 def _folder_of(path: Path, what: str, create: bool) -> Iterator[tuple[OutputFolder, str]]:
+    """Open the folder of a file, or of a link's target, with a lock on that file. Also yield the file's name."""
     target = Path(os.path.realpath(path)) if path.is_symlink() else path
     with OutputFolder(target.parent, lock=target.name, what=what, create=create, protect_inputs=False) as output:
         yield output, target.name
@@ -268,6 +271,7 @@ def _check_destination(path: Path, *, protect_inputs: bool) -> None:
 
 
 def _descriptor(path: Path) -> int | None:
+    """Return the open file descriptor that a path such as /dev/stdout stands for, or None."""
     if str(path.parent) in ("/dev/fd", "/proc/self/fd") and path.name.isdecimal():
         return int(path.name)
     return {"/dev/stdout": 1, "/dev/stderr": 2}.get(str(path))
@@ -289,6 +293,7 @@ def _writing(path: Path, what: str = "") -> str:
 
 @contextmanager
 def _reporting(action: str) -> Iterator[None]:
+    """Turn an OSError into an OutputError that says which action failed."""
     try:
         yield
     except (OutputError, BrokenPipeError):

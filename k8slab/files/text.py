@@ -112,7 +112,7 @@ def _expansion_limit(compressed_bytes: int) -> int:
 def read_limited(stream: IO[Any] | io.BufferedIOBase, name: str, compressed: IO[bytes] | None = None) -> bytes:
     """Read a stream to its end, and raise InputError as soon as it exceeds the size limit.
 
-    If the stream decompresses `compressed`, the limit depends on how much of that has been consumed.
+    If the stream decompresses `compressed`, the limit depends on how much of `compressed` has been consumed.
     """
     return join(_limited_chunks(stream, name, compressed))
 
@@ -158,12 +158,14 @@ def decode_chunks(chunks: Iterator[bytes], name: str) -> Iterator[str]:
     start, chunks = peek(chunks, 4)
     encodings = _candidate_encodings(start)
     decoders = [codecs.getincrementaldecoder(encoding)() for encoding in encodings]
+    # The final empty chunk flushes the decoder.
     for number, chunk in enumerate(chain(chunks, [b""])):
         while True:
             try:
                 text = decoders[0].decode(chunk, final=not chunk)
                 break
             except UnicodeDecodeError:
+                # Retry with the next encoding, including the bytes that the failed decoder had buffered.
                 chunk = decoders.pop(0).getstate()[0] + chunk
                 if not decoders:
                     raise _not_text(name, encodings[0]) from None

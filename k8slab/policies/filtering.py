@@ -72,7 +72,7 @@ class FilterResult:
         """Run all filters on all nodes of the decision's snapshot."""
         nodes = decision.nodes
         # Evaluated once: adding nominated pods or removing victims does not reactivate a filter that skips the pod.
-        active = tuple(i for i, item in enumerate(filters) if not call_optional(item, "skips", decision))
+        active = tuple(index for index, plugin in enumerate(filters) if not call_optional(plugin, "skips", decision))
         prefilter = _run_prefilters(filters, decision)
         rejections = run_filters(filters, active, decision)
         for node in decision.snapshot.nominating_nodes(decision.pod):
@@ -99,10 +99,10 @@ def passing_nodes(filters: Sequence[Filter], decision: Decision) -> Mask:
     rejected = ~decision.nodes.alive
     if (prefilter := _run_prefilters(filters, decision)) is not None:
         rejected |= prefilter.outside
-    for item in filters:
-        if call_optional(item, "skips", decision):
+    for plugin in filters:
+        if call_optional(plugin, "skips", decision):
             continue
-        for rejection in item.refuse(decision):
+        for rejection in plugin.refuse(decision):
             rejected |= rejection.nodes
     return ~rejected
 
@@ -154,7 +154,8 @@ def _is_final(rejection: Rejection) -> bool:
 
 def _first_failures(rejections: Rejections, count: int) -> tuple[npt.NDArray[np.int8], npt.NDArray[np.int8]]:
     """Return the first filter that rejected each node, and the most severe status code that it gave."""
-    rejected_by, code = np.full(count, -1, dtype=np.int8), np.zeros(count, dtype=np.int8)
+    rejected_by = np.full(count, -1, dtype=np.int8)
+    code = np.zeros(count, dtype=np.int8)
     for index, rejection in rejections:
         first_here = rejection.nodes & ((rejected_by < 0) | (rejected_by == index))
         rejected_by[first_here] = index
@@ -166,12 +167,12 @@ def _first_failures(rejections: Rejections, count: int) -> tuple[npt.NDArray[np.
 def _run_prefilters(filters: Sequence[Filter], decision: Decision) -> PreFilter | None:
     """Return the first outright rejection of the pod, or else the first restriction of its nodes."""
     result = None
-    for item in filters:
-        narrowing = call_optional(item, "narrow", decision)
+    for plugin in filters:
+        narrowing = call_optional(plugin, "narrow", decision)
         if narrowing and (result is None or narrowing.reason):
             outside = np.ones(len(decision.nodes), dtype=np.bool_)
             outside[[row for row in map(decision.nodes.names.row, narrowing.names) if row >= 0]] = False
-            result = PreFilter(item.name, narrowing.names, narrowing.reason, outside, narrowing.kind)
+            result = PreFilter(plugin.name, narrowing.names, narrowing.reason, outside, narrowing.kind)
             if result.reason:
                 break
     return result

@@ -16,7 +16,7 @@ from k8slab.files.inputs import record_input
 from k8slab.policies import Policy, as_policy, is_plugin, is_policy_file, policy
 
 MODULE_PREFIX: Final = "k8slab_user_"
-# Without it, two threads could both execute a file, and get different objects for one name.
+# Without this lock, two threads could both execute a file, and get different objects for one name.
 _IMPORT_LOCK: Final = threading.RLock()
 
 

@@ -163,6 +163,7 @@ def taint(key: str) -> NodeInput:
 
     def read(nodes: NodeColumns) -> npt.NDArray[Any]:
         tainted = [any(item.key == key for item in taints) for taints in nodes.taints.values]
+        # The last entry is for code -1, a node without taints.
         return np.array([*tainted, False], dtype=np.bool_)[nodes.taints.codes]
 
     return NodeInput(f"taint({key!r})", read)
@@ -290,6 +291,7 @@ class UserPlugin:
         columns = decision.schema.columns
         if column not in columns:
             raise UnknownName(f"column of plugin {self.name!r}", column, columns)
+        # The ellipsis keeps one resource of `request` an array, with no dimensions.
         return all_resources[columns.index(column), ...]
 
     def arguments(self) -> dict[str, Any]:
@@ -337,7 +339,7 @@ class UserScore:
 
     @property
     def name(self) -> str:
-        """The plugin's name; by default that of the function."""
+        """The plugin's name; by default the name of the function."""
         return self.plugin.name
 
     def raw(self, decision: Decision) -> Floats:
@@ -374,7 +376,7 @@ class UserFilter:
 
     @property
     def name(self) -> str:
-        """The plugin's name; by default that of the function."""
+        """The plugin's name; by default the name of the function."""
         return self.plugin.name
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:

@@ -78,7 +78,8 @@ class NodeMutations(StateQueries):
             codes = None if states is None else as_codes(states, count, len(NODE_STATES), "node states")
             check_lengths(count, {"taints": taints, "images": images, **(labels or {})})
             check_unique_names("node", names, self._node_names, self.node_alive)
-            rows = np.arange(first := self.node_count, first + count)
+            first = self.node_count
+            rows = np.arange(first, first + count)
             self._node_names.extend(names)
             self._node_alive.extend(count, there)
             self._node_state.extend(count, codes)

@@ -42,7 +42,7 @@ class SeenPods:
         self.journal: Journal = state.journal
         self._version = self.journal.entries
         self._rows = Column(np.int64)
-        # The numbers of pods and of GPU pods that have arrived, and those in the estimate.
+        # Pairs of (pods, GPU pods): the numbers that have arrived, and the numbers in the estimate.
         self._arrived = self._included = (0, 0)
         self._estimate: PodColumns | None = None
         self._add(state, np.flatnonzero(state.pod_alive))
@@ -70,7 +70,8 @@ class SeenPods:
         new_gpu_pods = np.count_nonzero(device_requests(state.schema.names, state.pod_request.take(rows, axis=0)))
         pods, gpu_pods = self._arrived = len(self._rows.view), self._arrived[1] + int(new_gpu_pods)
         if pods > self._GROWTH * self._included[0] or gpu_pods > self._GROWTH * self._included[1]:
-            self._included, self._estimate = self._arrived, None
+            self._included = self._arrived
+            self._estimate = None
 
 
 class PodArrays:

@@ -44,6 +44,7 @@ class SinglePodMutations(ResourceAccounting):
             if amount > 0 and before + amount > limit and not force:
                 return False
             after.append(before + amount)
+        # Sliced GPUs are left to the array code.
         if self._node_labels.get_column(SLICING_LABEL) is not None:
             return False
         device_bits = self._devices.hold_one(pod, node, request, devices)
@@ -83,7 +84,7 @@ class SinglePodMutations(ResourceAccounting):
         return True
 
     def _release_one(self, pod: int) -> int:
-        """Take a pod off its node, and return that. Return -1 if `pod` is -1, removed or not bound."""
+        """Take a pod off its node, and return the node. Return -1 if `pod` is -1, removed or not bound."""
         if pod < 0 or not self._pod_alive.view.item(pod) or (node := int(self._pod_node.view.item(pod))) < 0:
             return -1
         requested = self._requested.view[:, node]

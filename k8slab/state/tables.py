@@ -40,7 +40,8 @@ class Column:
 
     def extend(self, count: int, values: npt.ArrayLike | None = None) -> None:
         """Append `count` rows with these values, or with the fill value."""
-        start, stop = self._length, self._length + count
+        start = self._length
+        stop = self._length + count
         if stop > self._data.shape[-1]:
             # The first batch fits exactly, so that its view is contiguous.
             capacity = stop if start == 0 else max(stop, 2 * self._data.shape[-1], 8)
@@ -49,7 +50,8 @@ class Column:
             self._data = grown
         if values is not None:
             self._data[..., start:stop] = values
-        self._length, self.view = stop, self._data[..., :stop]
+        self._length = stop
+        self.view = self._data[..., :stop]
 
     def keep(self, rows: Ints) -> None:
         """Drop all but these rows."""
@@ -76,7 +78,8 @@ class Rows2D:
 
     def extend(self, values: npt.NDArray[np.int64]) -> None:
         """Append rows."""
-        start, stop = self._length, self._length + len(values)
+        start = self._length
+        stop = self._length + len(values)
         if stop > len(self._data):
             grown = np.zeros((max(stop, 2 * len(self._data)), self._data.shape[1]), dtype=np.int64)
             grown[:start] = self.view
@@ -135,6 +138,7 @@ class Grid:
 
 # Above this number of distinct values, an empty CodeColumn adopts a column's codes instead of interning each value.
 _MANY_VALUES = 4096
+# `NameTable.take` copies up to this many names directly.
 _FEW_NAMES = 32
 
 
@@ -173,11 +177,12 @@ class CodeColumn(Generic[V]):
             self._codes.extend(1, self._intern(codes.values[0]))
             return
         if not self._values and len(codes.values) > _MANY_VALUES:
-            # A trace has a distinct job label on most pods, and few runs ever look one up.
+            # A trace has a distinct job label on most pods, and few runs ever look such a label up.
             self._values = list(codes.values)
             vars(self).pop("_index", None)
             self._codes.extend(count, codes.codes)
             return
+        # The appended -1 maps the code of a missing value to itself.
         remap = np.array([*map(self._intern, codes.values), -1], dtype=np.int32)
         self._codes.extend(count, remap.take(codes.codes))
 
@@ -203,6 +208,7 @@ class CodeColumn(Generic[V]):
         """Drop all but these rows, and drop the values that become unused."""
         self._codes.keep(rows)
         codes = self._codes.view
+        # Renumber the codes in place, so that they are consecutive.
         used, codes[codes >= 0] = np.unique(codes[codes >= 0], return_inverse=True)
         self.restore(Codes(codes, tuple(self._values[code] for code in used.tolist())))
 
@@ -271,7 +277,8 @@ class LabelTable:
         return self._length, {key: column.export() for key, column in self._columns.items()}
 
     def restore(self, table: tuple[int, Mapping[str, Codes[str]]]) -> None:
-        self._length, self._columns = table[0], {}
+        self._length = table[0]
+        self._columns = {}
         for key, column in table[1].items():
             self._column(key).restore(column)
 

@@ -21,9 +21,11 @@ from k8slab.units import amount, counted
 class GroupLimit(NamedTuple):
     """One limit.
 
-    setting  : the argument that sets it
+    setting  : the argument that sets the limit
+    text     : the limit in words, for messages
     per_node : int64[G]  what a node of each group counts against `maximum`
-    pool     : the Karpenter node pool that has it, or ""
+    maximum  : the largest allowed sum over all nodes of the groups
+    pool     : the Karpenter node pool that has the limit, or ""
     """
 
     setting: str
@@ -39,8 +41,10 @@ class GroupLimit(NamedTuple):
 
 def group_limits(scaler: ClusterAutoscaler | Karpenter, cloud: Cloud, world: World) -> list[GroupLimit]:
     """Return all limits on the growth of the groups."""
-    own = _of_pools(scaler, cloud) if isinstance(scaler, Karpenter) else _of_cluster_autoscaler(scaler, cloud, world)
-    return [*own, *_of_instance_types(cloud)]
+    scaler_limits = (
+        _of_pools(scaler, cloud) if isinstance(scaler, Karpenter) else _of_cluster_autoscaler(scaler, cloud, world)
+    )
+    return [*scaler_limits, *_of_instance_types(cloud)]
 
 
 def _of_instance_types(cloud: Cloud) -> Iterator[GroupLimit]:
@@ -56,17 +60,17 @@ def _of_cluster_autoscaler(scaler: ClusterAutoscaler, cloud: Cloud, world: World
         text = f"max_size of group {group.name} ({counted(group.max_size, 'node')})"
         yield GroupLimit("max_size", text, (numbers == number).astype(np.int64), group.max_size)
     in_no_group = cloud.group_of() < 0
-    if most := scaler.max_nodes_total:
-        text = f"max_nodes_total ({counted(most, 'node')})"
-        yield GroupLimit("max_nodes_total", text, np.ones_like(numbers), most - int(in_no_group.sum()))
+    if max_nodes := scaler.max_nodes_total:
+        text = f"max_nodes_total ({counted(max_nodes, 'node')})"
+        yield GroupLimit("max_nodes_total", text, np.ones_like(numbers), max_nodes - int(in_no_group.sum()))
     for total in scaler.config().limits.resources:
         row = world.state.schema.index(total.resource)
         # cluster-autoscaler counts whole cores.
         setting, unit = ("cores_total", 1000) if total.resource == CPU else ("memory_total", 1)
         per_node = -(-np.array([group.template.capacity[row] for group in cloud.groups]) // unit) * unit
-        others = -(-world.state.allocatable[row, in_no_group] // unit) * unit
+        ungrouped_total = -(-world.state.allocatable[row, in_no_group] // unit) * unit
         text = f"{setting} ({amount_text(total.resource, total.maximum)})"
-        yield GroupLimit(setting, text, per_node, total.maximum - int(others.sum()))
+        yield GroupLimit(setting, text, per_node, total.maximum - int(ungrouped_total.sum()))
 
 
 def _of_pools(scaler: Karpenter, cloud: Cloud) -> Iterator[GroupLimit]:
@@ -75,6 +79,7 @@ def _of_pools(scaler: Karpenter, cloud: Cloud) -> Iterator[GroupLimit]:
         in_pool = np.array([group.labels[POOL_LABEL] == pool.name for group in cloud.node_groups], dtype=np.int64)
         if pool.replicas is not None:
             text = f"the replicas of static pool {pool.name} ({counted(pool.replicas, 'node')})"
+            # A static pool does not grow for pending pods, so its maximum is 0.
             yield GroupLimit("replicas", text, in_pool, 0, pool.name)
         for name, value in pool.limits.items():
             maximum = amount(name, value)

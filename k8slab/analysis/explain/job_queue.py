@@ -53,8 +53,10 @@ class PastQueue:
         pods = pods[state.pod_leaving[pods] == 0]
         peer_node = int(state.pod_node[pods].max(initial=-1))
         pods = pods[state.is_pending(pods)]
+        # Largest request first, comparing the resources in the order of the schema.
         pods = pods[np.lexsort(-state.pod_request[pods].T[::-1])]
         key = list(table.topology_keys)[table.topology[job]] if table.topology[job] >= 0 else ""
+        # A job that already has a bound pod can start its other pods one at a time.
         return Demand(pods, 1 if peer_node >= 0 else max(needed, 1), key, peer_node)
 
     def lacks_quota(self, job: int) -> bool:
@@ -68,7 +70,10 @@ class PastQueue:
         return self._table.by_submission(is_waiting[:-1].nonzero()[0])
 
     def _in_order(self, jobs: Ints) -> Ints | None:
-        """Sort jobs, given in order of submission, as the queue would. Return None if that reads lost progress."""
+        """Sort jobs, given in order of submission, as the queue would.
+
+        Return None if the order fails, as it does when it reads earlier progress, which the run does not record.
+        """
         if self._queue.order is submit_time:
             return jobs
         inputs = OrderInputs(self._table, self._state.now_ns, self._shares)
@@ -86,10 +91,14 @@ class PastQueue:
 
     @property
     def _decides_freely(self) -> bool:
+        """Whether an allocation function or an agent chooses the jobs, instead of an order."""
         return self._queue.allocate is not None or isinstance(self._queue, SelectingQueue)
 
     def preferred_to(self, job: int, pods: Ints) -> Ints:
-        """Return those of some bound pods whose jobs precede a job in the order; all if that is unknown."""
+        """Return the bound pods among `pods` whose jobs precede `job` in the queue's order.
+
+        If the order is unknown, return all pods that belong to other jobs.
+        """
         pods = pods[(self.job_of[pods] >= 0) & (self.job_of[pods] != job)]
         if not len(pods) or self._decides_freely:
             return np.asarray(pods)
@@ -97,12 +106,13 @@ class PastQueue:
         return np.asarray(pods if jobs is None else pods[np.isin(self.job_of[pods], jobs[: np.argmax(jobs == job)])])
 
     def jobs_before(self, job: int) -> Ints | None:
-        """Return the waiting jobs that precede a waiting job, or None if the order reads progress that is lost."""
+        """Return the waiting jobs that precede a waiting job, or None if the run does not record enough to tell."""
         if self._queue.when_blocked == "hold" and self._queue.order is not submit_time:
             return None  # The run does not record which job had the turn.
         jobs = self._in_order(self._waiting_jobs())
         if jobs is None:
             return None
+        # Jobs with a nominated node come first.
         jobs = jobs[np.argsort(self._state.pod_nominated[self._table.leaders(jobs)] < 0, kind="stable")]
         jobs = jobs[: np.argmax(jobs == job)]
         if self._run.world.parts.kueue is None:
@@ -116,6 +126,7 @@ class PastQueue:
         return np.flatnonzero((self._state.pod_node >= 0) & (self.job_of >= 0))
 
     def _shares(self) -> Floats:
+        """Return each tenant's dominant share of the cluster, divided by the tenant's weight."""
         pods = self._running_pods()
         used = np.zeros((len(self._table.tenants), len(self._state.schema)), dtype=np.int64)
         np.add.at(used, self._table.tenant[self.job_of[pods]], self._state.pod_request[pods])
@@ -147,7 +158,10 @@ class PastQueue:
         return None
 
     def lacking_room(self, job: int, fit: Fit) -> Finding | None:
-        """Say what the queue's topology, which knows paths and slices, had room for if that was too little."""
+        """Say how much room the queue's topology had for a job, if that was too little.
+
+        The topology accounts for paths and slices.
+        """
         placer = self._scheduler.parts.topology
         if placer is None or job in placer.declined:
             return None
@@ -164,7 +178,7 @@ class PastQueue:
         return Finding(Cause.TOPOLOGY, f"The topology of queue {self._queue.name} had {found}.", demand.topology_key)
 
     def _behind_unknown(self, blocked: int) -> Finding | None:
-        """Without the order, the queue is the cause by exclusion, unless a store can delay the scheduler too."""
+        """Blame the queue by exclusion if its order is unknown, unless a store could have delayed the scheduler."""
         if self._run.world.parts.store is not None:
             return None
         return Finding(
@@ -174,11 +188,15 @@ class PastQueue:
         )
 
     def _blocks(self, head: Fit) -> bool:
-        """Return whether a job that does not fit can block the queue: it fits once all others have ended."""
+        """Return whether a job that does not fit can block the queue.
+
+        It can if it fits once all other jobs have ended, or if an autoscaler may add nodes.
+        """
         return self._scheduler.has_autoscaler or bool(len(head.domains_with_room(self._free_by(head, NEVER))))
 
     def _expected_ends(self, pods: Ints) -> Ints:
         started_ns = self._state.pod_runs_ns[pods]
+        # The minimum keeps the sum from overflowing when an estimate is NEVER.
         return np.asarray(started_ns + np.minimum(self._table.estimate_ns[self.job_of[pods]], NEVER - started_ns))
 
     def _free_by(self, fit: Fit, at_ns: int) -> Ints:
@@ -190,13 +208,16 @@ class PastQueue:
         return free
 
     def _behind(self, job: int, head: int, fit: Fit) -> Finding | None:
+        """Say why `job` waited behind `head`, which did not fit. Return None if backfilling allowed it to start."""
         start = f"It fit, but it was behind job {self._table.name_of(head)}, which did not."
         if self._queue.when_blocked != "backfill":
             return Finding(Cause.QUEUE_ORDER, f"{start} Queue {self._queue.name} lets no job overtake.")
         if self._run.world.parts.progress is not None or not fit.depends_on_amounts:
             return Finding(Cause.RESERVATION, f"{start} Queue {self._queue.name} starts no job that may delay it.")
-        now_ns, estimate_ns = self._state.now_ns, self._table.estimate_ns.item(job)
+        now_ns = self._state.now_ns
+        estimate_ns = self._table.estimate_ns.item(job)
         ends_ns = np.unique(self._expected_ends(self._running_pods())).tolist()
+        # The shadow time is the first expected end of a pod after which the head job fits.
         first = bisect_left(ends_ns, True, key=lambda end: len(fit.domains_with_room(self._free_by(fit, end))) > 0)
         shadow_ns = max([*ends_ns, NEVER][first], now_ns)
         if now_ns + estimate_ns <= shadow_ns or shadow_ns == NEVER:

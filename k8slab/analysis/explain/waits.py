@@ -20,14 +20,19 @@ from k8slab.units import format_duration
 
 _SAMPLES: Final = 1000
 _MIN_SAMPLES: Final = 100
-# The default number of samples, times the number of bound pods that a check may have to read.
+# The budget of pod reads: the default number of samples, times the bound pods that each check may have to read.
 _POD_READS: Final = 2_000_000
 _LONGEST: Final = 10
 _Z_95: Final = 1.96
 
 
 class Waits(NamedTuple):
-    """K intervals without a node, of positive length. `pod` stands for its job in a job's wait. All are int64[K]."""
+    """K intervals of positive length in which a pod or a job had no node. All columns are int64[K].
+
+    pod      : the pod row. In a job's wait, one pod stands for the job
+    start_ns : when the wait began
+    end_ns   : when the wait ended
+    """
 
     pod: Ints
     start_ns: Ints
@@ -86,6 +91,7 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
     sampled = counts.sum() > samples
     if sampled:
         count = int(samples)
+        # Lay all waits end to end, each weighted by its pods, and draw one point in each equal part.
         ends = np.cumsum((end_ns - start_ns) * pods.astype(np.float64))
         points = (np.arange(count) + np.random.default_rng(0).random(count)) * ends[-1] / count
         wait = ends.searchsorted(points).clip(max=len(ends) - 1)
@@ -95,6 +101,7 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
         weight_ns = np.full(count, ends[-1] / count)
     else:
         wait = np.repeat(np.arange(len(pod)), counts)
+        # The consecutive indices of the changes during each wait, starting at the wait's `first`.
         change = np.arange(len(wait)) + (first - np.cumsum(counts) + counts)[wait]
         at_ns = np.maximum(change_ns[change], start_ns[wait])
         next_ns = np.minimum(np.append(change_ns, diagnosis.run.until_ns)[change + 1], end_ns[wait])
@@ -115,10 +122,10 @@ def with_causes(diagnosis: Diagnosis, chosen: pd.DataFrame, *, for_one: bool = F
     answers = {question: diagnosis.find(*question, is_brief=True) for question in dict.fromkeys(questions)}
     findings = [answers[question].for_one() if for_one else answers[question] for question in questions]
     columns = {
-        "cause": [item.cause.value for item in findings],
-        "subject": [item.subject for item in findings],
-        "setting": [item.setting for item in findings],
-        "also": ["" if item.also is None else item.also.cause.value for item in findings],
+        "cause": [finding.cause.value for finding in findings],
+        "subject": [finding.subject for finding in findings],
+        "setting": [finding.setting for finding in findings],
+        "also": ["" if finding.also is None else finding.also.cause.value for finding in findings],
     }
     return chosen.assign(**{name: np.array(values, dtype=object) for name, values in columns.items()})
 
@@ -136,7 +143,8 @@ def bottlenecks_frame(checked: pd.DataFrame) -> pd.DataFrame:
 
     Each row has `wait_s`, `wait_percent`, and the `pod`, `at_ns` and `end_ns` of a typical moment.
     """
-    keys, total_ns = ["cause", "subject", "setting", "also"], checked["weight_ns"].sum()
+    keys = ["cause", "subject", "setting", "also"]
+    total_ns = checked["weight_ns"].sum()
     rows = [
         (*key, part["weight_ns"].sum() / SECOND_NS, 100 * part["weight_ns"].sum() / total_ns, *_middle(part))
         for key, part in checked.groupby(keys)
@@ -182,13 +190,13 @@ def typical_moment(checked: pd.DataFrame, cause: str) -> tuple[int, int, int]:
 
 
 def _heaviest(rows: pd.DataFrame, column: str) -> str:
-    """Return the value of a column that stands for the most waiting; of equal ones, the first in the alphabet."""
+    """Return the value of a column that stands for the most waiting. Ties go to the first in the alphabet."""
     values, codes = np.unique(rows[column].to_numpy(), return_inverse=True)
     return str(values[np.bincount(codes, rows["weight_ns"].to_numpy()).argmax()])
 
 
 def _middle(rows: pd.DataFrame) -> tuple[int, int, int]:
-    """Return the moment by which half of some waiting had passed."""
+    """Return the pod, time and end of the wait for the row at which half of the rows' total waiting is reached."""
     passed = rows["weight_ns"].cumsum().to_numpy()
     pod, at_ns, end_ns = rows[["pod", "at_ns", "end_ns"]].to_numpy()[passed.searchsorted(passed[-1] / 2)].tolist()
     return pod, at_ns, end_ns

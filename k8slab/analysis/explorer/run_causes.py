@@ -39,7 +39,7 @@ def run_causes(run: RunRecord, waits: pd.DataFrame) -> Causes:
 
 
 def _fields(evidence: list[Evidence] | None, rows: int) -> list[list[list[str]]]:
-    """Return the pairs of a label and a value for each of the longest waits. A run of an earlier release has none."""
+    """Return the (label, value) pairs of each of the longest waits. A run of an earlier release has no evidence."""
     if evidence is None:
         return [[] for _ in range(rows)]
     return [[[sentence(label), value] for label, value in row.labeled().items()] for row in evidence]
@@ -47,16 +47,17 @@ def _fields(evidence: list[Evidence] | None, rows: int) -> list[list[list[str]]]
 
 def _units(pods: pd.DataFrame, kind: str) -> Ints:
     """Return a number for each pod that is equal for the pods that wait together."""
-    own = -1 - np.arange(len(pods))
+    # A pod that waits alone gets a negative number, which differs from all group numbers.
+    alone = -1 - np.arange(len(pods))
     if kind != "job":
-        return own
-    return np.where(pods["job"].isna(), own, pods.groupby(["namespace", "job"], dropna=False, observed=True).ngroup())
+        return alone
+    return np.where(pods["job"].isna(), alone, pods.groupby(["namespace", "job"], dropna=False, observed=True).ngroup())
 
 
 def cause_periods(waits: pd.DataFrame, checks: WaitChecks, units: Ints) -> pd.DataFrame:
     """Return one row for each check and each wait that it concerns: `wait`, `at`, `start`, `end` and `cause`.
 
-    A cause holds until the next check of that wait, and the first also holds from the start of the wait.
+    A cause holds until the next check of that wait, and the first cause also holds from the start of the wait.
     """
     moments = pd.DataFrame(
         {
@@ -112,7 +113,10 @@ def estimated_pending(periods: pd.DataFrame, waits: pd.DataFrame) -> dict[str, S
 
 
 def _longest(longest: pd.DataFrame, pods: pd.DataFrame, kind: str) -> pd.DataFrame:
-    """Add a pod to each of the longest waits, or -1. Names can repeat, so it is the one with the nearest wait time."""
+    """Add the row of a pod to each of the longest waits, or -1.
+
+    Names can repeat, so the pod with that name and the nearest wait time is chosen.
+    """
     names = pods["pod"].astype(object)
     if kind == "job":
         names = pods["job"].astype(object).where(pods["job"].notna(), names)

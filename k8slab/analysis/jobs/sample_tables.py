@@ -35,11 +35,11 @@ def narrow_table(result: QueueComparison, metrics: Sequence[str]) -> TextTable:
     marked = _marked_table(result, metrics)
     if result.own_summary is None:
         return marked
-    own = [_own_cells(result, metric) for metric in metrics]
+    own_cells = [_own_cells(result, metric) for metric in metrics]
     rows = []
     for number, queue in enumerate(result.runs):
         rows.append(marked.iloc[number].tolist())
-        rows.append([f"{queue}, {OWN}", *(cells[number] for cells in own)])
+        rows.append([f"{queue}, {OWN}", *(cells[number] for cells in own_cells)])
     return TextTable(rows, columns=marked.columns)
 
 

@@ -34,7 +34,7 @@ class Elasticity(Reporter):
     """Reports how closely a workload's replicas follow its load, by the metrics of the SPEC Research Group.
 
     The demand is the load divided by `cpu_per_replica`, rounded up, so it does not depend on the autoscaler. The supply
-    is the number of serving replicas: those that are ready, not terminating, and on a node that is up.
+    is the number of serving replicas: replicas that are ready, not terminating, and on a node that is up.
 
     Parameters
     ----------
@@ -114,6 +114,7 @@ class Elasticity(Reporter):
         edges_ns = np.unique(times_ns.clip(start_ns, run.until_ns))
         # Both curves are constant between two edges.
         middles_ns = edges_ns[:-1] + np.diff(edges_ns) // 2
+        # Division that rounds up.
         demand = -(-load.at(middles_ns) // capacity_milli)
         supply = np.append(0, changes["serving"])[supply_ns.searchsorted(middles_ns, side="right")]
         is_new = np.append(True, (np.diff(demand) != 0) | (np.diff(supply) != 0))
@@ -197,6 +198,7 @@ def _demand_times(load: Load | RecordedLoad, capacity_milli: int, until_ns: int)
     if not amplitude_milli:
         return np.zeros(0, dtype=np.int64)
     period_ns = duration_ns(load.period)
+    # Extra periods cover the peaks before the start and after the end of the run.
     periods = until_ns // period_ns + 3
     lowest = int((mean_milli - amplitude_milli) // capacity_milli)
     highest = int((mean_milli + amplitude_milli) // capacity_milli)
@@ -210,8 +212,9 @@ def _demand_times(load: Load | RecordedLoad, capacity_milli: int, until_ns: int)
 
 
 def _changes_requests(simulation: Simulation, workload: str) -> bool:
+    """Return whether a vertical autoscaler or an update can change a workload's requests during the run."""
     is_resized = any(
-        isinstance(item, VerticalAutoscaler) and item.deployment == workload and item.update_mode != "off"
-        for item in simulation.autoscalers
+        isinstance(scaler, VerticalAutoscaler) and scaler.deployment == workload and scaler.update_mode != "off"
+        for scaler in simulation.autoscalers
     )
     return is_resized or any(update.workload == workload and update.requests for update in simulation.updates)

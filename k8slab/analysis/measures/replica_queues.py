@@ -22,11 +22,13 @@ PERIOD_S: Final = 0.1
 # The range in which benchmarks/test_response_time.py compares the model with a simulation of single requests.
 MAX_UTILIZATION: Final = 0.85
 MAX_SETTLING_S: Final = 30.0
-# The probability that replicas which compete for a node keep all its cores busy.
+# A result is unchecked if replicas that compete for a node keep all its cores busy with a higher probability.
 _MAX_NODE_BUSY: Final = 0.1
-# The relative standard error of a sampled mean or percentile. It is overestimated, because the work is stratified.
+# A result is unchecked if a sampled mean or percentile has a larger relative standard error. The error is
+# overestimated, because the work is stratified.
 _MAX_ERROR: Final = 0.15
-# A percentile jumps where throttling begins to reach it. Between settings that differ by this factor, it is unsure.
+# A percentile jumps where throttling begins to reach it. A result is unchecked if the statistics of its two
+# neighboring settings differ by more than this factor.
 _MAX_JUMP: Final = 1.6
 # A backlog grows or shrinks within a time bin, so it is sampled this often.
 _BACKLOG_SAMPLES: Final = 8
@@ -41,7 +43,9 @@ _CAPACITIES: Final = np.outer(
 # The cores on which a replica spends its quota matter less than the quota.
 _BURSTS: Final = np.outer(_DECADES, [1, 1.25, 1.5, 2, 3, 4, 6, 8]).ravel()
 _ROUGH_BURSTS: Final = np.outer(_DECADES, [1, 2, 4]).ravel()
+# The largest quota, as a fraction of the cores on which it is spent.
 _MAX_QUOTA: Final = 0.97
+# The grid for the number of replicas that a round-robin balancer takes in turn.
 _ROTATIONS: Final = np.array([1, 2, 3, 4, 5, 6, 8, 10, 14, 20, 32, 64])
 _ROUGH_ROTATIONS: Final = np.array([1, 2, 3, 6, 20])
 # More threads than this, or than four per core of the capacity, are almost never all busy.
@@ -60,7 +64,7 @@ class Server(NamedTuple):
 class ReplicaQueues(NamedTuple):
     """The queues of a workload.
 
-    rows  : the fields of `Queues` and of `TabulatedQueues`, of which `curve` is -1 where the former apply. It also has
+    rows  : the fields of `Queues` and of `TabulatedQueues`, with `curve` -1 where a formula applies. It also has
             `bin`, `requests`, `is_unchecked`, and the seconds of `active_s` and `throttled_s` periods
     table : the distributions to which `curve` refers
     """
@@ -89,7 +93,7 @@ class ReplicaQueues(NamedTuple):
 
 
 def distinct_replicas(replicas: pd.DataFrame) -> pd.DataFrame:
-    """Add the backlog to the rows of each replica and bin, and combine equal rows. `size` is their number."""
+    """Add the backlog to the rows of each replica and bin, and combine equal rows. `size` counts them."""
     pod = replicas["pod_row"]
     # This is Lindley's recursion for the CPU time that waits at the end of each bin.
     excess_s = (replicas["demand_s"] - replicas["capacity_s"]).groupby(pod).cumsum()
@@ -124,7 +128,7 @@ def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
     queues = pd.DataFrame(np.where(node_wait_s > 0, together, alone).T, columns=Queues._fields)
     utilization = replicas["demand_s"] / replicas["capacity_s"]
     competes = (siblings > 1) & (node_cores < 0.999 * siblings * cores)
-    # The relaxation time of an M/M/1 queue is its service time divided by this.
+    # The relaxation time of an M/M/1 queue is its service time divided by `settling`.
     settling = (1 - np.sqrt(load / cores)) ** 2
     is_unchecked = (
         (utilization.round(3) > MAX_UTILIZATION)
@@ -147,7 +151,10 @@ def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
 def _by_sampling(
     queues: pd.DataFrame, replicas: pd.DataFrame, server: Server, *, is_rough: bool
 ) -> tuple[pd.DataFrame, Floats]:
-    """Replace each row of `_by_formula` by one for each of the two settings next to it, and return their table."""
+    """Replace each row of `_by_formula` with two rows, for the settings below and above its utilization.
+
+    Also return the table of the sampled distributions.
+    """
     grid = _ROUGH_UTILIZATIONS if is_rough else _UTILIZATIONS
     # Above a utilization of 1, random fluctuations add about as much to the backlog as they cause below it.
     slack = (1 - replicas["load"] / replicas["cores"]).abs().clip(MIN_SLACK, 1 - grid[0]).to_numpy()
@@ -220,11 +227,12 @@ def _sample_distinct(shapes: pd.DataFrame, server: Server, *, is_rough: bool) ->
 
 def _nearest(values: Floats, grid: Floats | Ints) -> Floats:
     """Return the points of an ascending grid that differ from the values by the smallest factor."""
+    # The boundary between two points is their geometric mean.
     return np.asarray(grid[np.sqrt(grid[:-1] * grid[1:]).searchsorted(values)].round(6), dtype=np.float64)
 
 
 def _with_backlogs(queues: pd.DataFrame, replicas: pd.DataFrame) -> pd.DataFrame:
-    """Replace each queue that has a backlog during its bin by several, with the delays at even intervals."""
+    """Split each queue that has a backlog during its bin into several, with the delays at evenly spaced times."""
     replicas = replicas.set_axis(queues.index)
     growth_s = replicas["demand_s"] - replicas["capacity_s"]
     has_backlog = (replicas["backlog_s"] > 0) | (growth_s > 0)

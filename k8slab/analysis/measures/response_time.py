@@ -170,7 +170,7 @@ class ResponseTime(SteppedReporter):
         return times | shares | throttled | extremes
 
     def __k8slab_later_metrics__(self) -> list[str]:
-        """Return the metrics that give way to those of other reporters, which may have used their names first."""
+        """Return the metrics that yield to other reporters' metrics, which may have used the same names first."""
         return [f"{self.name}_{name}" for name in _LATER_METRICS]
 
     def __k8slab_answer__(self, run: RunRecord) -> str:
@@ -181,7 +181,8 @@ class ResponseTime(SteppedReporter):
         return assumption_sentence(self.workload, total, sigma=self.sigma, balancer=self.balancer)
 
     def notices(self, run: RunRecord) -> list[str]:
-        total, problems = self._total(run), []
+        total = self._total(run)
+        problems = []
         if not total["requests"]:
             problems.append("its load is 0, so there are none.")
         if total["failed_percent"] > 0:
@@ -225,7 +226,8 @@ class ResponseTime(SteppedReporter):
     def sections(self, run: RunRecord) -> list[Section]:
         from k8slab.analysis.measures.plots import plot_response_times, plot_utilization
 
-        frame, total = run.frames[self.name], self._total(run)
+        frame = run.frames[self.name]
+        total = self._total(run)
         text = (
             f"{total['missed_percent']:.3g} % of {total['requests']:,.0f} requests missed the goal of "
             f"{_text(self.goal)}. {total['failed_percent']:.3g} % got no response, and "
@@ -248,7 +250,7 @@ class ResponseTime(SteppedReporter):
         return Server(_seconds(self.cpu_time), self.threads, self.sigma, self.balancer or RANDOM)
 
     def _extreme_servers(self) -> list[Server]:
-        """Return the usual values of the arguments that were left out which give the lowest and the highest p99."""
+        """Return the servers with the lowest and the highest p99, over the usual values of the omitted arguments."""
         given = self._server()
         sigmas = USUAL_SIGMAS if self.sigma is None else (self.sigma, self.sigma)
         balancers = (ROUND_ROBIN, RANDOM) if self.balancer is None else (self.balancer, self.balancer)
@@ -272,7 +274,8 @@ class ResponseTime(SteppedReporter):
         available = np.maximum(np.fmin(pods["cpu_available_milli"], quota_milli) / 1000, _MIN_CORES)
         others_s = pods.groupby(["node", "start_s"])["serving_s"].transform("sum") - pods["serving_s"]
         siblings = 1 + others_s / (pods["end_s"] - pods["start_s"])
-        # They can always get what they use, and what one of them could add. On a full node, their requests are safe.
+        # Siblings can always get what they use, plus what one of them could add. On a full node, they still get
+        # their requests.
         node_cores = np.maximum(
             available + (siblings - 1) * np.minimum(load, available), siblings * pods["cpu_requested_milli"] / 1000
         )
@@ -295,14 +298,15 @@ class ResponseTime(SteppedReporter):
         return replicas.assign(demand_s=load * pods["serving_s"], capacity_s=capacity * pods["serving_s"])
 
     def _failed_requests(self, run: RunRecord, workload: str, edges_s: Floats) -> Floats:
-        """Return the requests of each bin that found no ready replica, or one whose machine was down."""
+        """Return the requests of each bin that found no ready replica, or reached a replica whose machine was down."""
         changes = run.frames.availability
         changes = changes[changes["workload"] == workload]
-        lost = np.append(1, (1 - changes["serving"] / changes["ready"]).fillna(1))
+        # The share of requests that are lost: all of them before the first change, and while no replica is ready.
+        lost_share = np.append(1, (1 - changes["serving"] / changes["ready"]).fillna(1))
         times_s = np.union1d(edges_s, changes["time_s"])
         middles_s = (times_s[:-1] + times_s[1:]) / 2
         cores = self._load(run).at((middles_s * SECOND_NS).astype(np.int64)) / 1000
-        work_s = cores * np.diff(times_s) * lost[changes["time_s"].searchsorted(middles_s)]
+        work_s = cores * np.diff(times_s) * lost_share[changes["time_s"].searchsorted(middles_s)]
         time_bin = edges_s.searchsorted(times_s[:-1], side="right") - 1
         return np.bincount(time_bin, work_s, len(edges_s) - 1) / _seconds(self.cpu_time)
 
@@ -311,7 +315,8 @@ class ResponseTime(SteppedReporter):
 
     def _statistics(self, queues: ReplicaQueues, failed: Floats) -> pd.DataFrame:
         """Return one row per bin, given the queues and the failed requests of each bin."""
-        rows, requests = queues.rows, self._requests(queues, failed)
+        rows = queues.rows
+        requests = self._requests(queues, failed)
 
         def summed(values: pd.Series[float]) -> pd.Series[float]:
             return pd.Series(np.bincount(rows["bin"], values, len(failed)), dtype=np.float64)

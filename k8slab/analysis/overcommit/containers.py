@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _BOUND: Final = EVENT_TYPES.index("BOUND")
 _RESTARTED: Final = EVENT_TYPES.index("RESTARTED")
 _RELEASES: Final = tuple(EVENT_TYPES.index(name) for name in ("UNBOUND", "FINISHED", "POD_REMOVED"))
-# A load that follows a cosine is taken as constant for this part of its period, or of the run if that is longer.
+# A load that follows a cosine is evaluated in steps: this many per period, but at most this many per run.
 _STEPS_PER_PERIOD: Final = 1440
 _STEPS_PER_RUN: Final = 20_000
 # The number of pods whose demand is split among their containers at once, which bounds the memory.
@@ -33,7 +33,12 @@ _SPLIT_AT_ONCE: Final = 200
 
 
 class Steps(NamedTuple):
-    """K steps of one step function per container, sorted by container and time. The first is at its start."""
+    """K steps of one step function per container, sorted by container and time.
+
+    container : int64[K]    the index of the container
+    at_ns     : int64[K]    when the step begins. A container's first step begins when the container starts
+    amount    : float64[K]  the value until the container's next step, or until its end
+    """
 
     container: Ints
     at_ns: Ints
@@ -63,14 +68,18 @@ class Steps(NamedTuple):
 
 
 def merged(parts: list[Steps]) -> Steps:
-    """Return all steps in order. Those of later parts come later at equal times."""
+    """Return all steps, sorted by container and time. At equal times, the steps of later parts come later."""
     container, at_ns, amount = (np.concatenate(column) for column in zip(*parts, strict=True))
     order = np.lexsort((at_ns, container))
     return Steps(container[order], at_ns[order], amount[order])
 
 
 def latest_before(keys: Ints, times_ns: Ints, key: Ints, at_ns: Ints) -> Ints:
-    """Return the index of the last entry that is not after each (key, time), or -1. Entries are sorted by both."""
+    """Return the index of the last entry that is not after each (key, time), or -1.
+
+    The entries, `keys` and `times_ns`, are sorted by key and then by time.
+    """
+    # Sort entries and queries together, and count the entries before each query. Entries come first in a tie.
     order = np.lexsort((np.append(times_ns, at_ns), np.append(keys, key)))
     is_entry = order < len(keys)
     found = np.empty(len(key), dtype=np.int64)
@@ -85,7 +94,9 @@ def container_runs(world: World) -> PodIntervals:
     rows = rows[journal["pod_row"][rows].argsort(kind="stable")]
     pod, event, time_ns = (journal[name][rows] for name in ("pod_row", "verb", "time_ns"))
     last_binding = np.maximum.accumulate(np.where(event == _BOUND, np.arange(len(rows)), 0))
+    # The value of a restart entry is the time at which the container runs again.
     start_ns = np.where(event == _RESTARTED, journal["value"][rows], time_ns)
+    # An interval lasts until the pod's next entry, or until the end of the run.
     end_ns = np.where(np.diff(pod, append=-1) == 0, np.roll(time_ns, -1), world.clock.now())
     ran = ((event == _BOUND) | (event == _RESTARTED)) & (start_ns < end_ns)
     node = journal["node_row"][rows[last_binding]]
@@ -106,7 +117,7 @@ class Containers:
 
     edges_ns : the times, besides its own steps, at which a load that follows a cosine is evaluated again
 
-    The methods take `chosen`, ascending indices into the runs, and return the steps of those.
+    The methods take `chosen`, ascending indices into the runs, and return the steps of these runs.
     """
 
     def __init__(self, run: RunRecord, edges_ns: Ints | None = None) -> None:
@@ -130,7 +141,9 @@ class Containers:
         state = self._world.state
         column = state.schema.index(resource)
         final = state.pod_request[:, column].astype(np.float64)
-        resizes, pods, start_ns = self._resizes, self.pod[chosen], self.start_ns[chosen]
+        resizes = self._resizes
+        pods = self.pod[chosen]
+        start_ns = self.start_ns[chosen]
         if column not in resizes.growth or not len(resizes.at_ns):
             return Steps(chosen, start_ns, final[pods])
         # The state has only a pod's last request, so its history is rebuilt from the first one.
@@ -167,10 +180,12 @@ class Containers:
         return merged(parts)
 
     def _held_limits(self, chosen: Ints, resource: str, pod_limits: Steps) -> Steps:
+        """Return the limits of pods in which a single container may exceed its own limit."""
         assert self._parts is not None
         demand, requests = self.demand(chosen, resource), self.requests(chosen, resource)
         container, at_ns, _ = merged([demand, requests])
-        wanted, requested = demand.at(container, at_ns), requests.at(container, at_ns).astype(np.int64)
+        wanted = demand.at(container, at_ns)
+        requested = requests.at(container, at_ns).astype(np.int64)
         moments = Moments(self.pod[container], at_ns, self.start_ns[container], requested)
         excess = self._parts.excess(moments, resource, wanted).sum(axis=1)
         limits = np.minimum(pod_limits.at(container, at_ns), np.where(excess > 0, wanted - excess, np.inf))
@@ -180,13 +195,13 @@ class Containers:
     def serving(self, chosen: Ints) -> Steps:
         """Return 1 while a container is ready and not terminating, and otherwise 0."""
         container, start_ns, end_ns = self._serving
-        own = np.isin(container, chosen)
-        ends_early = own & (end_ns < self.end_ns[container])
+        is_chosen = np.isin(container, chosen)
+        ends_early = is_chosen & (end_ns < self.end_ns[container])
         return merged(
             [
                 Steps(chosen, self.start_ns[chosen], np.zeros(len(chosen))),
                 Steps(container[ends_early], end_ns[ends_early], np.zeros(ends_early.sum())),
-                Steps(container[own], start_ns[own], np.ones(own.sum())),
+                Steps(container[is_chosen], start_ns[is_chosen], np.ones(is_chosen.sum())),
             ]
         )
 
@@ -194,21 +209,24 @@ class Containers:
         """Return what the containers want, including their shares of their workloads' loads."""
         world = self._world
         owners = world.state.pod_owner[self.pod[chosen]]
-        loaded = set(owners.tolist()) & world.usage.loads_by_owner.keys() if resource == CPU else set()
-        own = chosen[~np.isin(owners, list(loaded))]
-        parts = [self._own_demand(own, resource)]
-        parts += [self._share_of_load(chosen[owners == owner], owner) for owner in loaded]
-        return merged(parts) if loaded else parts[0]
+        loaded_owners = set(owners.tolist()) & world.usage.loads_by_owner.keys() if resource == CPU else set()
+        without_load = chosen[~np.isin(owners, list(loaded_owners))]
+        parts = [self._own_demand(without_load, resource)]
+        parts += [self._share_of_load(chosen[owners == owner], owner) for owner in loaded_owners]
+        return merged(parts) if loaded_owners else parts[0]
 
     def peak_demand(self, resource: str) -> Floats:
         """Return float64[C]: a bound on the demand of each container, at a fraction of the cost of `demand`."""
         peak = self._world.usage.peak(self.pod, self._world.state.schema.index(resource))
         owners = self._world.state.pod_owner[self.pod]
         for owner in self._world.usage.loads_by_owner if resource == CPU else ():
-            share, own = self._load_shares[owner], np.flatnonzero(owners == owner)
-            first = share.at_ns.searchsorted(self.start_ns[own], side="right") - 1
-            stop = share.at_ns.searchsorted(self.end_ns[own])
-            peak[own] = [share.amount[low:high].max() for low, high in zip(first.tolist(), stop.tolist(), strict=True)]
+            share = self._load_shares[owner]
+            of_owner = np.flatnonzero(owners == owner)
+            first = share.at_ns.searchsorted(self.start_ns[of_owner], side="right") - 1
+            stop = share.at_ns.searchsorted(self.end_ns[of_owner])
+            peak[of_owner] = [
+                share.amount[low:high].max() for low, high in zip(first.tolist(), stop.tolist(), strict=True)
+            ]
         return peak
 
     def total_demand(self, resource: str) -> float:
@@ -217,13 +235,16 @@ class Containers:
         return sum(float(self.demand(chosen, resource).integrals(self.end_ns).sum()) for chosen in batches)
 
     def _own_demand(self, chosen: Ints, resource: str) -> Steps:
+        """Return the demand of containers that do not share a workload's load."""
         world = self._world
         runs = self.pod[chosen].astype(np.int64), self.start_ns[chosen], self.end_ns[chosen]
         steps = world.usage.steps(*runs, world.state.schema.index(resource))
         return Steps(chosen[steps.index], steps.at_ns, steps.amount)
 
     def _share_of_load(self, chosen: Ints, owner: int) -> Steps:
-        share, serving = self._load_shares[owner], self.serving(chosen)
+        """Return the CPU demand of a workload's containers: their share of its load while they serve, and else 0."""
+        share = self._load_shares[owner]
+        serving = self.serving(chosen)
         first = share.at_ns.searchsorted(serving.at_ns, side="right") - 1
         stop = share.at_ns.searchsorted(serving.ends_ns(self.end_ns))
         # A step of serving becomes the steps of the load in that time.
@@ -258,8 +279,12 @@ class Containers:
 
     @cached_property
     def _load_shares(self) -> dict[int, _LoadShare]:
-        """By workload. As during the run, a pod on a failed machine takes a share until it is marked as not ready."""
-        ready, until_ns = self._ready, self._world.clock.now()
+        """The load per ready pod, by workload.
+
+        As during the run, a pod on a failed machine takes a share until it is marked as not ready.
+        """
+        ready = self._ready
+        until_ns = self._world.clock.now()
         owners = self._world.state.pod_owner[ready.pod_rows]
         shares = {}
         for owner, load in self._world.usage.loads_by_owner.items():
@@ -271,6 +296,7 @@ class Containers:
         return shares
 
     def _load_changes(self, load: Load | RecordedLoad, until_ns: int) -> Ints:
+        """Return the times at which to evaluate a load."""
         if isinstance(load, RecordedLoad):
             return np.asarray(load.times_ns[load.times_ns < until_ns])
         if not load.varies:

@@ -51,7 +51,8 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
     steps = run.frames.scaling
     steps = steps[steps["desired"] != steps["replicas"]]
     chosen = autoscaler if autoscaler is not None else max(names, key=lambda name: (steps["autoscaler"] == name).sum())
-    samples, events = frame[frame["autoscaler"] == chosen], steps[steps["autoscaler"] == chosen]
+    samples = frame[frame["autoscaler"] == chosen]
+    events = steps[steps["autoscaler"] == chosen]
     metrics = list(dict.fromkeys(samples["metric"]))
     height = 2.9 + 1.9 * len(metrics)
     figure, axes = plt.subplots(
@@ -65,6 +66,7 @@ def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
         FigureClass=style.ReturnedFigure,
     )
     _, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    # The nanoseconds per unit of the time axis.
     divisor = run.until_ns / scale_time_axis(np.array([0]), np.array([run.until_ns]))[0][-1]
     _draw_replicas(axes[0, 0], samples[samples["metric"] == metrics[0]], events, divisor, run.until_ns)
     note = f"{run_caption(run)} {counted(len(events), 'scaling event')}."
@@ -86,7 +88,7 @@ def elasticity(run: RunRecord, workload: str | None = None, ax: Axes | None = No
     run : RunRecord
         The run.
     workload : str, optional
-        The name of the workload, or of its reporter. By default, that of the first reporter.
+        The name of the workload, or of its reporter. By default, the workload of the first reporter.
     ax : matplotlib.axes.Axes, optional
         The axes to draw on. By default, a new figure is created.
 

@@ -1,4 +1,4 @@
-"""Tell the later hooks of `Reporter` from members that a reporter for an earlier release has under the same names.
+"""Distinguish the newer hooks of `Reporter` from members of the same names in reporters for an earlier release.
 
 `notices`, `assumptions` and `check_inputs` came after the first release of `Reporter`. No further hook needs these
 rules, because it gets a name of the form `__k8slab_NAME__`.
@@ -17,7 +17,7 @@ from typing import Any, Final
 from k8slab.domain.notices import Notice, emit_warnings
 
 _RUN: Final = ("run", "record", "result")
-# The usual names of each hook's parameter. The first is the documented one.
+# The usual names of each hook's parameter. The first name is the documented one.
 LATER_HOOKS: Final = {"notices": _RUN, "assumptions": _RUN, "check_inputs": ("simulation",)}
 
 
@@ -55,7 +55,7 @@ def _only_parameter(method: Callable[..., Any]) -> inspect.Parameter | None:
 
 
 def _is_usual(parameter: inspect.Parameter, words: tuple[str, ...]) -> bool:
-    """Whether a parameter is named by one of the words or by its beginning, as in "sim", or annotated with one."""
+    """Whether a parameter's name is one of `words` or a prefix such as "sim", or its annotation ends in a word."""
     name = parameter.name.strip("_")
     annotation = str(getattr(parameter.annotation, "__name__", parameter.annotation)).lower()
     return any(word.startswith(name) or annotation.endswith(word) for word in words)
@@ -72,6 +72,7 @@ def is_used_by_own_code(kind: type, name: str) -> bool:
 
 
 def _names(code: CodeType) -> Iterator[str]:
+    """Yield the global and attribute names that code uses, including in nested functions."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):

@@ -241,7 +241,9 @@ class RunRecord(TextFromAnswer):
         self.interrupted = interrupted
         self.to_completion = to_completion
         copies = reporting.checked_reporters(simulation.reporters)
-        self._reporters = {reporting.reporter_name(position, item): item for position, item in enumerate(copies)}
+        self._reporters = {
+            reporting.reporter_name(position, reporter): reporter for position, reporter in enumerate(copies)
+        }
         self._pending = list(self._reporters)
         # The custom reporter of each ("frame" or "metric", name).
         self._owners: dict[tuple[str, str], str] = {}
@@ -311,7 +313,9 @@ class RunRecord(TextFromAnswer):
     @cached_property
     def frames(self) -> RunFrames:
         """The result tables, such as ``run.frames.pods``."""
-        frames = RunFrames({name: frame for item in built_in_reporters() for name, frame in item.frames(self).items()})
+        frames = RunFrames(
+            {name: frame for reporter in built_in_reporters() for name, frame in reporter.frames(self).items()}
+        )
         frames.job_outcomes = JobOutcomes(self.world, self.history, to_completion=self.to_completion)
         frames._complete = self._run_custom_reporters
         return frames
@@ -322,8 +326,8 @@ class RunRecord(TextFromAnswer):
 
         `summary` adds the label of each metric, and docs/reference/metrics.md defines them all.
 
-        A run to completion, or with gangs or a queue policy, also has the entries of `job_metrics`. Those of
-        custom reporters come last. A built-in metric whose name one of them uses is "k8slab.NAME".
+        A run to completion, or with gangs or a queue policy, also has the entries of `job_metrics`. The metrics of
+        custom reporters come last. A built-in metric whose name a custom reporter uses is "k8slab.NAME".
         """
         self._run_custom_reporters()
         return self._metrics
@@ -350,13 +354,13 @@ class RunRecord(TextFromAnswer):
 
     @cached_property
     def _metrics(self) -> Metrics:
-        return MetricDict(entry for item in built_in_reporters() for entry in item.metrics(self).items())
+        return MetricDict(entry for reporter in built_in_reporters() for entry in reporter.metrics(self).items())
 
     @property
     def built_in_metrics(self) -> Metrics:
         """The built-in metrics under their own names, whatever names custom reporters use. It is internal."""
-        own = {name: metric for name, metric in self._metrics.items() if ("metric", name) not in self._owners}
-        return {name.removeprefix(DISPLACED): metric for name, metric in own.items()}
+        built_in = {name: metric for name, metric in self._metrics.items() if ("metric", name) not in self._owners}
+        return {name.removeprefix(DISPLACED): metric for name, metric in built_in.items()}
 
     @property
     def custom_metrics(self) -> list[str]:
@@ -393,8 +397,10 @@ class RunRecord(TextFromAnswer):
         return tuple(filter(None, (hook(self) for hook in hooks if hook)))
 
     def _run_custom_reporters(self) -> None:
-        # While a reporter runs, none is pending, so it sees the results so far. One that fails stays pending.
-        pending, self._pending = self._pending, []
+        # While a reporter runs, `_pending` is empty, so the reporter can read the results so far without recursion.
+        # A reporter that fails stays pending.
+        pending = self._pending
+        self._pending = []
         try:
             while pending:
                 self._add_results(pending[0], self._reporters[pending[0]])
@@ -422,7 +428,11 @@ class RunRecord(TextFromAnswer):
                 metrics[name] = reporting.checked_metric(name, metric)
 
     def _give_way(self, name: str, *, is_later: bool) -> str:
-        """Return the name of a reporter's metric. One that a reporter of k8slab gained later gives way to a user's."""
+        """Return the name under which to store a reporter's metric.
+
+        A metric that a reporter of k8slab gained in a later release (`is_later`) leaves its name to a user's metric,
+        whichever of the two is added first.
+        """
         is_owned = ("metric", name) in self._owners
         if is_later and is_owned:
             return DISPLACED + name
@@ -557,7 +567,7 @@ class RunRecord(TextFromAnswer):
     @cached_property
     def end_notices(self) -> tuple[Notice, ...]:
         """The entries of `notices` from reporters, such as an early end, jobs that cannot start, and contention."""
-        notices = [notice for item in built_in_reporters() for notice in reporting.notices_of(item, self)]
+        notices = [notice for built_in in built_in_reporters() for notice in reporting.notices_of(built_in, self)]
         notices += resource_notices(self, notices)
         for name, reporter in self._reporters.items():
             with reporting.blamed_on(name, "notices"):

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 _DTYPES: Final = {column.name: column.dtype.replace("string", "object") for column in RUNNING["run_recoveries"]}
 
-# For a pod that is lost already, these are how the control plane reacts, and not further failures.
+# For a pod that is already lost, these causes are reactions of the control plane, and not further failures.
 _REACTIONS: Final = (Cause.HEARTBEATS, Cause.TAINT, Cause.NODE_DELETED)
 
 
@@ -147,8 +147,8 @@ class _Recovery:
 class _Tracker:
     """Follows the lost replicas of one workload through its events.
 
-    A lost replica is in one of three places: `_failed` has the pods that a failure hit, `_unplaced` counts those that
-    were evicted and have no bound replacement, and `_starting` has the replacements that do not serve yet.
+    A lost replica is in one of three places: `_failed` has the pods that a failure hit, `_unplaced` counts the evicted
+    pods that have no bound replacement, and `_starting` has the replacements that do not serve yet.
     """
 
     def __init__(self, losses: list[Loss]) -> None:
@@ -220,7 +220,7 @@ class _Tracker:
         self._has_evicted = self._has_bound = False
 
     def _begin(self, now_ns: int, desired: int, serving: int) -> _Recovery:
-        # Spare replicas, as in a rollout, can hide a loss for a while. The recovery starts when they no longer do.
+        # Spare replicas, as in a rollout, can hide a loss for a while. The recovery starts when the loss shows.
         start_ns = min((loss.began_ns for loss in self._new_losses if loss.at_ns == now_ns), default=now_ns)
         # One taint or spot warning can take replicas at several times. No time counts twice.
         if self.recoveries:
@@ -288,7 +288,10 @@ def _desired_steps(world: World, owners: list[int]) -> dict[int, CountSeries]:
 
 
 def _since_last_start(losses: list[Loss], serving: PodIntervals) -> list[Loss]:
-    """Let no failure of a pod begin before the pod last began to serve, as under a taint that it tolerated."""
+    """Clip the start of each loss to the time when its pod last began to serve.
+
+    A failure can begin earlier than that, as with a taint that the pod tolerated.
+    """
     starts_ns = defaultdict(list)
     rows = np.isin(serving.pod_rows, [loss.pod for loss in losses if loss.began_ns < loss.at_ns])
     for pod, start_ns in zip(serving.pod_rows[rows].tolist(), serving.start_ns[rows].tolist(), strict=True):
@@ -320,7 +323,7 @@ def _events(losses: list[Loss], stays: Stays, serving: PodIntervals, *, changes_
 def _track(
     losses: list[Loss], events: _Events, desired: CountSeries, serving: CountSeries, until_ns: int
 ) -> list[_Recovery]:
-    """Run a tracker over the instants at which something happened, and skip those at which nothing is lost."""
+    """Run a tracker over the instants that have events. Skip the instants at which no replica is lost."""
     instants_ns = np.append(np.unique(events.at_ns[events.at_ns < until_ns]), until_ns)
     first_event = np.searchsorted(events.at_ns, instants_ns)
     desired_counts, serving_counts = _counts_at(desired, instants_ns), _counts_at(serving, instants_ns)
@@ -344,6 +347,7 @@ def _track(
 
 
 def _counts_at(steps: CountSeries, at_ns: Ints) -> Ints:
+    """Return the count at each time, which is 0 before the first step."""
     return np.append(0, steps.value)[np.searchsorted(steps.at_ns, at_ns, side="right")]
 
 

@@ -60,7 +60,7 @@ class Stays(NamedTuple):
     """The stays of replicas on nodes. All columns are int64[S].
 
     evicted_ns : when the pod began to terminate or left the node, or NEVER
-    left_ns    : when it left the node, or NEVER
+    left_ns    : when the pod left the node, or NEVER
     """
 
     pod: Ints
@@ -86,7 +86,7 @@ class Loss(NamedTuple):
 
 
 class _Fault(NamedTuple):
-    """A row of the table `faults`. `effect` is its detail."""
+    """A row of the table `faults`. `effect` is the column `detail`."""
 
     start_ns: int
     end_ns: int
@@ -94,7 +94,7 @@ class _Fault(NamedTuple):
 
 
 def may_have_losses(world: World) -> bool:
-    """Return whether anything happened that can be a failure. This takes no time."""
+    """Return whether anything happened that can be a failure. The check is cheap."""
     has_events = any(world.sink.count(table) for table in ("faults", "health", "healing"))
     return has_events or bool(len(_initially_unhealthy(world)))
 
@@ -114,6 +114,7 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
     def next_time_ns(positions: Ints) -> Ints:
         """Return, for each binding, the time of the pod's next entry among `positions`."""
         following = np.searchsorted(positions, bindings)
+        # The appended entries are for a binding that no entry follows.
         is_same_pod = np.append(pod[positions], -1)[following] == pod[bindings]
         return np.where(is_same_pod, np.append(time_ns[positions], NEVER)[following], NEVER)
 
@@ -244,6 +245,7 @@ class LossFinder:
         """Return the start of each effect that a node has at a time."""
         rows = self._fault_rows[self._fault_starts[node] : self._fault_starts[node + 1]]
         rows = rows[(self._faults["start_ns"][rows] <= at_ns) & (at_ns < self._faults["end_ns"][rows])]
+        # The rows are reversed so that the earliest fault of each effect is kept.
         return {fault.effect: fault.start_ns for fault in map(self._fault, reversed(rows.tolist()))}
 
     def _fault(self, row: int) -> _Fault:

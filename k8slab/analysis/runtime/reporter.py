@@ -219,13 +219,13 @@ def _listed_by(reporter: Reporter, name: str, run: RunRecord, kind: type | Union
 def checked_reporters(reporters: Iterable[Reporter]) -> tuple[Reporter, ...]:
     """Validate custom reporters and return copies, which later changes to the originals do not affect."""
     items = expect_list(reporters, "reporters", "reporters")
-    for position, item in enumerate(items):
-        if isinstance(item, type):
-            raise InputError(f"reporters[{position}] is a class; expected an instance, as in {item.__name__}()")
-        if not isinstance(item, Reporter):
-            raise InputError(f"reporters[{position}] has type {type(item).__name__}; expected a k8slab.Reporter")
-        if all(getattr(type(item), method) is getattr(Reporter, method) for method in _METHODS):
-            raise InputError(f"{reporter_name(position, item)} reports nothing; define frames, metrics or sections")
+    for position, reporter in enumerate(items):
+        if isinstance(reporter, type):
+            raise InputError(f"reporters[{position}] is a class; expected an instance, as in {reporter.__name__}()")
+        if not isinstance(reporter, Reporter):
+            raise InputError(f"reporters[{position}] has type {type(reporter).__name__}; expected a k8slab.Reporter")
+        if all(getattr(type(reporter), method) is getattr(Reporter, method) for method in _METHODS):
+            raise InputError(f"{reporter_name(position, reporter)} reports nothing; define frames, metrics or sections")
     try:
         return deepcopy(items)
     except Exception as error:

@@ -42,13 +42,16 @@ class SuitePlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        result, ax = self._result, style.new_axes(ax, 7.6, 4.2)
+        result = self._result
+        ax = style.new_axes(ax, 7.6, 4.2)
         steps = result.profile()
+        # The axis extends a little past the largest ratio, and is not empty if all ratios are 1.
         right = max(steps["ratio"].max() ** 1.05, 1.01)
         for position, (policy, rows) in enumerate(steps.groupby("policy", sort=False)):
             percent = 100 * rows["share"].to_numpy()
             width = 2.4 if policy == result.subject else 1.3
-            x, y = [*rows["ratio"], right], [*percent, percent[-1]]
+            x = [*rows["ratio"], right]
+            y = [*percent, percent[-1]]
             ax.step(x, y, where="post", label=policy, linewidth=width, **style.line(position))
         if right >= _MIN_RATIO_FOR_LOG_AXIS:
             ax.set_xscale("log", base=2)
@@ -109,7 +112,8 @@ class SuitePlots(TrialPlots):
         matplotlib.axes.Axes
             The axes of the plot.
         """
-        result, rows = self._result, self._result.summary()
+        result = self._result
+        rows = self._result.summary()
         ax = style.new_axes(ax, 7.6, 1.5 + 0.35 * len(rows))
         is_finite = np.isfinite(rows["iqm"])
         style.intervals(ax, rows.index, rows.assign(mean=rows["iqm"]).replace([np.inf, -np.inf], np.nan))

@@ -138,6 +138,7 @@ class LimitRange:
                 raise UnknownName("resource", name, _STANDARD, "In a limit range.")
         _check_order(parts)
         if self.type == "Container":
+            # Later mappings take precedence, so explicit defaults override the derived ones.
             parts["default"] = {**parts["max"], **parts["default"]}
             parts["default_request"] = {**parts["min"], **parts["default"], **parts["default_request"]}
         elif self.type in LIMIT_TYPES and (parts["default"] or parts["default_request"]):
@@ -208,7 +209,7 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
     namespaces = expect_list(namespaces, "namespaces", "Namespaces", Namespace)
     if not isinstance(priority_classes, Mapping):
         raise InputError(f"priority_classes: {priority_classes!r}; expected a mapping of names to values")
-    for name, count in Counter(item.name for item in namespaces).items():
+    for name, count in Counter(declared.name for declared in namespaces).items():
         if count > 1:
             raise InputError(f"two namespaces are named {name!r}; merge them into one")
     for name, value in priority_classes.items():
@@ -220,7 +221,7 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
                 if class_name not in known:
                     where = f"In namespace {namespace.name!r}, quota {quota.name!r}."
                     raise UnknownName("priority class", class_name, known, where)
-    return [item.rules() for item in namespaces]
+    return [declared.rules() for declared in namespaces]
 
 
 def _check_order(parts: Mapping[str, Mapping[str, Amount]]) -> None:

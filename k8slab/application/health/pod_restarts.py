@@ -73,8 +73,10 @@ class PodRestarts:
                 self._move(rows[exhausted], reason, now_ns)
             rows = rows[~exhausted]
         policies = self._policy_of(rows) if self._policy_of is not None else ["Always"] * len(rows)
-        at = [self._decide(row, policy, exit_code, now_ns) for row, policy in zip(rows.tolist(), policies, strict=True)]
-        self._apply(rows, np.array(at, dtype=np.int64), reason, now_ns, exit_code, detail)
+        restart_ns = [
+            self._decide(row, policy, exit_code, now_ns) for row, policy in zip(rows.tolist(), policies, strict=True)
+        ]
+        self._apply(rows, np.array(restart_ns, dtype=np.int64), reason, now_ns, exit_code, detail)
 
     def prepare_compaction(self, rows: RowMap) -> None:
         """Renumber the backoff entries."""
@@ -90,10 +92,11 @@ class PodRestarts:
         self._entries = dict(backoffs)
 
     def _stays_stopped(self, rows: Ints) -> Mask:
-        """The kubelet does not restart the containers of a pod that is being deleted."""
+        """Return which pods are not restarted: the kubelet does not restart the containers of a terminating pod."""
         return np.asarray(is_terminating(self._state, rows) & (self._stopped is not None))
 
     def _decide(self, row: int, policy: str, exit_code: int, now_ns: int) -> int:
+        """Return when a pod restarts, or NEVER if it does not, and update its backoff entry."""
         bound_ns = int(self._state.pod_started[row])
         stored = self._entries.get(row)
         entry = stored[0] if stored is not None and stored[1] == bound_ns else None
@@ -111,11 +114,11 @@ class PodRestarts:
         stopped = ~finished & self._stays_stopped(rows)
         restarts = ~finished & ~stopped
         nodes = state.pod_node[rows].astype(np.int64)
-        for at in np.unique(at_ns[restarts]).tolist():
-            selected = restarts & (at_ns == at)
-            state.restart(rows[selected], at)
-            wait = (at - now_ns) / SECOND_NS
-            backoff = f"CrashLoopBackOff, {wait:g} s" if wait else ""
+        for restart_ns in np.unique(at_ns[restarts]).tolist():
+            selected = restarts & (at_ns == restart_ns)
+            state.restart(rows[selected], restart_ns)
+            wait_s = (restart_ns - now_ns) / SECOND_NS
+            backoff = f"CrashLoopBackOff, {wait_s:g} s" if wait_s else ""
             self._emit("restart", reason, rows[selected], nodes[selected], _joined(detail, backoff), now_ns)
         if self._restarted is not None:
             self._restarted(rows[restarts])

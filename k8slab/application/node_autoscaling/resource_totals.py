@@ -25,7 +25,7 @@ class ResourceRange:
 
 
 class ResourceTotals:
-    """Compares the capacity of all nodes, including those in no group, with some ranges."""
+    """Compares the capacity of all nodes, including the nodes in no group, with the range of each limited resource."""
 
     def __init__(
         self,
@@ -36,10 +36,10 @@ class ResourceTotals:
     ) -> None:
         self._provider = provider
         self._snapshot = snapshot
-        self._names = [item.resource for item in ranges]
+        self._names = [limit.resource for limit in ranges]
         self._rows = [state.schema.index(name) for name in self._names]
-        self._minimum = np.array([item.minimum for item in ranges], dtype=np.int64)
-        self._maximum = np.array([item.maximum for item in ranges], dtype=np.int64)
+        self._minimum = np.array([limit.minimum for limit in ranges], dtype=np.int64)
+        self._maximum = np.array([limit.maximum for limit in ranges], dtype=np.int64)
         # Upstream counts whole cores.
         self._unit = np.array([1000 if name == CPU else 1 for name in self._names], dtype=np.int64)
         templates = [group.template for group in provider.groups]
@@ -55,7 +55,7 @@ class ResourceTotals:
         return np.asarray(self._maximum - self._total() - self._provider.upcoming() @ self._of_group)
 
     def exceeded_by(self, group: int, count: int, room: Ints) -> list[str]:
-        """Return the resources of which `count` nodes of a group have more than `room`."""
+        """Return the resources for which `count` nodes of a group would exceed `room`."""
         return [name for k, name in enumerate(self._names) if count * self._of_group.item(group, k) > room.item(k)]
 
     def take(self, group: int, count: int, room: Ints) -> tuple[int, Ints]:
@@ -66,7 +66,7 @@ class ResourceTotals:
         return allowed, room - allowed * self._of_group[group]
 
     def above_minimum(self, nodes: list[int], deleting: list[int]) -> list[int]:
-        """Return those of these nodes, taken in order, that can go after `deleting` without breaching a minimum."""
+        """Return the nodes that can be removed, in order and after `deleting`, without going below a minimum."""
         if not self._minimum.any():
             return nodes
         surplus = self._total() - self._minimum - self._capacity(np.array(deleting, dtype=np.int64)).sum(axis=0)

@@ -188,10 +188,11 @@ class ScaleDownPlanner:
         self._log_unneeded(removable, since_ns, now_ns)
         if len(removable) or len(self._unneeded):
             self.reset()
-            self._unneeded, self._since_ns[removable] = removable, since_ns
+            self._unneeded = removable
+            self._since_ns[removable] = since_ns
 
     def _log_unneeded(self, nodes: Ints, since_ns: Ints, now_ns: int) -> None:
-        """Log the unneeded nodes if they have changed. New ones come last."""
+        """Log the unneeded nodes if they have changed. Newly unneeded nodes are last in `nodes`."""
         log = self._decisions.unneeded
         has_new = len(nodes) > 0 and since_ns.item(-1) == now_ns
         if has_new or len(nodes) != (len(log[-1].nodes) if log else 0):
@@ -207,7 +208,7 @@ class ScaleDownPlanner:
         return float(kernels.scale_down.utilization(node, self._snapshot.nodes(), ignored, 0, self._eligibility_rules))
 
     def _candidates(self, reserved: Reservations, sizes: Ints) -> Ints:
-        """Return the eligible nodes: those already unneeded first, then the others by row.
+        """Return the eligible nodes: the nodes that are already unneeded first, then the others by row.
 
         Nodes of a group at its minimum size are excluded, because their pods would take capacity on removable nodes.
         """
@@ -225,6 +226,7 @@ class ScaleDownPlanner:
         rows: Ints = eligible.nonzero()[0]
         if len(rows):
             rows = rows[(sizes > self._min_size).take(self._provider.group_of()[rows])]
+            # A node that is not yet unneeded has the time NEVER, so it sorts last.
             rows = rows[self._since_ns[rows].argsort(kind="stable")]
         return rows
 
@@ -304,9 +306,9 @@ class ScaleDownPlanner:
         """Return the disruption budgets that cover at least one of these pods."""
         pods_by_budget = self._budgets.group_by_budget(rows)
         protected = np.zeros((len(pods_by_budget), len(rows)), dtype=np.bool_)
-        for k, places in enumerate(pods_by_budget.values()):
+        for budget_index, places in enumerate(pods_by_budget.values()):
             for place in places:
-                protected[k, place] = True
+                protected[budget_index, place] = True
         allowed = [self._budgets.status(number, now_ns).disruptions_allowed for number in pods_by_budget]
         exempt = self._classifier.is_safe_to_evict(rows) if allowed else np.zeros(len(rows), dtype=np.bool_)
         return BudgetUse(protected, exempt, np.array(allowed, dtype=np.int64))
@@ -348,12 +350,14 @@ class ScaleDownPlanner:
         """Return the first time after `after_ns` at which an unneeded node becomes overdue."""
         if not len(self._unneeded):
             return NEVER
+        # A node is overdue strictly after its expiry, hence the extra nanosecond.
         return min((at_ns + 1 for at_ns in self._expiry_ns().tolist() if at_ns >= after_ns), default=NEVER)
 
     def _expiry_ns(self) -> Ints:
         """Return when each unneeded node's timer expires, given the readiness that the next scan will see."""
         nodes = self._unneeded
         ready = _IS_READY.take(self._state.node_state[nodes])
+        # `take` indexes the flattened int64[G, 2] table, so the index is 2 * group + ready.
         return np.asarray(
             self._since_ns[nodes] + self._unneeded_times_ns.take(2 * self._provider.group_of()[nodes] + ready)
         )
@@ -435,6 +439,7 @@ def _threshold(group: ManagedGroup, rules: ScaleDownRules) -> float:
 
 
 def _unneeded_times(group: ManagedGroup, rules: ScaleDownRules) -> list[int]:
+    """Return how long an unready node and a ready node of a group must be unneeded."""
     pairs = (group.unready_ns, rules.unready_ns), (group.unneeded_ns, rules.unneeded_ns)
     # A time of 0 expires immediately.
     return [(default if override is None else override) or -1 for override, default in pairs]

@@ -67,7 +67,12 @@ class HpaHistory:
 
 
 class _Checkpoint(NamedTuple):
-    """The controller's state before a lookahead sync at `at_ns`."""
+    """The controller's state before a lookahead sync.
+
+    at_ns   : the time of the sync
+    last_ns : the time of the previous sync
+    memory  : the result of the engine's `checkpoint`
+    """
 
     at_ns: int
     last_ns: int
@@ -166,8 +171,8 @@ class HorizontalScaler:
 
     def conditions(self, name: str) -> Mapping[str, Condition]:
         """Return an autoscaler's status conditions after the last sync, by type."""
-        h = [autoscaler.name for autoscaler in self.autoscalers].index(name)
-        codes = self._engine.verdict.reasons[:, h]
+        index = [autoscaler.name for autoscaler in self.autoscalers].index(name)
+        codes = self._engine.verdict.reasons[:, index]
         reasons = {kind: REASONS[row][codes[row]] for row, kind in enumerate(CONDITIONS)}
         status = {
             "AbleToScale": reasons["AbleToScale"] != "FailedUpdateScale",
@@ -185,7 +190,7 @@ class HorizontalScaler:
         return HpaHistory(memory, reasons, self._ticks.next_ns)
 
     def restore(self, history: HpaHistory | None) -> None:
-        """Replace the result of `export`."""
+        """Restore the history that `export` returned."""
         self._engine.restore([HpaMemory() if history is None else history.memory])
         if history is not None:
             codes = [REASONS[row].index(history.reasons[kind]) for row, kind in enumerate(CONDITIONS)]
@@ -250,7 +255,9 @@ class HorizontalScaler:
         self._checkpoints.clear()
         if checkpoint is None:
             return
-        self._ticks.next_ns, self._last_ns, self._idle = checkpoint.at_ns, checkpoint.last_ns, None
+        self._ticks.next_ns = checkpoint.at_ns
+        self._last_ns = checkpoint.last_ns
+        self._idle = None
         self._engine.restore(checkpoint.memory)
         if self._on_rollback is not None:
             self._on_rollback(checkpoint.at_ns)
@@ -261,7 +268,7 @@ class HorizontalScaler:
         self._idle = None
 
     def _skip_to(self, next_ns: int) -> None:
-        """Skip to the sync at `next_ns`, treating the earlier syncs as repeats of the last one."""
+        """Skip to the sync at `next_ns`, treating the skipped syncs as repeats of the last sync that ran."""
         self._ticks.next_ns = next_ns
         if next_ns - self._ticks.period_ns > self._last_ns:
             self._engine.repeat(next_ns - self._ticks.period_ns)
@@ -275,6 +282,7 @@ class HorizontalScaler:
             self._engine.decide(now_ns, self._rules, self._metric_columns, self._read(now_ns))
         verdict = self._engine.verdict
         rescaled = verdict.desired != self._rules.spec
+        # Comparing bytes is a shortcut for the case in which no reason has changed.
         if verdict.reasons[ACTIVE:].tobytes() == self._emitted_reasons[ACTIVE:].tobytes():
             return rescaled, rescaled
         return rescaled, rescaled | (verdict.reasons[ACTIVE:] != self._emitted_reasons[ACTIVE:]).any(axis=0)
@@ -286,10 +294,12 @@ class HorizontalScaler:
         if self._on_sync is not None:
             self._on_sync(HpaSync(now_ns, self._rules.spec, self._engine.counts.ready, verdict))
         self._idle = None
+        # If every autoscaler is steady, later syncs are skipped until the metrics or the targets change.
         if not self._engine.counts.time_dependent[0] and np.count_nonzero(verdict.steady) == len(verdict.steady):
             until_ns = self._metrics.steady_until_ns(now_ns)
             if until_ns > self._ticks.next_ns:
-                self._idle, self._polled_ns = (self._state.version, until_ns), now_ns
+                self._idle = (self._state.version, until_ns)
+                self._polled_ns = now_ns
                 self._idle_outages = self._outages()
 
     def _outages(self) -> int:
@@ -354,6 +364,7 @@ class HorizontalScaler:
         first = self._metric_columns.first
         for h in changed.nonzero()[0].tolist():
             span = slice(first[h], first[h + 1])
+            # The metric that proposes the most replicas, or -1 if the autoscaler has no metrics.
             winner = int(first[h] + np.argmax(verdict.proposal[span])) if first[h] < first[h + 1] else -1
             valid = reasons[LIMITED, h] != 0
             utilization = int(verdict.utilization[winner]) if valid else -1

@@ -32,7 +32,7 @@ from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import NotEnoughCapacity
 
 MODES: Final = ("off", "initial", "recreate", "in-place")
-# The updater evicts a pod older than OLD_NS if its relative CPU and memory differences add up to this much.
+# The updater evicts a pod older than MIN_POD_AGE_NS if its relative CPU and memory differences add up to this.
 MIN_CHANGE: Final = 0.1
 MIN_POD_AGE_NS: Final = 12 * 3600 * SECOND_NS
 # Any difference justifies an eviction if a container was OOM-killed this soon: --evict-after-oom-threshold.
@@ -87,8 +87,10 @@ def _any_by_pod(values: Mask) -> Mask:
 
 
 def _relative_difference(requested: Ints, target: Ints) -> Floats:
+    """Return float64[n]: the sum of each pod's relative differences from the target in CPU and memory."""
     if requested.ndim == 3:
-        requested, target = requested.sum(axis=1), target.sum(axis=0)
+        requested = requested.sum(axis=1)
+        target = target.sum(axis=0)
     return np.asarray((np.abs(requested - target) / np.maximum(requested, 1)).sum(axis=1))
 
 
@@ -139,11 +141,12 @@ class VerticalAutoscaler:
         self._max_allowed = np.array([workload.max_allowed for workload in self.sized])
         self.containers: list[SizedContainers] = [WholePod(state, self._resources)] * len(self.sized)
         self.log = RecommendationLog(len(self.sized))
-        # The first recommender has the first container of each workload, and so on.
+        # Recommender i handles the i-th container of every workload.
         self._recommenders = [VerticalRecommender(len(self.sized), state.pod_count)]
         # Per workload: how many containers have a recommendation, and how many share the minimum.
         self._counts = np.zeros(len(self.sized), dtype=np.int64)
         self._shares = np.ones(len(self.sized), dtype=np.int64)
+        # The workloads whose containers are sized one by one.
         self._by_container: list[int] = []
         # Per pod: the container start time at the last sample, and whether it was OOM-killed soon after starting.
         self._started_ns = np.zeros(0, dtype=np.int64)
@@ -194,12 +197,13 @@ class VerticalAutoscaler:
         self._started_ns[pods] = state.pod_runs_ns[pods]
 
     def _pods(self) -> tuple[Ints, Ints]:
+        """Return the pods of all sized workloads, and the index of each pod's workload."""
         parts = [self._workloads.pods(workload.owner) for workload in self.sized]
         indices = np.repeat(np.arange(len(parts)), [len(part) for part in parts])
         return (np.concatenate(parts) if parts else np.zeros(0, dtype=np.int64)), indices
 
     def _is_observed(self, kill: MemoryKill) -> bool:
-        # The recommender has already forgotten a deleted pod. One that its node evicts remains as a failed pod.
+        # The recommender has already forgotten a deleted pod. A pod that its node evicts remains as a failed pod.
         exists = kill.evicted_bytes is not None or bool(self._state.pod_alive[kill.pod_row])
         return exists and self._state.pod_owner.item(kill.pod_row) in self._index_by_owner
 
@@ -209,10 +213,10 @@ class VerticalAutoscaler:
         owners = self._state.pod_owner[pod_rows]
         for number in np.flatnonzero(self._counts == 0).tolist():
             owner = self.sized[number].owner
-            own = pod_rows[owners == owner]
-            if not len(own):
+            owned_rows = pod_rows[owners == owner]
+            if not len(owned_rows):
                 continue
-            if self._containers_of is not None and (found := self._containers_of(owner, own)) is not None:
+            if self._containers_of is not None and (found := self._containers_of(owner, owned_rows)) is not None:
                 self.containers[number] = found
                 self._by_container.append(number)
             self._counts[number] = len(self.containers[number].names)
@@ -226,8 +230,10 @@ class VerticalAutoscaler:
         used = np.full((len(rows), len(self._recommenders), 2), np.nan)
         used[:, 0] = by_pod
         for number in self._by_container:
-            own = slice(*numbers.searchsorted([number, number + 1]))
-            used[own, : self._counts[number]] = self.containers[number].usage(rows[own], by_pod[own], now_ns)
+            of_workload = slice(*numbers.searchsorted([number, number + 1]))
+            used[of_workload, : self._counts[number]] = self.containers[number].usage(
+                rows[of_workload], by_pod[of_workload], now_ns
+            )
         at_ns = np.full(len(rows), now_ns)
         for position, recommender in enumerate(self._recommenders):
             cpu, memory = used[:, position, CPU_AXIS], used[:, position, MEMORY_AXIS]
@@ -240,6 +246,7 @@ class VerticalAutoscaler:
         number = self._index_by_owner[self._state.pod_owner.item(row)]
         exceeded = exceeded_memory(kill, self.containers[number])
         for position, memory_bytes in exceeded.items():
+            # `add_oom` takes four arrays, which here have one element each.
             self._recommenders[position].add_oom(*np.array([[row], [number], [memory_bytes], [kill.at_ns]]))
         if exceeded and kill.evicted_bytes is None:
             # A container that started after the last sample ran for even less time.
@@ -266,14 +273,15 @@ class VerticalAutoscaler:
 
     def _within_limit_ranges(self, workload: SizedWorkload, estimates: Ints) -> Ints:
         """Clamp the estimates of a workload, int64[C, 4, 2], to the limit ranges of its namespace."""
-        spec, gate = self._workloads.spec(workload.owner), self._workloads.gate
+        spec = self._workloads.spec(workload.owner)
+        gate = self._workloads.gate
         if gate is None:
             return estimates
         low, high = (
             bound[self._resources] for bound in gate.request_range(spec.namespace, spec.request, spec.priority)
         )
         clamped = estimates.clip(low, high)
-        # Admission takes a simulated pod for one container, so the maximum also applies to the sum.
+        # Admission treats a simulated pod as one container, so the maximum also applies to the sum.
         for kind, axis in np.argwhere(clamped.sum(axis=0) > high).tolist():
             clamped[:, kind, axis] = apportioned(int(high[axis]), clamped[:, kind, axis])
         return np.asarray(clamped)
@@ -282,7 +290,9 @@ class VerticalAutoscaler:
 
     def _apply(self, workload: SizedWorkload, containers: SizedContainers, bounds: Ints, now_ns: int) -> None:
         state = self._state
-        target, lower, upper = bounds[:, TARGET], bounds[:, LOWER], bounds[:, UPPER]
+        target = bounds[:, TARGET]
+        lower = bounds[:, LOWER]
+        upper = bounds[:, UPPER]
         pod_target = containers.pod_request(target)
         containers.set_requests(target)
         request = self._workloads.request(workload.owner).copy()
@@ -303,6 +313,7 @@ class VerticalAutoscaler:
             return
         candidates = rows[outdated][update_order(requested[outdated], target)]
         replicas = self._workloads.replicas(workload.owner)
+        # Replicas that are already missing count against the tolerance.
         max_updates = len(rows) - (replicas - int(replicas * EVICTION_TOLERANCE))
         change, action = (self._resize, "resize") if workload.mode == "in-place" else (self._evict, "evict")
         before = state.pod_request[candidates]
@@ -324,7 +335,8 @@ class VerticalAutoscaler:
         return bool(self._evictor.evict(np.array([row]), "right-sizing", now_ns)[0])
 
     def _resize(self, workload: SizedWorkload, row: int, target: Ints, now_ns: int) -> bool:
-        spec, gate = self._workloads.spec(workload.owner), self._workloads.gate
+        spec = self._workloads.spec(workload.owner)
+        gate = self._workloads.gate
         request = self._state.pod_request[row].copy()
         request[self._resources] = target
         if gate is not None and not gate.check_update(row, spec.namespace, request, spec.priority).admitted:

@@ -184,7 +184,8 @@ class PodScheduler:
         with unchanged_on_error(pod), self._ledger.lock:
             stored = self._ledger.pods.get_pod(pod.pod_id)
             if stored is not None and stored.phase is PodPhase.RUNNING and self._is_charged(stored):
-                pod.node_id, pod.phase = stored.node_id, stored.phase
+                pod.node_id = stored.node_id
+                pod.phase = stored.phase
                 return True
             if self._place(pod, stored):
                 return True
@@ -246,7 +247,8 @@ class PodScheduler:
                 # An idle cluster usually has no pending pods, and building a Pod for every row would dominate the cost.
                 self._report_retry(0)
                 return 0
-            placed, pending = 0, pending_by_priority(self._ledger.pods.list_pods())
+            placed = 0
+            pending = pending_by_priority(self._ledger.pods.list_pods())
             for pod in pending:
                 if self._place(pod, pod):
                     placed += 1
@@ -314,8 +316,9 @@ class PodScheduler:
         return replace(nodes, labels={**nodes.labels, HOSTNAME: self._host_names})
 
     def _pod_columns(self, pod: Pod, nodes: NodeColumns) -> PodColumns:
-        """Return a pod's columns. Its row in the state adds what the entity has no field for, such as GPU requests."""
-        pods, row = pod_columns_of([pod], nodes.schema, first_row=self._placed), self._stored_row(pod)
+        """Return a pod's columns. The pod's row in the state adds what a `Pod` lacks, such as GPU requests."""
+        pods = pod_columns_of([pod], nodes.schema, first_row=self._placed)
+        row = self._stored_row(pod)
         if self._state is None or row < 0:
             return pods
         stored = self._state.pod_columns(np.array([row]))
@@ -324,11 +327,13 @@ class PodScheduler:
         return replace(pods, requests=requests, specs=stored.specs, arrays=stored.arrays)
 
     def _stored_row(self, pod: Pod) -> int:
+        """Return the pod's row in the state, or -1 if there is no state or no such row."""
         return -1 if self._state is None else self._state.pod_row(pod.pod_id)
 
     def _snapshot(self, pod: Pod, stored: Pod | None) -> SchedulingSnapshot:
         """Return a snapshot of the nodes without the pod that is being placed."""
-        policy, columns = self._effective_policy, self._node_columns()
+        policy = self._effective_policy
+        columns = self._node_columns()
         pods = self._pod_columns(pod, columns)
         if stored is None or not self._is_charged(stored):
             return policy.snapshot(columns, pods)
@@ -343,6 +348,7 @@ class PodScheduler:
         return policy.snapshot(replace(columns, requested=np.maximum(requested, 0)), pods)
 
     def _is_charged(self, stored: Pod) -> bool:
+        """Return whether the pod's node lists the pod, and so counts its requests."""
         node = self._ledger.nodes.get_node(stored.node_id) if stored.node_id else None
         return node is not None and stored.pod_id in node.pods
 

@@ -138,6 +138,7 @@ class QueuedScheduler:
         self._informer = Informer(state, queue)
         self._shared: _SharedSnapshot | None = None
         self._search_start = 0
+        # The numbers of attempts that the current and the previous shared snapshot have served.
         self._served = 0
         self._served_last = 0
         self._attempts: list[Attempt] = []
@@ -337,7 +338,7 @@ class QueuedScheduler:
         return shared
 
     def _build_shared(self, pod: PodInfo) -> _SharedSnapshot:
-        """Build a snapshot for this pod and those likely to follow: twice as many as the last one served.
+        """Build a snapshot for this pod and those likely to follow: twice as many as the last snapshot served.
 
         The snapshot thus stays small when the cluster changes at every attempt, and its cost is amortized when it does
         not.
@@ -353,16 +354,19 @@ class QueuedScheduler:
     def _upcoming_rows(self, pod: PodInfo, count: int) -> Ints:
         """Return the rows of this pod and its likely successors, estimated from priority and arrival."""
         pending = np.fromiter(self._informer.pending, dtype=np.int64, count=len(self._informer.pending))
+        # One sort key: descending priority in the high 32 bits, and the row, as the order of arrival, in the low bits.
         order = pending - (self._state.pod_priority[pending].astype(np.int64) << 32)
         later = order >= pod.row - (pod.priority << 32)
-        pending, order = pending[later], order[later]
+        pending = pending[later]
+        order = order[later]
         if len(pending) > count:
             pending = pending[np.argpartition(order, count)[:count]]
         return np.sort(pending)
 
     def _forget_snapshot(self) -> None:
         if self._shared is not None:
-            self._served_last, self._served = self._served, 0
+            self._served_last = self._served
+            self._served = 0
             self._shared = None
 
     # -- results and display ---------------------------------------------------------------

@@ -33,7 +33,12 @@ _FINAL_PROPOSAL: Final = "final"
 
 
 class ReadyAck(NamedTuple):
-    """A self-addressed message that acknowledges the storing (`stored`) or applying of a `Ready`."""
+    """A self-addressed message that acknowledges the storing or applying of a `Ready`.
+
+    target : the member that sends and receives the message
+    ready  : the `Ready` that was processed
+    stored : True if the `Ready` was stored, and False if it was applied
+    """
 
     target: str
     ready: Ready
@@ -51,7 +56,9 @@ class RecordingStateMachine:
             self.install(snapshot)
 
     def install(self, snapshot: Snapshot) -> None:
-        self.index, self.term, self.membership = snapshot.index, snapshot.term, snapshot.membership
+        self.index = snapshot.index
+        self.term = snapshot.term
+        self.membership = snapshot.membership
         self.payloads = snapshot.data or ()
 
     def apply(self, entry: Entry, raft: Raft) -> None:
@@ -59,7 +66,8 @@ class RecordingStateMachine:
             self.membership = raft.apply_change(entry.data)
         elif entry.data is not None:
             self.payloads += (entry.data,)
-        self.index, self.term = entry.index, entry.term
+        self.index = entry.index
+        self.term = entry.term
 
     def snapshot(self) -> Snapshot:
         return Snapshot(self.index, self.term, self.membership, self.payloads)
@@ -155,7 +163,7 @@ class ScriptRunner:
         )
         for _ in range(step["count"]):
             member = len(self.nodes) + 1
-            # The state machines of that environment keep their history and do not install snapshots.
+            # The state machines of `InteractionEnv` keep their history and do not install snapshots.
             self.nodes[member] = Node(member, config, MemoryLogStore(_boot_snapshot(step)), installs=False)
 
     def process_ready(self, member: int) -> None:
@@ -268,7 +276,7 @@ class ScriptRunner:
 
     def observe_strict(self) -> Json:
         """Return implementation-specific state: progress, in-flight messages and members with output."""
-        leaders = {str(m): node for m, node in self.nodes.items() if node.raft.role == "leader"}
+        leaders = {str(member_id): node for member_id, node in self.nodes.items() if node.raft.role == "leader"}
         return {
             "progress": {member: encode_progress_map(node.raft) for member, node in leaders.items()},
             "in_flight": [encode_message(item) for item in self.queue if isinstance(item, Message)],
@@ -505,6 +513,7 @@ def _sched_rounds(schedule: ScheduleRunner, step: Json) -> None:
 def _sched_partition(schedule: ScheduleRunner, step: Json) -> None:
     group_of = {member: group for group in map(tuple, step["groups"]) for member in group}
     members = list(schedule.nodes)
+    # A member that is in no group forms a group of its own.
     schedule.blocked = {
         (source, other)
         for source in members
@@ -578,7 +587,9 @@ def check_schedule(case: Case) -> CaseResult:
         # A restarted node reports its full state.
         known = {member: state for member, state in before.items() if state["up"]}
         changed_nodes = {
-            m: state for m, state in current.items() if before.get(m) != state or (state["up"] and m not in known)
+            node_id: state
+            for node_id, state in current.items()
+            if before.get(node_id) != state or (state["up"] and node_id not in known)
         }
         observed = {**observed, "expect": changed_nodes, "leader": schedule.leader}
         before = current

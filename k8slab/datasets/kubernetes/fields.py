@@ -182,7 +182,10 @@ class ApiObject:
 
 
 def once_per_object(read: Callable[[ApiObject], _T]) -> Callable[[ApiObject], _T]:
-    """Store a function's result on its object, which never changes. An edited dump then reads only its new objects."""
+    """Store a function's result on its argument, which never changes.
+
+    After a dump is edited, only the new objects are then read again.
+    """
     key = f"{read.__module__}.{read.__name__}"
 
     @wraps(read)
@@ -195,7 +198,7 @@ def once_per_object(read: Callable[[ApiObject], _T]) -> Callable[[ApiObject], _T
     return stored
 
 
-@dataclass(eq=False, slots=True)  # A frozen one would take three times as long to create, millions of times.
+@dataclass(eq=False, slots=True)  # Millions are created, and a frozen dataclass takes three times as long.
 class Fields:
     """A JSON object within a Kubernetes object. Its accessors raise InputError with the path of an invalid field.
 
@@ -332,6 +335,7 @@ class Fields:
         try:
             exact = parse_quantity(value, where)  # type: ignore[arg-type]  # the input may have any type
         except QuantityError:
+            # The parser quotes the value, which may be a secret. Keep its message only for a harmless value.
             if describe(value) != repr(value) and not _NUMBER_AND_UNIT.fullmatch(str(value)):
                 raise QuantityError(f'{where} is {describe(value)}; expected a quantity such as "500m"') from None
             if not isinstance(value, str) or not _BINARY.fullmatch(value):
@@ -373,7 +377,7 @@ class Fields:
 
 @lru_cache(maxsize=4096)
 def _valid_quantity(text: str) -> Fraction | None:
-    """Return a quantity, or None if it is invalid or negative. A dump repeats few distinct ones."""
+    """Return a quantity, or None if it is invalid or negative. A dump has few distinct quantities, hence the cache."""
     try:
         exact = parse_quantity(text)
     except QuantityError:

@@ -77,6 +77,7 @@ def daemon_nodes(pod: ApiObject, nodes: NodeSource) -> list[str]:
     tolerated = [
         not any_untolerated((t for t in taints if t.hard), parsed.tolerations) for taints in nodes.taints.values
     ]
+    # The last entry is for code -1, a node without taints.
     eligible &= np.array([*tolerated, True])[nodes.taints.codes]
     return [name for name in nodes.names.take(np.flatnonzero(eligible)) if node_of(pod) in ("", name)]
 
@@ -99,19 +100,19 @@ def target_node(pod: ApiObject) -> str:
 
 
 def same_template(new: ApiObject, old: ApiObject) -> bool:
-    """Return whether two template pods have equal templates, so that the change from one to the other is no rollout."""
+    """Return whether two template pods have equal templates, so that changing between them starts no rollout."""
     return _as_written(new) == _as_written(old) or _identity(new) == _identity(old)
 
 
 def same_pruned_annotations(new: ApiObject, old: ApiObject) -> bool:
-    """Return whether two template pods agree in the annotations of which a snapshot keeps only a digest."""
+    """Return whether two template pods agree in the annotations that a snapshot keeps only as a digest."""
     new_digests: str = _identity(new)[-1]
     old_digests: str = _identity(old)[-1]
     return new_digests.partition("-")[2] == old_digests.partition("-")[2]
 
 
 def _as_written(pod: ApiObject) -> tuple[Any, ...]:
-    """Return the inputs of `_identity`. Those of a Deployment and its current ReplicaSet are equal."""
+    """Return the inputs of `_identity`, which are equal for a Deployment and its current ReplicaSet."""
     assert pod.controller is not None
     template = pod.controller.spec.inside("template")
     return _template_labels(pod), template.inside("metadata").get("annotations"), template.get("spec")
@@ -119,6 +120,7 @@ def _as_written(pod: ApiObject) -> tuple[Any, ...]:
 
 @once_per_object
 def _identity(pod: ApiObject) -> tuple[Any, ...]:
+    """Return the labels of a pod's template, followed by its `template_identity`."""
     assert pod.controller is not None
     return _template_labels(pod), *template_identity(pod.controller.spec.inside("template").content)
 
@@ -131,11 +133,13 @@ def matches_template(pod: ApiObject, template: ApiObject) -> bool:
     """Return whether a pod has every setting of a template. Admission may have added more, such as a sidecar."""
     is_daemon = template.controller is not None and template.controller.kind == "DaemonSet"
     if is_daemon and template.spec.inside("affinity", "nodeAffinity").get(_REQUIRED):
+        # The controller replaces a daemon pod's required node affinity, so do the same to the template.
         template = pin_to_node(template, target_node(pod))
     return set(_settings(template)) <= set(_settings(pod))
 
 
 def _settings(pod: ApiObject) -> Iterator[tuple[Any, ...]]:
+    """Yield the settings that `matches_template` compares, each as a tuple that ends in the value."""
     yield from _leaves(pod.labels, ("labels",))
     yield from (("port", port) for port in host_ports(pod))
     yield from (
@@ -154,6 +158,7 @@ def _settings(pod: ApiObject) -> Iterator[tuple[Any, ...]]:
 
 
 def _leaves(value: Any, path: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
+    """Yield each scalar in nested mappings and lists, as its path followed by its text."""
     if isinstance(value, Mapping | list):
         for key, child in value.items() if isinstance(value, Mapping) else enumerate(value):
             yield from _leaves(child, (*path, key))

@@ -26,7 +26,14 @@ _BURST: Final = 20
 
 
 class Nodes(NamedTuple):
-    """Nodes of one type."""
+    """Nodes of one type.
+
+    number : the number of nodes
+    gpus   : the GPUs of each node
+    cores  : the CPU cores of each node
+    gib    : the memory of each node, in GiB
+    model  : the GPU model
+    """
 
     number: int
     gpus: int
@@ -36,7 +43,9 @@ class Nodes(NamedTuple):
 
 
 class Pods(NamedTuple):
-    """Pods of one kind. Each draws one value from each sequence. Cores and GiB are multiplied by a request above 1 GPU.
+    """Pods of one kind. Each pod draws one value from each of `gpus`, `cores` and `gib`.
+
+    For a pod with more than one GPU, the cores and GiB are per GPU.
 
     weight : the kind's relative number of pods
     models : the accepted GPU models, joined by "|"
@@ -112,6 +121,7 @@ class Family(NamedTuple):
                 # This noise is bell-shaped, with a standard deviation of 0.7 kinds.
                 return pods["kind"] + 1.4 * (draws.uniform(count) + draws.uniform(count) + draws.uniform(count))
             case Order.BURSTS:
+                # Pods of equal size arrive together, in groups of `_BURST` that share one random time.
                 times = np.zeros(count)
                 for value in np.unique(size):
                     rows = np.flatnonzero(size == value)
@@ -122,7 +132,9 @@ class Family(NamedTuple):
 class OpenbShapes(NamedTuple):
     """Nodes and pods with the shapes and frequencies of the embedded openb data.
 
-    nodes : their number; None for all nodes, and then each pod occurs as often as in the trace
+    nodes     : the number of nodes. With None, all nodes are used, and each pod occurs as often as in the trace
+    load      : the demand as a share of the capacity, as in `Family`. It applies only if `nodes` is given
+    with_gpus : whether nodes and pods keep their GPUs
     """
 
     nodes: int | None = None

@@ -43,7 +43,7 @@ class SuiteInput:
     part    : TUNE or REPORT
     source  : a function that draws the input anew for each seed, or the input itself
     options : further arguments of `compare` or `replay`
-    notices : what reading its files has warned of
+    notices : the warnings from reading the input's files
     log     : the name of the log, if the input is one of its windows
     """
 
@@ -123,9 +123,11 @@ class Suite:
         """
         if selection == ALL:
             return self
-        names = [name for name, item in self.inputs.items() if item.log and item.log == selection]
+        names = [name for name, suite_input in self.inputs.items() if suite_input.log and suite_input.log == selection]
         if not names:
-            names = selected_names(self.name, {name: item.part for name, item in self.inputs.items()}, selection)
+            names = selected_names(
+                self.name, {name: suite_input.part for name, suite_input in self.inputs.items()}, selection
+            )
         return replace(self, inputs={name: self.inputs[name] for name in names}, selection=selection)
 
     def with_metric(self, metric: str, better: str | None = None) -> Suite:
@@ -192,7 +194,7 @@ class Suite:
             The SHA-256 digest in hexadecimal.
         """
         cluster, jobs = self.load(name, seed)
-        with collected_warnings():  # a run gives them, with the name of the input
+        with collected_warnings():  # a run reports these warnings, with the name of the input
             pods = jobs.workload() if isinstance(jobs, Trace) else jobs
         nodes = None if cluster is None else cluster.content_hash()
         stated_pool = jobs.processors if isinstance(jobs, Trace) else None

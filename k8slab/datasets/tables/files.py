@@ -46,6 +46,7 @@ def read_table(source: TextSource, layout: Layout, what: str) -> Table:
     name = source_name(source)
     content = read_bytes(source, what)
     try:
+        # "PAR1" is the magic number of a Parquet file.
         if name.lower().endswith(".parquet") or content.startswith(b"PAR1\x15"):
             return _parse_parquet(content, layout, name, what)
         text, skipped = table_text(content, name, layout.knows, _SHEET_TITLES[layout.what])
@@ -67,7 +68,7 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     saved = layout.is_saved(header.cells) and ",".join(layout.saved_columns) in text[: header.end].replace('"', "")
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
     usage = _usage_notices(headings, layout, name)
-    stamps = {at: stamp for at, heading in enumerate(headings) if (stamp := Stamp.parse(heading))}
+    stamps = {position: stamp for position, heading in enumerate(headings) if (stamp := Stamp.parse(heading))}
 
     def is_numeric(heading: str) -> bool:
         return header.separator == "," and bool(resource_named_by(heading) or Stamp.parse(heading))
@@ -90,14 +91,16 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     table.notices += usage
     if table.headings:  # otherwise the missing header is the cause to report
         check_extra_cells(with_extra_cells, name, header)
-    for at, stamp in stamps.items():
+    for position, stamp in stamps.items():
         table.stamp = stamp
         if len(stamps) == 1:  # a concatenation of saved tables has several
-            _check_row_count(table, stamp, frame[at], text)
+            _check_row_count(table, stamp, frame[position], text)
     for kind, lines in {"title": header.titles, **text_rows}.items():
         table.report_skipped(kind, lines)
     drop_total_rows(table, frame[0], typed)
-    last_heading = max((at for at, heading in enumerate(headings) if heading and at not in stamps), default=0)
+    last_heading = max(
+        (position for position, heading in enumerate(headings) if heading and position not in stamps), default=0
+    )
     _check_short_rows(table, header, rows.widths[rows.widths <= last_heading])
     if _EMPTY_LABEL in text:
         _restore_empty_labels(table)
@@ -201,7 +204,7 @@ def _check_short_rows(table: Table, header: Header, widths: pd.Series[int]) -> N
             f"{table.origin}, line {short.index[0]}: the row has {counted(int(short.iloc[0]), 'cell')}, "
             f"but the header has {len(header.cells)} columns"
         )
-        if header.separator == " ":  # any of the cells could be the absent one
+        if header.separator == " ":  # with spaces as separators, the missing cell could be in any column
             raise InputError(f"{cause}. Separate the cells with commas or tabs.")
         message = f"{cause}. The last columns were read as empty in {counted(len(short), 'such row')}."
         table.notices.append(Notice("short-rows", message, len(short)))

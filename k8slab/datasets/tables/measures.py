@@ -31,6 +31,7 @@ _WATTS: Final = "(?:power(?:watts|w)?|watts|w)"
 # The column for each CPU utilization in percent.
 CURVE_COLUMNS: Final = {0: "idle_watts", **{at: f"watts_at_{at}" for at in range(1, 100)}, 100: "max_watts"}
 GPU_COLUMNS: Final = ("gpu_idle_watts", "gpu_max_watts")
+# Further headings for the two ends of a power curve, as alternatives of a regular expression.
 _OTHER_ENDS: Final = {0: f"|(?:idle|min){_WATTS}|instanceidle", 100: f"|(?:max|peak){_WATTS}"}
 _POWER: Final = Layout(
     "node type",
@@ -101,6 +102,7 @@ def read_power_curves(source: TableSource) -> CheckedTable:
             frame[column] = _amounts(table, column, "watts, 0 or more", _watts)
     frame = frame.reindex(columns=list(dict.fromkeys([*frame, *GPU_COLUMNS])))
     for idle, peak in (("idle_watts", "max_watts"), GPU_COLUMNS):
+        # The main curve is required in every row, and the GPU curve only in rows that have one of its ends.
         is_needed = frame[[idle, peak]].notna().any(axis="columns") | (idle == "idle_watts")
         for row in np.flatnonzero(is_needed & ~(frame[idle] <= frame[peak]))[:1].tolist():
             raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
@@ -119,6 +121,7 @@ def read_carbon_intensity(source: TableSource) -> CheckedTable:
         table.unknown.append(table.headings["direct_intensity"])
     times = read_times([table.cells("time")], option="a date")
     table.notices += times.notices
+    # The negated comparison also rejects NaN.
     table.cells("time").reject(~(np.abs(times.seconds[0]) < MAX_SECONDS), "a date or a number of seconds")
     grams = _amounts(table, column, "grams of CO2e per kWh, 0 or more")
     table.cells(column).reject(np.isnan(grams), "a number. Without this row, the previous value holds")
@@ -136,7 +139,7 @@ def read_carbon_intensity(source: TableSource) -> CheckedTable:
 
 
 def read_traffic(source: TableSource) -> CheckedTable:
-    """Return `source`, `destination` and `bytes_per_second`. A name follows "NAMESPACE/" if the table gives one."""
+    """Return `source`, `destination` and `bytes_per_second`. Names start with "NAMESPACE/" if the table has it."""
     import pandas as pd
 
     table = _open(source, _TRAFFIC, "the traffic table", ("source", "destination", "bytes_per_second"))
@@ -194,6 +197,7 @@ def _amounts(
     table: Table, column: str, expected: str, parse: Callable[[str, NumberFormat], float] | None = None
 ) -> Numbers:
     """Return a column of numbers that are not negative, with NaN for empty cells."""
+    # Infer the number format from all columns of amounts that were read as text.
     numeric = table.frame.filter(regex="watts|intensity|bytes").select_dtypes(exclude="number")
     numbers = NumberFormat.infer(map(str, set(numeric.to_numpy().ravel().tolist())), table.separator)
     cells = replace(table.cells(column), number_format=numbers)

@@ -20,6 +20,7 @@ _SPOT_PRIORITIES: Final = {"hp": 1, "spot": 0}
 # The sizes that the publisher's analysis uses for the open buckets.
 _AZURE_BUCKETS: Final = {">24": 30.0, ">64": 70.0}
 _WTA_CORES: Final = ("core", "cores", "cpu", "thread", "processor")
+# The event types of the task events that `task_events` reads.
 _SCHEDULE: Final = 1
 _TASK_ENDS: Final = (2, 3, 4, 5, 6)  # evict, fail, finish, kill and lost
 _LAST_EVENT: Final = 8
@@ -65,10 +66,14 @@ def spot_priorities(table: TraceTable) -> Derived:
 
 
 def chronus_deadlines(table: TraceTable) -> Derived:
-    """Return the seconds from submission to the first deadline, in a list such as "159-189". Best effort has none."""
+    """Return the seconds from submission to the first deadline, in a list such as "159-189".
+
+    Best-effort jobs have no deadline.
+    """
     flags, lists = table.cells("best_effort"), table.texts("expect_time_list").str.partition("-")
     flags.reject(~np.isin(flags.numbers(), (0, 1)), "0 or 1")
-    has_deadline, first = flags.numbers() == 0, table.as_cells(lists[0].replace("", "-"), "expect_time_list")
+    has_deadline = flags.numbers() == 0
+    first = table.as_cells(lists[0].replace("", "-"), "expect_time_list")
     table.rows.note(has_deadline & (lists[2] > "").to_numpy(), "only the first of the deadlines of {} counts")
     return {"due_in": np.where(has_deadline, first.numbers(), np.nan)}
 
@@ -98,6 +103,7 @@ def pai_tasks(table: TraceTable) -> Derived:
 
     rows = table.rows
     start, end = table.seconds("start_time", "end_time")
+    # Here and below, a negated comparison also matches missing values, which are NaN.
     rows.drop(~(start > 0) | np.isnan(table.cells("plan_cpu").numbers()), "that never started", "task")
     is_running = np.isnan(end) & (table.texts("status", keep=True) == "Running").to_numpy(dtype=np.bool_)
     rows.drop(~(end >= start) & ~is_running, "that stopped without a valid end time", "task")
@@ -118,6 +124,7 @@ def batch_tasks(table: TraceTable) -> Derived:
     """Make each task a job whose instances start independently. A name such as "R3_1_2" lists its dependencies."""
     rows = table.rows
     start, end = table.seconds("start_time", "end_time")
+    # The negated comparisons also match missing values, which are NaN.
     rows.drop(~(start > 0), "that did not start within the trace", "task")
     rows.drop(~(end >= start), "that did not end within the trace", "task")
     rows.drop(np.isnan(table.cells("plan_cpu").numbers()), "without a CPU request", "task")
@@ -138,7 +145,8 @@ def azure_vms(table: TraceTable) -> Derived:
     """Return the lifetimes and sizes of VMs. The trace of 2019 gives sizes as buckets, of which the last is open."""
     created, deleted = table.seconds("vmcreated", "vmdeleted")
     table.rows.reject(deleted < created, "vmdeleted", deleted, "no earlier than vmcreated")
-    sizes, is_open = {}, np.zeros(len(created), dtype=np.bool_)
+    sizes = {}
+    is_open = np.zeros(len(created), dtype=np.bool_)
     for resource, heading, unit in ("cpu", "vmcorecount", 1), ("memory", "vmmemory", 2**30):
         cells = table.cells(table.find(heading, f"{heading}bucket") or heading)
         sizes[resource] = cells.numbers(lambda text: _AZURE_BUCKETS.get(text) or float(text)) * unit
@@ -156,7 +164,8 @@ def invocations(table: TraceTable) -> Derived:
 
 def vm_events(table: TraceTable) -> Derived:
     """Pair each creation, type 0, with the next deletion of its VM, type 1."""
-    rows, kinds = table.rows, table.cells("type")
+    rows = table.rows
+    kinds = table.cells("type")
     (times,), kind = table.seconds("time"), kinds.numbers()
     kinds.reject(~np.isin(kind, (0, 1)), "0 for a creation or 1 for a deletion")
     table.cells("time").reject(np.isnan(times), "seconds")
@@ -175,8 +184,11 @@ def task_events(table: TraceTable) -> Derived:
     """Make each task a job that arrives at its first event, and runs for the sum of its attempts."""
     import pandas as pd
 
-    rows, kinds, clock = table.rows, table.cells("event_type"), table.cells("time")
-    kind, microseconds = kinds.numbers(), clock.numbers()
+    rows = table.rows
+    kinds = table.cells("event_type")
+    clock = table.cells("time")
+    kind = kinds.numbers()
+    microseconds = clock.numbers()
     kinds.reject(~np.isin(kind, range(_LAST_EVENT + 1)), f"an event type from 0 to {_LAST_EVENT}")
     clock.reject(np.isnan(microseconds), "microseconds")
     rows.check_start("time", microseconds)
@@ -186,11 +198,13 @@ def task_events(table: TraceTable) -> Derived:
     task = names.factorize()[0]
     is_start = (kind == _SCHEDULE) & np.isfinite(times) & rows.kept
     ends = _next_events(task, times, is_start | (np.isin(kind, _TASK_ENDS) & rows.kept))
+    # An attempt lasts until the task's next event. The inner `where` avoids infinity minus infinity in other rows.
     attempts = np.where(is_start, np.where(ends >= 0, times[ends], np.inf) - np.where(is_start, times, 0), 0)
     events = pd.DataFrame({"time": np.where(rows.kept, times, np.inf), "attempt": attempts, "is_start": is_start})
     tasks = events.groupby(task)
     starts = tasks["is_start"].transform("sum").to_numpy()
     rows.drop((starts == 0) & (tasks.cumcount() == 0).to_numpy(), "not scheduled within the file", "task")
+    # Each task is represented by the row of its first start.
     rows.kept &= is_start & (tasks["is_start"].cumsum() == 1).to_numpy()
     rows.drop(np.isnan(table.cells("cpu_request").numbers()), "without requests", "task")
     submit = tasks["time"].transform("min").to_numpy()

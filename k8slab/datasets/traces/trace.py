@@ -94,7 +94,8 @@ class Trace(SuggestsNames, metaclass=SuggestsConstructors):
         return f"Trace({counted(len(self), 'job')} submitted in {span}, {self.card.file}, {self.card.format})"
 
     def _repr_html_(self) -> str:
-        jobs, times = self.jobs, self.jobs["duration_s"][np.isfinite(self.jobs["duration_s"])]
+        jobs = self.jobs
+        times = self.jobs["duration_s"][np.isfinite(self.jobs["duration_s"])]
         median, longest = (format_duration(round(times.quantile(q) * 1e9)) if len(times) else "-" for q in (0.5, 1.0))
         size = "processors" if self.counts_processors else "pods"
         rows = [
@@ -182,6 +183,7 @@ class Trace(SuggestsNames, metaclass=SuggestsConstructors):
         return cluster, self._completed(pods)
 
     def _completed(self, pods: Workload) -> Workload:
+        """Return the pods with their dependencies, and mark the resources that the trace does not state as imputed."""
         imputed = []
         if not self.states_cpu:
             imputed.append(CPU)
@@ -304,9 +306,11 @@ class Trace(SuggestsNames, metaclass=SuggestsConstructors):
         >>> round(example_trace().with_load(0.9).offered_load(), 6)
         0.9
         """
-        if endless := int(np.isinf(self.jobs["duration_s"]).sum()):
+        if endless_jobs := int(np.isinf(self.jobs["duration_s"]).sum()):
             remedy = "Leave them out with select(trace.jobs.duration_s < math.inf)"
-            raise InputError(f"{self.card.file}: there is no load with {counted(endless, 'endless job')}. {remedy}")
+            raise InputError(
+                f"{self.card.file}: there is no load with {counted(endless_jobs, 'endless job')}. {remedy}"
+            )
         check_positive(load, "load")
         factor = load / self.offered_load(processors, gpus)
         scaled = resampling.with_jobs_at(self, np.arange(len(self)), self.jobs["submit_s"].to_numpy() / factor)

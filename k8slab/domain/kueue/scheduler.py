@@ -1,8 +1,8 @@
 """Kueue's scheduling cycles, which admit and preempt workloads. Source: pkg/scheduler/scheduler.go.
 
 A cycle takes the head of each ClusterQueue, and assigns flavors and victims to all heads against the same usage. It
-then goes through them in order, and admits each that still fits or evicts its victims. A preemptor gets no reservation:
-it competes again in a later cycle.
+then goes through the heads in order, and admits each head that still fits or evicts the head's victims. A preemptor
+gets no reservation: it competes again in a later cycle.
 """
 
 from __future__ import annotations
@@ -31,18 +31,25 @@ class EventKind(StrEnum):
 
     SUBMIT = "submit"
     ADMIT = "admit"
-    # It is chosen as a victim, and keeps its quota until it is evicted.
+    # The workload is chosen as a victim, and keeps its quota until it is evicted.
     PREEMPT = "preempt"
-    # It releases its quota. A victim returns to its queue at once; after an eviction with a reason, REQUEUE does that.
+    # The workload releases its quota. A victim returns to its queue at once. After an eviction with a reason, the
+    # workload returns with REQUEUE.
     EVICT = "evict"
     REQUEUE = "requeue"
     FINISH = "finish"
-    # It is stopped from preempting, to end a preemption cycle.
+    # The workload is stopped from preempting, to end a preemption cycle.
     CYCLE = "cycle"
 
 
 class Event(NamedTuple):
-    """A change to a workload. `usage` is the quota that it gains or releases."""
+    """A change to a workload.
+
+    usage     : the quota that the workload gains or releases
+    flavors   : for ADMIT, the assigned flavors
+    preemptor : for PREEMPT, the workload that chose this victim
+    reason    : why the workload was preempted or evicted, or ""
+    """
 
     time_ns: int
     kind: EventKind
@@ -58,10 +65,11 @@ class KueueScheduler:
 
     A victim holds its quota for `eviction_delay_ns`. It can then be admitted again before its preemptor, which Kueue
     may repeat forever. After `CYCLE_REPEATS` rounds in which no workload of the tree arrives or finishes, the preemptor
-    therefore stops preempting until one finishes.
+    therefore stops preempting until a workload of the tree finishes.
 
     nodes   : required if a flavor has a topology. After a change that frees room, the caller calls `retry_all`
-    misfits : by pod sets, the times from which their attempts have failed in a topology for another reason, or not
+    misfits : by pod sets, each time at which the reason for not fitting in a topology changed, and the new reason.
+              An empty `Misfit` means that the attempt had no such failure
     """
 
     def __init__(self, config: KueueConfig, eviction_delay_ns: int = 0, nodes: NodeUsage | None = None) -> None:
@@ -114,8 +122,8 @@ class KueueScheduler:
     def evict(self, workload: Workload, now_ns: int, reason: str = "") -> None:
         """Release the quota of an admitted workload.
 
-        reason : none for a victim. That returns to its queue at once, as does a workload with `NODE_FAILURES`. Any
-                 other stays out until `requeue`
+        reason : "" for a victim. A victim returns to its queue at once, as does a workload with `NODE_FAILURES`. With
+                 any other reason, the workload stays out until `requeue`
         """
         if reason in ("", NODE_FAILURES):
             self.pending[workload.queue].add(workload)
@@ -192,7 +200,7 @@ class KueueScheduler:
                 pending.flush()
 
     def _run_cycle(self, heads: list[Workload], now_ns: int) -> None:
-        """Decide on heads that compete, and park those that have failed in all flavors."""
+        """Decide on heads that compete, and park the heads that have failed in all flavors."""
         entries = []
         viable = 0
         for head in heads:
@@ -248,12 +256,13 @@ class KueueScheduler:
         return self._unless_stopped(entry)
 
     def _unless_stopped(self, entry: Assignment) -> Assignment:
+        """Remove the victims from the entry of a workload that was stopped from preempting to end a cycle."""
         if entry.victims and entry.workload in self._stopped[entry.workload.queue.root]:
             return entry._replace(mode=NO_CANDIDATES, victims={})
         return entry
 
     def _accepted(self, entries: list[Assignment], viable: int) -> list[Assignment]:
-        """Return the entries that still fit when their turn comes. Each sets quota aside from the later ones.
+        """Return the entries that still fit when their turn comes. Each sets quota aside from later entries.
 
         viable : the number of entries that fit or have victims
         """
@@ -343,8 +352,8 @@ def _still_fits(entry: Assignment, earlier_victims: set[Workload]) -> bool:
 def _reservation(entry: Assignment) -> Usage:
     """Return the quota that a workload without victims keeps from the later entries of its cycle.
 
-    Otherwise those could borrow the quota as it becomes free, and the workload would starve. A queue that may reclaim
-    from any workload needs no such protection.
+    Otherwise those entries could borrow the quota as it becomes free, and the workload would starve. A queue that may
+    reclaim from any workload needs no such protection.
     """
     queue = entry.workload.queue
     if queue.config.reclaim == ANY:
@@ -364,7 +373,7 @@ def _classical_order(entry: Assignment) -> tuple[object, ...]:
 def _by_share(entries: list[Assignment]) -> Iterator[Assignment]:
     """Yield each entry when it wins the tournament of fair sharing on the current usage.
 
-    Each cohort passes on the winner among its children: the one whose share is lowest with its entry admitted.
+    Each cohort passes on the winner among its children: the child whose share is lowest with its entry admitted.
     """
     remaining: dict[Node, Assignment] = {entry.workload.queue: entry for entry in entries}
 

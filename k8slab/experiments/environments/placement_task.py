@@ -32,7 +32,7 @@ _DEFAULT_NODES: Final = 100
 
 
 def default_inputs() -> tuple[Cluster, Workload]:
-    """Return 100 nodes of openb, and as many of its pods as request all of their GPUs."""
+    """Return 100 nodes of openb, and the first pods of openb whose GPU requests stay within the nodes' total."""
     cluster, workload = openb()
     rows = np.arange(_DEFAULT_NODES)
     labels = {key: column.take(rows) for key, column in cluster.labels.items()}
@@ -65,6 +65,7 @@ class Observer:
         if self.devices and devices is not None:
             size = np.maximum(devices.size, 1)
             idle = devices.free == size[:, None]
+            # The share of GPUs that are idle, and the largest free fraction of a GPU that is partly used.
             entries["gpus"][0] = np.minimum(idle.sum(axis=1) / self.devices, 1)
             entries["gpus"][1] = np.where(idle, 0, devices.free).max(axis=1, initial=0) / size
         return entries
@@ -77,7 +78,8 @@ class Observer:
         names = snapshot.nodes.schema.names
         if names != self.resources:
             # Another cluster may offer its GPUs under another name.
-            rows, gpus = dict(zip(names, amounts, strict=True)), milli_units(names) @ amounts
+            rows = dict(zip(names, amounts, strict=True))
+            gpus = milli_units(names) @ amounts
             rows |= {name: gpus / unit for name, unit in MILLI_PER_UNIT.items() if name not in rows}
             amounts = np.array([rows.get(name, 0 * gpus) for name in self.resources])
         return np.clip(amounts / self.scale[:, None], 0, 1).astype(np.float32)
@@ -144,7 +146,9 @@ class PlacementTask:
             raise InputError(f"got {len(cluster):,} nodes and {len(workload):,} pods; expected at least one of each")
         if order not in ORDER_RULES:
             raise UnknownName("order", order, ORDER_RULES)
-        self.cluster, self.workload, self._order = cluster, workload, order
+        self.cluster = cluster
+        self.workload = workload
+        self._order = order
         self._has_daemons = bool(is_per_node(workload).any())
         self._nodes, self._pods = build_columns(cluster, workload)
         chosen = following_cluster(as_policy(policy), cluster.objects)
@@ -153,7 +157,9 @@ class PlacementTask:
         emit_warnings(mismatch_notices([self._base], cluster, workload))
         emit_warnings(ignored_pod_groups(workload.labels))
         self.initial = self.new_run(0, None)
-        schema, allocatable, devices = self._nodes.schema, self._nodes.allocatable, self.initial.snapshot.devices
+        schema = self._nodes.schema
+        allocatable = self._nodes.allocatable
+        devices = self.initial.snapshot.devices
         scale = np.maximum(allocatable.max(axis=1), 1).astype(np.float64)
         self.observer = Observer(schema.names, scale, 0 if devices is None else devices.free.shape[1])
         row = schema.index(dominant_resource(cluster, workload))
@@ -176,15 +182,19 @@ class PlacementTask:
     def recorded_policy(self, run: PlacementRun) -> Policy:
         """Return the policy with the decisions of an episode in place of its scores."""
         node_of = dict(zip(run.snapshot.pods.names, run.chosen.tolist(), strict=True))
-        node_of |= {run.snapshot.pods.names[item.row]: item.node_row for item in run.evictions if not item.bound}
+        # A pod that was placed and later evicted has its original node in the eviction record.
+        node_of |= {
+            run.snapshot.pods.names[eviction.row]: eviction.node_row for eviction in run.evictions if not eviction.bound
+        }
         digest = hashlib.sha256(run.chosen.tobytes()).hexdigest()
         return self._scored_by(AgentScore(_RecordedChoice(node_of), digest), "agent")
 
     def _scored_by(self, score: AgentScore, name: str) -> Policy:
         def change(profile: Policy) -> Policy:
-            # A score that chooses GPU devices keeps doing so, without a say in the node.
+            # A score that chooses GPU devices keeps doing so. Its weight of 0 keeps it out of the choice of node.
             chooser = profile._gpu_chooser()
-            return replace(profile, scores=((score, 1), *(() if chooser is None else ((chooser, 0),))))
+            device_scores = () if chooser is None else ((chooser, 0),)
+            return replace(profile, scores=((score, 1), *device_scores))
 
         changed = self._base.map_profiles(change)
         return replace(changed.renamed(name), summary=f"An agent replaces the scores of {self._base.name}.")

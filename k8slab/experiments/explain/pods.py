@@ -26,7 +26,7 @@ from k8slab.experiments.scheduling.explanation import Explanation
 from k8slab.units import counted, format_duration
 
 _CAUSES_DESCRIBED: Final = 4
-# The causes whose meaning alone does not say which filter, job, taint or setting it was.
+# For these causes, the general meaning does not say which filter, job, taint or setting held the pod back.
 _NEED_DETAIL: Final = (
     Cause.CONSTRAINTS,
     Cause.RESERVATION,
@@ -44,7 +44,7 @@ _REJECTED: Final = frozenset(Cause) - {Cause.DEPENDENCY, Cause.QUOTA, Cause.NOT_
 
 
 class PodStory:
-    """The explanation of one pod, or of the pods of one job. `waits` are those of the pod or job."""
+    """The explanation of one pod, or of the pods of one job. `waits` are the waits of that pod or job."""
 
     def __init__(self, diagnosis: Diagnosis, kind: str, name: str, pods: Ints, waits: Waits) -> None:
         self._diagnosis = diagnosis
@@ -84,7 +84,8 @@ class PodStory:
         return self._result(answer, [], 0)
 
     def _all_waits(self) -> RunExplanation:
-        waits, totals = self._waits, totals_frame(self._checked)
+        waits = self._waits
+        totals = totals_frame(self._checked)
         lengths_ns = waits.end_ns - waits.start_ns
         longest = int(lengths_ns.argmax())
         main = Cause(totals["cause"][0])
@@ -116,6 +117,7 @@ class PodStory:
         return replace(result, cause=main.value, rejection=self._rejection(main, pod, at_ns))
 
     def _at(self, at_ns: int, events: list[Event]) -> RunExplanation:
+        """Explain the state at a time: waiting, on a node, or neither."""
         waits = self._waits
         stays = self._stays
         start = f"At {format_duration(at_ns)}, {self._kind} {self._name}"
@@ -166,6 +168,7 @@ class PodStory:
         return f"from {format_duration(self._waits.start_ns[wait])} to {end}"
 
     def _stay_after(self, wait: int) -> int | None:
+        """Return the index of the stay on a node that began when a wait ended, or None."""
         (stays,) = (self._stays.start_ns == self._waits.end_ns[wait]).nonzero()
         return stays.item(0) if len(stays) else None
 
@@ -188,9 +191,11 @@ class PodStory:
         return f"{text} Meanwhile, {count} arrived and started." if len(overtaking) else text
 
     def _ended_unbound(self) -> str:
+        """Say how a pod or job ended without being bound."""
         return "failed" if self._run.world.state.pod_alive[self._pods].any() else "was deleted"
 
     def _rejection(self, cause: Cause, pod: int, at_ns: int) -> Explanation | None:
+        """Return the scheduler's explanation if the filters rejected the pod on every node, and otherwise None."""
         if cause not in _REJECTED:
             return None
         self._diagnosis.state.seek(at_ns)
@@ -209,6 +214,7 @@ class PodStory:
         ]
 
     def _periods(self) -> pd.DataFrame:
+        """Return one row for each period of waiting with a single cause."""
         checked = self._checked
         is_new_wait = checked["end_ns"] != checked["end_ns"].shift()
         first = checked[is_new_wait | (checked["cause"] != checked["cause"].shift())]

@@ -100,6 +100,7 @@ class Reproduction(TextFromAnswer):
         for policy, part in merged.groupby("policy", sort=False):
             for name in CURVES:
                 reproduced, reference = part[name].to_numpy(), part[f"{name}_published"].to_numpy()
+                # Two missing values count as equal.
                 error = np.where(np.isnan(reproduced) & np.isnan(reference), 0.0, np.abs(reproduced - reference))
                 gap, spread = _gap(part[part["load"] == 100], name)
                 row = (policy, name, len(part.drop_duplicates(_KEY)), len(error), int((error == 0).sum()))

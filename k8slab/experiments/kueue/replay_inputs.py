@@ -35,6 +35,7 @@ _NO_TOPOLOGY: Final = Notice("no-cluster", "Without a cluster, the topologies of
 
 def configurations(given: KueueLike | Sequence[KueueLike], *, has_cluster: bool) -> list[Kueue]:
     """Return a copy of each configuration for this replay. Without a cluster, flavors select no nodes."""
+    # A list that contains dicts is the manifests of one configuration.
     is_list = isinstance(given, list | tuple) and not any(isinstance(item, dict) for item in given)
     items: Any = given if is_list else [given]
     found = [copy(as_kueue(item)) for item in items]
@@ -74,10 +75,13 @@ def quota_pool(
 
 
 def _total_quota(pods: Workload, variants: Sequence[Kueue]) -> Ints:
-    """Return for each resource the largest total quota of a configuration, or without one, enough for all pods."""
+    """Return the largest total quota of each resource in any configuration.
+
+    A resource without a quota gets enough capacity for all pods.
+    """
     names = pods.schema.names
     unlimited = np.minimum(pods.requests.sum(axis=0, dtype=np.float64), _LARGEST_TOTAL).astype(np.int64)
-    unlimited[names.index(MEMORY)] += 1  # Scores divide by it.
+    unlimited[names.index(MEMORY)] += 1  # Scores divide by the capacity, so it must not be 0.
     capacity: Ints = np.zeros_like(unlimited)
     for kueue in variants:
         totals: Counter[str] = Counter()

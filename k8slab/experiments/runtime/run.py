@@ -134,7 +134,7 @@ class Run(RunRecord, RunExplanations):
         return self.frames.pods.copy()
 
     def _member_hint(self, name: str) -> str:
-        # Only what is at hand: tools probe attributes, and must not start a computation.
+        # Look only at cached results: tools probe attributes, and that must not start a computation.
         if name in getattr(vars(self).get("frames"), "_cache", ()):
             return f"; use run.frames.{name}"
         if name in vars(self).get("_metrics", ()):
@@ -364,15 +364,18 @@ class Run(RunRecord, RunExplanations):
         """
         from k8slab.application.health.healing_events import healing_event
 
-        state, table = self.world.state, self.world.sink.columns("healing")
+        state = self.world.state
+        table = self.world.sink.columns("healing")
         names = {"pod": (table["pod_row"], state.pod_name), "node": (table["node_row"], state.node_name)}
         count = len(table["time_ns"])
         first = 0 if limit is None else max(0, count - limit)
         events = []
-        for k in range(first, count):
-            row = {name: column[k] for name, column in table.items()}
-            row |= {kind: name(int(rows[k])) if rows[k] >= 0 else "" for kind, (rows, name) in names.items()}
-            events.append(healing_event(f"healing-{k + 1}", row))
+        for event_row in range(first, count):
+            row = {name: column[event_row] for name, column in table.items()}
+            row |= {
+                kind: name(int(rows[event_row])) if rows[event_row] >= 0 else "" for kind, (rows, name) in names.items()
+            }
+            events.append(healing_event(f"healing-{event_row + 1}", row))
         return events
 
     def methods(self) -> str:
@@ -400,6 +403,7 @@ class Run(RunRecord, RunExplanations):
         from k8slab.analysis.latex import TextTable
 
         if metrics is None:
+            # The metrics that end in "_told" are the row counts of the event frames.
             metrics = [name for name in self.metrics if not name.endswith("_told")]
         rows = []
         for name in [metrics] if isinstance(metrics, str) else metrics:

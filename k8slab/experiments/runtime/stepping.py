@@ -62,7 +62,12 @@ class ManualActions(NamedTuple):
 
 
 class _Position(NamedTuple):
-    """A point of a run: the time, the earlier actions, and those since the last advance."""
+    """A point of a run.
+
+    at_ns   : the simulated time
+    earlier : the actions before the last advance
+    latest  : the actions since the last advance
+    """
 
     at_ns: int
     earlier: tuple[ManualActions, ...]
@@ -85,7 +90,8 @@ class _CurrentView(ClusterView):
     """A view that follows the run. Its events are read on demand, because a long advance has millions."""
 
     def __init__(self, call: Call, rng: np.random.Generator) -> None:
-        self._call, self.rng = call, rng
+        self._call = call
+        self.rng = rng
         self._since = call.parts().state.version
 
     @property
@@ -129,12 +135,12 @@ class SteppedRun(SuggestsNames):
         self._progress = progress
         inputs = copy(simulation)
         inputs.controllers = tuple(
-            item if isinstance(item, RecordedController) else RecordedController(item)
-            for item in fresh_copies(simulation.controllers)
+            controller if isinstance(controller, RecordedController) else RecordedController(controller)
+            for controller in fresh_copies(simulation.controllers)
         )
         self._world = world = assemble(inputs, until_ns)
         self._recorded: tuple[RecordedController, ...] = tuple(world.controllers.values())
-        world.controllers = {item.name: item.controller for item in self._recorded}
+        world.controllers = {controller.name: controller.controller for controller in self._recorded}
         self._targets = completion_targets(world) if to_completion else iter([until_ns])
         self._target_ns: int | None = next(self._targets)
         self._planned = deque(simulation.manual_actions)
@@ -143,7 +149,7 @@ class SteppedRun(SuggestsNames):
         self._latest_frames: tuple[_Position, RunFrames] | None = None
         self._failure = ""
         self._seconds = 0.0
-        sources = {name: source for item in self._recorded for name, source in item.metric_sources.items()}
+        sources = {name: source for controller in self._recorded for name, source in controller.metric_sources.items()}
         self._metrics = metrics_of(world, sources)
         # Until the first action, the evictor stays out of the run, because it would rule out fast paths.
         detached = replace(world, calendar=Calendar(world.clock), parts=copy(world.parts))
@@ -345,7 +351,9 @@ class SteppedRun(SuggestsNames):
 
     def _run_to(self, goal_ns: int, on_step: Callable[[int], None]) -> None:
         """Run all time steps and planned actions up to `goal_ns`, or to the end of the run."""
-        world, planned, call = self._world, self._planned, self._call
+        world = self._world
+        planned = self._planned
+        call = self._call
         self._view._since = world.state.version
         while self._target_ns is not None:
             if self._latest:
@@ -391,7 +399,7 @@ class SteppedRun(SuggestsNames):
         return _Position(self._world.clock.now(), self._earlier, tuple(self._latest))
 
     def _repeat(self, position: _Position) -> SteppedRun:
-        """Return a new run at a position that this one has reached."""
+        """Return a new run at a position that this run has reached."""
         self._check_intact()
         inputs = self._simulation.with_manual_actions(position.earlier)
         try:
@@ -399,7 +407,7 @@ class SteppedRun(SuggestsNames):
         except Exception as error:
             raise StateConflict(f"a controller cannot be copied ({error}); define __deepcopy__") from error
         inputs.controllers = recorded
-        with collected_warnings():  # this run has issued them
+        with collected_warnings():  # this run has already issued the warnings
             run = SteppedRun(inputs, self._world.until_ns, to_completion=self._to_completion, progress=self._progress)
         run._simulation = self._simulation
         with run._advancing(position.at_ns) as on_step:
@@ -433,7 +441,8 @@ class _FramesSoFar(Mapping[str, "pd.DataFrame"]):
     """The frames at one position. They are built on first access, from a repeated run if the run has moved on."""
 
     def __init__(self, run: SteppedRun, position: _Position) -> None:
-        self._run, self._position = run, position
+        self._run = run
+        self._position = position
         self._built: dict[str, pd.DataFrame] = {}
 
     def _source(self) -> RunFrames:

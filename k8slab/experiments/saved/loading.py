@@ -97,6 +97,7 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
             return _load_tables(folder)
         reader = ResultReader(folder)
         if reader.kind in _READERS:
+            # This rejects custom policies, because these results hold none.
             _policies([], as_policies(policies))
             return _READERS[reader.kind](reader)
         if reader.kind not in _LOADERS:
@@ -105,6 +106,7 @@ def load(path: str | Path, *, policies: Iterable[PolicyLike] = ()) -> Any:
     except K8slabError:
         raise
     except ImportError:
+        # If pyarrow is what is missing, raise an error that says how to install it.
         check_table_format(".parquet")
         raise
     except _PARSE_ERRORS as error:
@@ -128,12 +130,15 @@ def _result_folder(path: Path) -> Path:
 def _load_placement(reader: ResultReader, custom: tuple[Policy, ...]) -> Placement:
     (policy,) = _policies([reader.attributes["policy"]], custom)
     placement = _placement(*decode_inputs(reader.archive), policy, json.loads(reader.archive[DECISIONS]))
+    # Fill the cached attribute, so that the manifest has the versions that made the result.
     vars(placement)["_versions"] = reader.manifest["versions"]
     return placement
 
 
 def _load_comparison(reader: ResultReader, custom: tuple[Policy, ...]) -> Comparison:
-    manifest, attributes, frame = reader.manifest, reader.attributes, reader.frame("runs")
+    manifest = reader.manifest
+    attributes = reader.attributes
+    frame = reader.frame("runs")
     cluster, workload = decode_inputs(reader.archive)
     policies = {policy.name: policy for policy in _policies(manifest["policies"], custom)}
     comparison = Comparison(
@@ -187,6 +192,7 @@ _READERS: Final[dict[str, Callable[[ResultReader], Any]]] = {
 
 
 def _policies(entries: list[dict[str, Any]], custom: tuple[Policy, ...]) -> tuple[Policy, ...]:
+    """Rebuild the policies of a manifest. Raises UnknownName for a custom policy that the result lacks."""
     names = [entry["name"] for entry in entries]
     for policy in custom:
         if policy.name not in names:
@@ -216,6 +222,7 @@ def _load_tables(folder: Path) -> SavedTables:
     manifest = read_json(folder, MANIFEST)
     if not isinstance(manifest.get("versions"), dict) or "k8slab" not in manifest["versions"]:
         raise InputError(f"{str(folder)!r} is not a saved result: its {MANIFEST} was not written by k8slab")
+    # Only some manifests of that version name their kind. The others are recognized by their keys.
     kind = manifest.get("kind", "reproduction" if "study" in manifest else "run" if "until_ns" in manifest else None)
     if kind not in _PLAIN_TABLES or manifest["versions"]["k8slab"] != _UNINDEXED_VERSION or (folder / ARCHIVE).exists():
         raise DamagedResult(folder, f"{INDEX} is missing")

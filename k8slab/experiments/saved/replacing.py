@@ -1,4 +1,4 @@
-"""Save a result over an earlier one, and leave no file that contradicts it.
+"""Save a result over an earlier result, and leave no file that contradicts the new result.
 
 A side file, such as remedies.csv, belongs to a result but is not read by `load`. The index lists the side files with
 their checksums, because a user may write a file of the same name, which must stay.
@@ -37,7 +37,10 @@ def saving(folder: str | Path, report: Callable[[], str]) -> Iterator[OutputFold
 
 
 def replace_earlier_result(output: OutputFolder, report: Callable[[], str]) -> None:
-    """Write the report again if an earlier result has one, and delete its outdated files. The new tables are staged."""
+    """Rewrite the report if an earlier result has one, and delete that result's outdated files.
+
+    The new tables must already be staged in `output`.
+    """
     record_side_files(output)
     if not indexed_files(output.folder):
         return

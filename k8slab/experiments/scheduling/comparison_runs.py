@@ -95,7 +95,7 @@ class Runner:
         count = min(min(workers or cpu_count(), len(names)) - 1, _MAX_COMPILING_PROCESSES)
         if count > 0:
             job = Job(replace(self, metrics={})._run_each, [names[::-1][first::count] for first in range(count)])
-            with suppress(Exception):  # The system cannot start processes. This one compiles everything then.
+            with suppress(Exception):  # The system cannot start processes. This process then compiles everything.
                 pool = ProcessPool(job, count)
                 cleanup.callback(pool.close)
                 pool.submit(range(count))
@@ -113,7 +113,8 @@ class Runner:
         return measure(self._place(task._replace(policy=own_policy)), metrics)
 
     def _place(self, task: Task) -> Placement:
-        cluster, workload = order_nodes(self.cluster, task.node_order, task.seed), self.workload
+        cluster = order_nodes(self.cluster, task.node_order, task.seed)
+        workload = self.workload
         order = order_pods(workload, self.order, task.seed, self.daemons_first)
         return place_columns(
             cluster,

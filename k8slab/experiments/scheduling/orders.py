@@ -41,6 +41,7 @@ def order_pods(workload: Workload, order: str, seed: int, daemons_first: bool = 
 def is_per_node(pods: Workload) -> npt.NDArray[np.bool_]:
     """bool[P]: which pods are DaemonSet pods or static pods."""
     by_spec = [spec.owner is not None and spec.owner.kind in ("DaemonSet", "Node") for spec in pods.specs.values]
+    # The last entry is for code -1, a pod with the default spec.
     return np.array([*by_spec, False])[pods.specs.codes]
 
 

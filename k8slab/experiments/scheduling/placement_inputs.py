@@ -35,7 +35,8 @@ def check_inputs(cluster: object, workload: object) -> None:
 
     for kind, value in (Cluster, cluster), (Workload, workload):
         if not isinstance(value, kind):
-            name, expected = kind.__name__.lower(), f"k8slab.{kind.__name__}"
+            name = kind.__name__.lower()
+            expected = f"k8slab.{kind.__name__}"
             advice = loader_advice(value) or f". Use {expected}.from_frame(frame) for a frame"
             raise InputError(f"{name} has type {type(value).__name__}; expected a {expected}{advice}")
     assert isinstance(cluster, Cluster)
@@ -87,13 +88,14 @@ def build_columns(cluster: Cluster, workload: Workload, order: Ints | None = Non
 
 
 def with_host_names_if_needed(cluster: Cluster, workload: Workload) -> Cluster:
-    """Add hostname labels only if a pod may use them: for 100,000 nodes they cost more than the placement."""
+    """Add hostname labels only if a pod may use them: for 100,000 nodes the labels cost more than the placement."""
     pods = (workload, cluster.bound, cluster.nominated)
     needed = cluster.objects != NOTHING or any(part is not None and part.specs.values for part in pods)
     return cluster.with_host_names() if needed else cluster
 
 
 def checked_order(order: npt.ArrayLike | None, pods: int) -> Ints | None:
+    """Validate an arrival order, and return it as a read-only array."""
     if order is None:
         return None
     rows = np.asarray(order)
@@ -109,6 +111,7 @@ def checked_order(order: npt.ArrayLike | None, pods: int) -> Ints | None:
 
 
 def checked_departures(departures: npt.ArrayLike | None, order: Ints | None, pods: int) -> Ints | None:
+    """Validate the arrival indices at which pods depart, and return them as a read-only array."""
     if departures is None:
         return None
     numbers = np.asarray(departures)

@@ -397,8 +397,8 @@ def _factors(name: str, spec: Any, workload: Workload) -> dict[str, float]:
             raise UnknownName(
                 f"resource of variant {name!r}", resource, names, likely=likely_resource(str(resource), names)
             )
-        number = is_number(factor)
-        if not number or not 0 <= factor < np.inf:
+        is_numeric = is_number(factor)
+        if not is_numeric or not 0 <= factor < np.inf:
             raise InputError(f"variant {name!r}: the {resource} factor is {factor!r}; expected a number, 0 or more")
     return {resource: float(factor) for resource, factor in factors.items() if factor != 1}
 
@@ -428,6 +428,7 @@ def _scale_requests(name: str, workload: Workload, factors: Mapping[str, float])
         row = workload.schema.index(resource)
         ratio = _simplest_fraction(factor)
         amounts, inverse = np.unique(requests[:, row], return_inverse=True)
+        # Exact integer arithmetic, rounded up, once for each distinct amount.
         scaled = [-(-amount * ratio.numerator // ratio.denominator) for amount in amounts.tolist()]
         if scaled and scaled[-1] >= LIMIT:
             description = f"requests of {resource} times {factor:g} reach {scaled[-1]:.3g}"

@@ -91,7 +91,7 @@ class SuiteComparison(TrialResult):
     [['best-fit', 1, 0, 0], ['worst-fit', 0, 0, 1]]
     """
 
-    # Pickles of earlier releases lack it.
+    # Pickles of earlier releases lack this attribute.
     _longest_waits_s: tuple[float, ...] = ()
 
     def __init__(
@@ -118,7 +118,7 @@ class SuiteComparison(TrialResult):
         self._longest_waits_s = tuple(longest_waits_s)
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        # What an earlier release has cached lacks the ratios and their cautions.
+        # The cached values of an earlier release lack the ratios and their cautions.
         outdated = ("_summary", "cautions", "notices")
         self.__dict__.update({name: value for name, value in state.items() if name not in outdated})
 
@@ -245,7 +245,8 @@ class SuiteComparison(TrialResult):
     @cached_property
     def cautions(self) -> tuple[Notice, ...]:
         """The notices that the answer and `to_latex` give, such as too few seeds or a leader that starves jobs."""
-        found, seeds = [], counted(len(self.seeds), "seed")
+        found = []
+        seeds = counted(len(self.seeds), "seed")
         needed = statistics.seeds_needed(len(self.policies) - 1)
         if len(self.seeds) < needed and not self._exact.all():
             message = f"With {seeds}, no loss can be significant, so ties mean nothing. Use at least {needed} seeds."
@@ -276,7 +277,7 @@ class SuiteComparison(TrialResult):
 
     @property
     def _normalized_leader(self) -> str:
-        """The policy with the best geometric mean ratio. Of equal ones, it has the best interquartile mean."""
+        """The policy with the best geometric mean ratio. A tie goes to the best interquartile mean."""
         return str(self._summary["policy"][self._summary["geomean_ratio"].round(9).idxmin()])
 
     def _ranking_cautions(self) -> list[Notice]:
@@ -330,6 +331,7 @@ class SuiteComparison(TrialResult):
         return exact
 
     def _cube(self, column: str, runs: pd.DataFrame | None = None) -> Any:
+        """Return a column of the runs as an array of shape [policies, inputs, seeds]."""
         runs = self.frame if runs is None else runs
         cells = pd.MultiIndex.from_product([self.policies, self.inputs, self.seeds])
         values = runs.set_index(["policy", "input", "seed"])[column].loc[cells]
@@ -340,7 +342,8 @@ class SuiteComparison(TrialResult):
 
     @cached_property
     def _by_input(self) -> pd.DataFrame:
-        sign, rows = 1.0 if self.higher_is_better else -1.0, []
+        sign = 1.0 if self.higher_is_better else -1.0
+        rows = []
         for column, name in enumerate(self.inputs):
             values = self._values[:, column]
             means = self._means[:, column]
@@ -355,7 +358,8 @@ class SuiteComparison(TrialResult):
     def _summary(self) -> pd.DataFrame:
         rows = []
         for policy, values in zip(self.policies, self._values, strict=True):
-            outcomes, worst = self.by_input(policy)["outcome"].tolist(), text.worst_row(self, policy)
+            outcomes = self.by_input(policy)["outcome"].tolist()
+            worst = text.worst_row(self, policy)
             counts = [outcomes.count(outcome) for outcome in ("win", "tie", "loss")]
             rows.append((policy, *astuple(aggregates.interquartile_interval(values)), *counts, worst.input, worst.lead))
         columns = ["policy", "iqm", "low", "high", "wins", "ties", "losses", "worst_input", "worst_lead"]
@@ -424,7 +428,7 @@ class SuiteComparison(TrialResult):
         return text.summary_table(self).drop(columns="worst input"), text.table_note(self)
 
     def _cautions(self, metrics: Sequence[str]) -> list[str]:
-        # An input's notice already says so for the suite's own metric.
+        # An input's notice already mentions omitted waits for the suite's own metric.
         others = [name for name in metrics if name != self.metric]
         return [omitted_wait_sentence(others, self.frame), *cautions_in(self.notices)]
 

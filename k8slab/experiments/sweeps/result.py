@@ -96,7 +96,8 @@ class Sweep(TrialResult):
     @cached_property
     def trials(self) -> Trials:
         """The successful runs. The variants are the combinations, and the last parameter varies fastest."""
-        numbers, succeeded = np.arange(math.prod(self._shape)), self.frame[ERROR].isna().to_numpy()
+        numbers = np.arange(math.prod(self._shape))
+        succeeded = self.frame[ERROR].isna().to_numpy()
         keys = pd.DataFrame(parameter_columns(self.grid, numbers), index=numbers)
         runs, combinations = self.frame[succeeded], self._combinations[succeeded]
         failed = np.zeros((len(numbers), len(self.seeds)), dtype=np.bool_)
@@ -111,7 +112,7 @@ class Sweep(TrialResult):
 
     @cached_property
     def main_metrics(self) -> list[str]:
-        """Up to three metrics that plots and tables show by default. Those that vary come first."""
+        """Up to three metrics that plots and tables show by default. Metrics that vary come first."""
         candidates = self.featured if self.featured and self.kind != "values" else (*self.featured, *self.metrics)
         if self.kind == "run":
             candidates = tuple(with_total_wait(candidates, self.frame))
@@ -172,6 +173,7 @@ class Sweep(TrialResult):
         if not isinstance(baseline, Mapping):
             raise InputError(f"baseline is {baseline!r}; expected parameter values, such as {first}")
         numbers = np.arange(math.prod(self._shape)).reshape(self._shape)
+        # Reduce the axis of each baseline parameter to the baseline's value. Broadcasting then repeats that value.
         for name, value in baseline.items():
             numbers = numbers.take([self.position(name, value)], axis=list(self.grid).index(name))
         baselines = np.broadcast_to(numbers, self._shape).ravel()
@@ -217,7 +219,9 @@ class Sweep(TrialResult):
             Text such as "policy=best-fit, weight=2".
         """
         positions = np.unravel_index(combination, self._shape)
-        return describe_combination({name: self.grid[name][at] for name, at in zip(self.grid, positions, strict=True)})
+        return describe_combination(
+            {name: self.grid[name][position] for name, position in zip(self.grid, positions, strict=True)}
+        )
 
     # -- text, plots and files
 
@@ -325,7 +329,9 @@ class Sweep(TrialResult):
     @classmethod
     def from_saved(cls, reader: ResultReader) -> Sweep:
         """Reverse `write_tables`. Use `k8slab.load` instead."""
-        manifest, attributes, frame = reader.manifest, reader.attributes, reader.frame("runs")
+        manifest = reader.manifest
+        attributes = reader.attributes
+        frame = reader.frame("runs")
         grid = {name: tuple(labels) for name, labels in manifest["grid"].items()}
         timings = with_keys(frame[[*grid, "seed"]], pd.DataFrame({"seconds": np.full(len(frame), np.nan)}))
         return cls(

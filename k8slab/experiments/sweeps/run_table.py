@@ -34,6 +34,7 @@ class RunTable:
         # The first run that has each metric, and the metric's position in that run.
         self._first_seen: dict[str, tuple[int, int]] = {}
         self._failures: dict[int, Outcome] = {}
+        # The successful run with the lowest number, and its outcome.
         self._first: tuple[int, Outcome] = count, Outcome()
 
     @property
@@ -58,6 +59,7 @@ class RunTable:
                 self._columns[name] = np.full(len(self.finished), np.nan)
             self._first_seen[name] = min(self._first_seen.get(name, (run, position)), (run, position))
             self._columns[name][run] = value
+            # Values are stored as float64, which holds integers exactly only up to 2**53.
             if not isinstance(value, int) or abs(value) > 2**53:
                 self._fractional.add(name)
         self.units |= {self._column_name(metric): unit for metric, unit in outcome.units.items()}

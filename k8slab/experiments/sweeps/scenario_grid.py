@@ -55,11 +55,12 @@ def scenario_plan(
     The seeds are consecutive, and start at the scenario's.
     """
     values = checked_grid(grid, seeds)
-    protect_named_files(table, folder or Path())  # No combination has the values that the grid replaces.
+    protect_named_files(table, folder or Path())  # No combination names the files that the grid replaces.
     scenarios: list[Scenario] = []
     datasets: dict[str, Any] = {}
     for labels in product(*values.values()):
-        combination, changed = dict(zip(values, labels, strict=True)), copy.deepcopy(dict(table))
+        combination = dict(zip(values, labels, strict=True))
+        changed = copy.deepcopy(dict(table))
         try:
             for key, label in combination.items():
                 _assign(changed, key, values[key][label])
@@ -88,10 +89,12 @@ def _run_scenario(simulation: Any, until: str | float, seed: int) -> Run:
 
 
 def _sharing_datasets(scenario: Scenario, known: dict[str, Any]) -> Scenario:
-    """Replace the cluster and the traces with equal ones from earlier scenarios, so that each is sent only once."""
+    """Replace the cluster and the traces with equal ones from earlier scenarios, so that workers get each once."""
     simulation = scenario.simulation
     cluster = known.setdefault(simulation.cluster.content_hash(), simulation.cluster)
-    parts = [known.setdefault(p.content_hash(), p) if isinstance(p, Workload) else p for p in simulation.parts]
+    parts = [
+        known.setdefault(part.content_hash(), part) if isinstance(part, Workload) else part for part in simulation.parts
+    ]
     return replace(scenario, simulation=simulation.replaced(cluster=cluster, workload=parts))
 
 

@@ -103,6 +103,7 @@ def sweep(
     values = checked_grid(grid, len(all_seeds))
     _check_function(function, list(values), metrics or {})
     plan = Plan(
+        # A `functools.partial` has the name of its `func`, and "<lambda>" loses its brackets.
         name=getattr(getattr(function, "func", function), "__name__", type(function).__name__).strip("<>"),
         function=function,
         grid={name: tuple(labeled) for name, labeled in values.items()},
@@ -168,7 +169,7 @@ class Plan:
 def run_plan(
     plan: Plan, output: OutputFolder | None, client: Client | None, workers: int | None, progress: bool
 ) -> Sweep:
-    """Make the runs that the folder does not have yet, and add the result to it. The caller commits the folder."""
+    """Make the runs that the folder lacks, and add the result to the folder. The caller commits the folder."""
     check_workers(workers, client)
     runs = _Runs(plan, output)
     try:
@@ -251,7 +252,7 @@ class _Runs:
 
     def _record(self, run: int, outcome: Outcome) -> None:
         for file in outcome.files:
-            protect_file(file)  # It was read in a worker, which has its own list of inputs.
+            protect_file(file)  # The file was read in a worker, which has its own list of inputs.
         if self._journal is not None:
             combination, position = divmod(run, len(self._plan.seeds))
             labels = dict(zip(self._plan.grid, self._labels[combination], strict=True))
@@ -259,9 +260,11 @@ class _Runs:
         self.table.add(run, outcome)
 
     def _restore(self, journal: Journal) -> None:
-        """Take the valid runs from the journal, and warn of those that must be repeated."""
+        """Take the valid runs from the journal, and warn of the runs that must be repeated."""
         plan = self._plan
-        combinations = {frozenset(zip(plan.grid, labels, strict=True)): at for at, labels in enumerate(self._labels)}
+        combinations = {
+            frozenset(zip(plan.grid, labels, strict=True)): number for number, labels in enumerate(self._labels)
+        }
         positions = {seed: position for position, seed in enumerate(plan.seeds)}
         outdated: dict[int, list[str]] = {}
         for entry in journal.entries():

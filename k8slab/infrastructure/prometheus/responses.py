@@ -30,7 +30,12 @@ _MAX_TIME_S: Final = 9e9
 
 
 class LabeledSeries(NamedTuple):
-    """The labels of a series, the Unix time of each sample, and its value, which may be NaN."""
+    """One time series.
+
+    labels  : the labels of the series
+    seconds : the Unix time of each sample
+    values  : the value of each sample, which may be NaN
+    """
 
     labels: Mapping[str, Any]
     seconds: Floats
@@ -114,7 +119,9 @@ def parse_compactly(content: bytes) -> Any:
     As Python objects, 6 million samples take 1 GB, and three times as long to parse.
     """
     arrays: list[Floats] = []
-    rest, position = [], 0
+    # Each array of samples is cut out of the text, and replaced with its index under `_ARRAY_KEY`.
+    rest = []
+    position = 0
     for match in _SAMPLES_START.finditer(content):
         end = content.find(b"]]", match.end())
         rows = content[match.end() : max(end, 0)].translate(None, b'" ').split(b"],[")

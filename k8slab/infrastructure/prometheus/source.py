@@ -279,6 +279,7 @@ def _authorization(url: SplitResult, token: str | None) -> str:
 def _evaluation_times(start: Time, end: Time | None, step_ms: int) -> range:
     end_ms = WallClock().now() // _NS_PER_MS if end is None else _unix_ms(end, "end")
     start_ms = None
+    # Text that ends in a letter may be a duration such as "7d", or else a time that ends in "Z".
     if isinstance(start, str) and start[-1:].isalpha():
         with suppress(QuantityError):
             start_ms = end_ms - duration_ns(start.removeprefix("-")) // _NS_PER_MS

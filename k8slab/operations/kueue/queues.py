@@ -47,7 +47,7 @@ class DumpQueues:
         self.now_ns = dump.taken_ns or 0
         self._admission = Admission(dump.copy())
         self._report = dump.report
-        # The reader of the configuration has reported that.
+        # A flavor names a topology that is missing. The reader of the configuration has already reported this.
         is_named = any(flavor.spec.get("topologyName") for flavor in dump.kueue_objects("ResourceFlavor"))
         self._lacks_topology = is_named and not config.topologies
 
@@ -96,7 +96,7 @@ class DumpQueues:
         return workload
 
     def cluster_queue_of(self, obj: ApiObject) -> str:
-        """Return the ClusterQueue to which the LocalQueue of a Workload points, or "" if that is missing."""
+        """Return the ClusterQueue to which the LocalQueue of a Workload points, or "" if the LocalQueue is missing."""
         local_queue = self.scheduler.config.local_queues.get(local_queue_of(obj))
         return local_queue.cluster_queue if local_queue else ""
 
@@ -138,7 +138,7 @@ class DumpQueues:
 
 
 def _held_usage(workload: Workload, admission: Fields) -> dict[int, int]:
-    """Return the quota that an admitted Workload holds, without that of its reclaimable pods."""
+    """Return the quota that an admitted Workload holds, without the quota of its reclaimable pods."""
     usage: dict[int, int] = {}
     for assigned, pod_set in zip(admission.items("podSetAssignments"), workload.pod_sets, strict=False):
         admitted_pods = assigned.integer("count", 0, _INT32, pod_set.size)

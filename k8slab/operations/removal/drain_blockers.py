@@ -50,7 +50,7 @@ class BlockCause(Enum):
     RUNS_TO_COMPLETION = auto()
     SEVERAL_BUDGETS = auto()
     BUDGET_EXHAUSTED = auto()
-    # Only plans have these.
+    # Only plans have the following causes.
     NO_CONTROLLER = auto()
     MISSING_OBJECT = auto()
     GANG_TOPOLOGY = auto()
@@ -61,8 +61,10 @@ class BlockCause(Enum):
 class Wording(NamedTuple):
     """How a cause is reported. `{subject}` stands for the blocker's subject.
 
-    text       : in plans, and in `removable_nodes` unless there is a `removal_text`, which may be upstream's name
-    hint       : follows `text` where the user can lift the rule
+    held_by      : the kind of blocker
+    text         : the cause in plans, and in `removable_nodes` unless there is a `removal_text`
+    removal_text : the cause in `removable_nodes`, which may be upstream's name for it
+    hint         : follows `text` where the user can lift the rule
     """
 
     held_by: str
@@ -105,7 +107,13 @@ _CAUSE_BY_STATUS: Final = {
 
 
 class Blocker(NamedTuple):
-    """Why a node is kept: the cause, the row of the blocking pod or -1, and the object that the cause is about."""
+    """Why a node is kept.
+
+    node    : the node's row
+    cause   : the rule that keeps the node
+    pod     : the row of the blocking pod, or -1
+    subject : the object that the cause is about, such as a budget
+    """
 
     node: int
     cause: BlockCause
@@ -166,6 +174,7 @@ class DrainBlockers:
     def __iter__(self) -> Iterator[Blocker]:
         yield from self._protections()
         budgets = self._state.objects.budgets
+        # The last entry is for budget -1, a pod without a budget.
         allowed = np.array([budget.allowed for budget in budgets] + [1])
         pod_budgets = self._budget_of[self.rows]
         exhausted = (allowed[pod_budgets] < 1) & (self.statuses == MOVES)
@@ -191,6 +200,7 @@ class DrainBlockers:
             return
         rows = np.flatnonzero(state.pod_alive)
         pods = state.pod_columns(rows)
+        # The strictest budget comes last, so it overwrites the others.
         for number in sorted(range(len(budgets)), key=lambda k: -budgets[k].allowed):
             budget = budgets[number]
             covered = selector_mask(budget.selector, pods.labels, len(rows)) & pods.namespaces.equals(budget.namespace)
@@ -199,7 +209,8 @@ class DrainBlockers:
 
     def _protections(self) -> Iterator[Blocker]:
         """Yield the nodes that a role or an annotation protects."""
-        state, pods = self._state, self._state.pod_columns(self.rows)
+        state = self._state
+        pods = self._state.pod_columns(self.rows)
         roles = [column for key in CONTROL_PLANE_ROLES if (column := state.node_label(key)) is not None]
         for node in np.flatnonzero(state.node_alive).tolist():
             is_tainted = any(taint.key in CONTROL_PLANE_ROLES for taint in state.node_taints(node))
@@ -218,10 +229,11 @@ class DrainBlockers:
                 for node in np.flatnonzero(column.equals("true")).tolist():
                     yield Blocker(node, cause)
         if (column := pods.labels.get(DO_NOT_DISRUPT)) is not None:
-            for k in np.flatnonzero((column.codes >= 0) & (pods.leaving == 0)).tolist():
-                span_ns, started_ns = protection_ns(column[k] or ""), int(state.pod_started[self.rows[k]])
+            for index in np.flatnonzero((column.codes >= 0) & (pods.leaving == 0)).tolist():
+                span_ns = protection_ns(column[index] or "")
+                started_ns = int(state.pod_started[self.rows[index]])
                 if span_ns and (span_ns == NEVER or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns):
-                    yield Blocker(int(self.nodes[k]), BlockCause.POD_DO_NOT_DISRUPT, int(self.rows[k]))
+                    yield Blocker(int(self.nodes[index]), BlockCause.POD_DO_NOT_DISRUPT, int(self.rows[index]))
 
 
 def _now_ns(state: ClusterStatePort, now: datetime | None) -> int:

@@ -19,7 +19,7 @@ from k8slab.units import parse_quantity
 # cel-python returns a new program through an attribute of the environment, which another thread could overwrite.
 _LIBRARY_LOCK: Final = threading.Lock()
 _SEMVER: Final = re.compile(r"(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(?:-([0-9A-Za-z.-]+))?(?:\+[0-9A-Za-z.-]+)?")
-# With these, an expression can read attributes that it does not name.
+# With these macros, operators and computed indices, an expression can read attributes that it does not name.
 _READS_ANY_ATTRIBUTE: Final = re.compile(r"\b(all|exists|exists_one|map|filter|size)\s*\(|\+|\{|\[\s*[A-Za-z(]")
 
 
@@ -47,7 +47,7 @@ class _Version:
 
 
 class _Domains(dict[Any, Any]):
-    """Attributes by domain. An unknown domain has none and is not an error, but it is not `in` the map either."""
+    """Attributes by domain. Indexing with an unknown domain gives an empty map, but `in` is False for that domain."""
 
     def __missing__(self, domain: str) -> Any:
         return _library().celtypes.MapType()
@@ -59,7 +59,7 @@ def selects_device(expression: str, driver: str, device: Device) -> bool:
     Raises InputError if cel-python is not installed.
     """
     attributes = device.attributes
-    # Devices differ in serial numbers and addresses that few selectors read. Without these, most share one result.
+    # Devices differ in serial numbers and addresses that few selectors read. Without them, most share a result.
     if not _READS_ANY_ATTRIBUTE.search(expression):
         attributes = tuple(dict.fromkeys(_if_named(item, expression) for item in attributes))
     result = _evaluate(expression, driver, attributes, device.shared)
@@ -90,6 +90,7 @@ def _evaluate(expression: str, driver: str, attributes: tuple[Attribute, ...], s
     except celpy.CELParseError as error:
         return f"unsupported syntax in line {error.line}, column {error.column}"
     except (celpy.CELEvalError, ValueError, TypeError) as error:
+        # Keep the cause, and drop the library's listing of all variables.
         return str(error.args[0]).partition(" (in activation")[0]
     return bool(result) if isinstance(result, bool | celpy.celtypes.BoolType) else "its result is not a boolean"
 
@@ -104,7 +105,8 @@ def _library() -> Any:
 
 @cache
 def _environment() -> Any:
-    limit, environment = sys.getrecursionlimit(), _library().Environment()
+    limit = sys.getrecursionlimit()
+    environment = _library().Environment()
     sys.setrecursionlimit(max(limit, sys.getrecursionlimit()))  # the library sets its own, which may be lower
     return environment
 
@@ -122,11 +124,13 @@ def _expand_bind(tree: Any) -> None:
         if call.children[1] != "bind" or len(call.children) < 3 or len(call.children[2].children) != 3:
             continue
         name, value, body = call.children[2].children
+        # Compile a template, and put the three arguments into its syntax tree.
         indexing = next(_environment().compile("[0].map(x, 0)[0]").find_data("member_index"))
         mapping = next(indexing.find_data("member_dot_arg"))
         next(mapping.children[0].find_data("exprlist")).children = [value]
         mapping.children[2].children = [name, body]
-        call.data, call.children = indexing.data, indexing.children
+        call.data = indexing.data
+        call.children = indexing.children
 
 
 def _device_value(driver: str, attributes: tuple[Attribute, ...], shared: bool) -> Any:
@@ -140,13 +144,13 @@ def _device_value(driver: str, attributes: tuple[Attribute, ...], shared: bool) 
         "quantity": _quantity,
     }
     groups: dict[str, Any] = {"attributes": _Domains(), "capacity": _Domains()}
-    for item in attributes:
-        domain, _, name = item.name.rpartition("/")
-        group = groups["capacity" if item.kind == "quantity" else "attributes"]
+    for attribute in attributes:
+        domain, _, name = attribute.name.rpartition("/")
+        group = groups["capacity" if attribute.kind == "quantity" else "attributes"]
         values = group.setdefault(types.StringType(domain), types.MapType())
-        values[types.StringType(name)] = converters[item.kind](item.value)
-    own = {"driver": types.StringType(driver), "allowMultipleAllocations": types.BoolType(shared)}
-    return types.MapType(own | groups)
+        values[types.StringType(name)] = converters[attribute.kind](attribute.value)
+    plain_fields = {"driver": types.StringType(driver), "allowMultipleAllocations": types.BoolType(shared)}
+    return types.MapType(plain_fields | groups)
 
 
 def _quantity(text: str) -> _Quantity:
@@ -169,7 +173,9 @@ def _amount(operand: _Quantity | int) -> Fraction:
 def _functions() -> dict[str, Callable[..., Any]]:
     """Return Kubernetes' functions for quantities and versions, and the common ones for strings."""
     types = _library().celtypes
-    boolean, integer, string = types.BoolType, types.IntType, types.StringType
+    boolean = types.BoolType
+    integer = types.IntType
+    string = types.StringType
     return {
         "quantity": _quantity,
         "isQuantity": lambda text: boolean(_parses(_quantity, text)),

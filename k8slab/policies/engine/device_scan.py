@@ -33,7 +33,7 @@ _UNLIMITED: Final = np.iinfo(np.int64).max
 
 
 class DeviceScan(Scan):
-    """A scan that adds GPU scores, if it has `devices`. With them, it supports neither preemption nor departures."""
+    """A scan that adds GPU scores if it has `devices`. With devices, it supports neither preemption nor departures."""
 
     def __init__(
         self,
@@ -60,7 +60,10 @@ class DeviceScan(Scan):
         return self._usage.gpus
 
     def _place_scored(self, pod: int, sample: int, pod_row: int, scores: Floats) -> bool:
-        """Choose a pod's node and devices, and return whether it fits. sample : an equal pod of the snapshot"""
+        """Choose a pod's node and devices, and return whether it fits.
+
+        sample : the index of an equal pod in the snapshot
+        """
         assert self._devices is not None
         static = self._static
         self._static = static._replace(bonus=static.bonus + scores)
@@ -74,7 +77,7 @@ class DeviceScan(Scan):
         return bool(node >= 0)
 
     def _charge_devices(self, pod: int, sample: int) -> None:
-        """Take the devices that `_place_scored` chose, instead of those that the kernel took."""
+        """Take the devices that `_place_scored` chose, instead of the devices that the kernel took."""
         assert self._devices is not None
         node = self._run.chosen.item(pod)
         self._set_devices(node, (self._devices.nodes.milli[node] - self._gpus.held[pod]).tolist())
@@ -83,7 +86,8 @@ class DeviceScan(Scan):
     def _set_devices(self, node: int, free: list[int]) -> None:
         """Set the free units of each device of a node whose requested amounts are current."""
         if self._devices is not None:
-            free, cpu = [max(units, 0) for units in free], self._snapshot.nodes.schema.index(CPU)
+            free = [max(units, 0) for units in free]
+            cpu = self._snapshot.nodes.schema.index(CPU)
             free_cpu = self._problem.allocatable.item(cpu, node) - self._usage.requested.item(cpu, node)
             self._devices.set_free(node, free, int(free_cpu) * self._problem.units.item(cpu, 0))
         gpus = self._gpus
@@ -140,12 +144,12 @@ def split_device_plugins(policy: Policy, nodes: NodeColumns) -> tuple[Policy, pl
 
 def without_device_plugins(policy: Policy) -> tuple[Policy, plugins.GpuDevices | None, DeviceScores]:
     """Separate GpuDevices and the GPU scores from a policy, which gets the plain GPU filters instead."""
-    tracking = [item for item in policy.filters if isinstance(item, plugins.GpuDeviceFit)]
+    tracking = [plugin for plugin in policy.filters if isinstance(plugin, plugins.GpuDeviceFit)]
     device_filter = tracking[0] if len(tracking) == 1 else None
     if type(device_filter) is not plugins.GpuDevices:
         return policy, None, ()
-    others = [item for item in policy.filters if item is not device_filter]
-    device_scores = [(item, weight) for item, weight in policy.scores if isinstance(item, plugins.GpuScore)]
+    others = [plugin for plugin in policy.filters if plugin is not device_filter]
+    device_scores = [(plugin, weight) for plugin, weight in policy.scores if isinstance(plugin, plugins.GpuScore)]
     scores = tuple(pair for pair in policy.scores if not isinstance(pair[0], plugins.GpuScore))
     filters = (*others, plugins.GpuModelFit(), plugins.GpuDeviceFit())
     return replace(policy, filters=filters, scores=scores), device_filter, device_scores

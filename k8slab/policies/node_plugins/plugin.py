@@ -25,7 +25,8 @@ from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.policies.source_code import code_hash
 from k8slab.policies.user import NodeInput, _check_weight
 
-# The results of `prepare`, with the GPU capacity if it read that. Decisions share a workload for a while.
+# By workload and plugin: the GPU capacity if `prepare` read it (or else None), and the results of `prepare`.
+# Consecutive decisions share a workload, so `prepare` rarely runs again.
 _PREPARED: Final[WeakKeyDictionary[PodColumns, dict[NodePlugin, tuple[Any, Any]]]] = WeakKeyDictionary()
 
 
@@ -40,7 +41,7 @@ class NodePlugin:
 
     @property
     def name(self) -> str:
-        """The plugin's name; by default that of the function."""
+        """The plugin's name; by default the name of the function."""
         return self.source.name
 
     @property
@@ -64,8 +65,8 @@ class NodePlugin:
 
     def __call__(self, node: Any, pod: Any, **prepared: Any) -> Any:
         """Run the function as plain Python on any objects with the attributes that it reads, as in a unit test."""
-        own = {key: value for key, value in self.parameters.items() if key in self.source.arguments}
-        return self.source.function(node, pod, **own, **prepared)
+        function_parameters = {key: value for key, value in self.parameters.items() if key in self.source.arguments}
+        return self.source.function(node, pod, **function_parameters, **prepared)
 
     def with_parameters(self, **parameters: Any) -> Self:
         """Return a copy with other parameter values. It shares the compiled code.
@@ -105,12 +106,13 @@ class NodePlugin:
         values = self.parameters
         if self.source.prepare is not None:
             pods = workload_of(snapshot)
-            workload, prepared = WorkloadInputs(self.source, pods, snapshot.nodes), _PREPARED.setdefault(pods, {})
+            workload = WorkloadInputs(self.source, pods, snapshot.nodes)
+            prepared = _PREPARED.setdefault(pods, {})
             if self not in prepared or (
                 prepared[self][0] is not None and prepared[self][0] != workload.model_capacity.tolist()
             ):
                 parameters = self._run_prepare(self.source.prepare, workload)
-                # Parameters that do not depend on the capacity outlast the changes of an autoscaler.
+                # Parameters that do not depend on the capacity stay valid when an autoscaler changes the nodes.
                 prepared[self] = workload.model_capacity.tolist() if workload._has_read_nodes else None, parameters
             values = {**values, **prepared[self][1]}
         return [values[name] for name in self.source.arguments]
@@ -142,7 +144,7 @@ class NodePlugin:
         return callback_for(self.source, node, pod, values)
 
     def _evaluate(self, decision: Decision, checked: Mask) -> Floats:
-        """Return the result, float64[N], on each node. Raises PluginError unless it is finite on the `checked` ones."""
+        """Return the result on each node, float64[N]. Raises PluginError unless it is finite on the `checked` nodes."""
         result = self._run(decision.snapshot, decision.pod, decision.rows, decision.nodes.requested, binding=False)
         for node in np.flatnonzero(checked & ~np.isfinite(result))[:1].tolist():
             raise PluginError(
@@ -156,6 +158,7 @@ class NodePlugin:
         """Run the callback for a pod on some nodes, which have these requested amounts, int64[R, n]."""
         layout, callback, values, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
         nodes = values[:, rows].copy()
+        # The second block of rows holds the requested amounts.
         nodes[len(requested) : 2 * len(requested)] = requested
         if layout.lifetime_rows:
             lifetimes = dict(zip(LIFETIMES, current_remaining_times(snapshot), strict=True))
@@ -215,7 +218,10 @@ class NodeScore(NodePlugin):
         return raw
 
     def choose_gpu(self, snapshot: SchedulingSnapshot, pod: int, node: int, requested: Ints) -> int:
-        """Return the GPU for a pod's share, or -1. requested : int64[R], the node's amounts without the pod"""
+        """Return the GPU for a pod's share, or -1.
+
+        requested : int64[R]  the node's requested amounts without the pod
+        """
         device = float(self._run(snapshot, pod, slice(node, node + 1), requested[:, None], binding=True)[0])
         fitting = np.flatnonzero(snapshot.devices.free[node] >= snapshot.devices.incoming.request[pod]).tolist()
         if device not in (-1, *fitting):

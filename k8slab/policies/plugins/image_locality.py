@@ -89,7 +89,10 @@ def normalize_image(image: str) -> str:
 
 
 class _ImageIndex:
-    """The distinct image lists of some nodes, and by image name, its size in each list that has it."""
+    """The distinct image lists of some nodes.
+
+    sizes : by image name and then by the index of a list, the image's size in that list
+    """
 
     def __init__(self, lists: tuple[Images, ...]) -> None:
         self.lists = lists

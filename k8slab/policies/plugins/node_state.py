@@ -53,10 +53,10 @@ class NodeUnschedulable:
 
 
 def _has_taint(taints: Codes[Taints], key: str) -> Mask:
-    """Return the nodes, bool[N], that have a taint with this key. TaintToleration handles those."""
-    return np.array([*(any(taint.key == key for taint in node_taints) for node_taints in taints.values), False])[
-        taints.codes
-    ]
+    """Return the nodes, bool[N], that have a taint with this key. TaintToleration handles these nodes."""
+    by_code = [any(taint.key == key for taint in node_taints) for node_taints in taints.values]
+    # The last entry is for code -1, a node without taints.
+    return np.array([*by_code, False])[taints.codes]
 
 
 @dataclass(frozen=True)

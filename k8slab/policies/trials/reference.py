@@ -95,15 +95,19 @@ class SnapshotTrial(Trial):
         evaluation = self.evaluate(pod)
         first = int(evaluation.refused_by[node])
         return any(
-            index == first and item.kind is RejectionKind.SKEW and item.nodes[node]
-            for index, item in evaluation.refusals
+            index == first and rejection.kind is RejectionKind.SKEW and rejection.nodes[node]
+            for index, rejection in evaluation.refusals
         )
 
     def _place(self, pods: Ints, among: Ints | None, *, stops: bool) -> Ints:
         targets = np.full(len(pods), -1, dtype=np.int64)
         if not len(pods):
             return targets
-        if among is None and not stops and not any(isinstance(each, _Placed | _RemovedNode) for each in self._changes):
+        if (
+            among is None
+            and not stops
+            and not any(isinstance(change, _Placed | _RemovedNode) for change in self._changes)
+        ):
             # The policy can choose a faster path for a large batch.
             targets[:] = self._policy.place(self._changed_nodes(), self._state.pod_columns(pods)).node_rows
             self.assume(pods[targets >= 0], targets[targets >= 0])
@@ -133,7 +137,10 @@ class SnapshotTrial(Trial):
         return [change for change in self._changes if isinstance(change, NodeTemplate)]
 
     def _snapshot_for(self, pods: list[int]) -> SchedulingSnapshot:
-        """Return a snapshot in which these pods can be placed. A caller that asks twice gets one for all pods."""
+        """Return a snapshot in which these pods can be placed.
+
+        If the current snapshot lacks one of the pods, the new snapshot has all pods, so that it is not built again.
+        """
         if self._snapshot is None:
             self._snapshot = self._build(pods)
         elif not self._index.keys() >= set(pods):
@@ -143,12 +150,12 @@ class SnapshotTrial(Trial):
     def _build(self, pods: list[int]) -> SchedulingSnapshot:
         removed = {change.node for change in self._changes if isinstance(change, _RemovedNode)}
         placed = [change for change in self._changes if isinstance(change, _Placed) and change.node not in removed]
-        rows = list(dict.fromkeys([*(each.pod for each in placed), *pods]))
+        rows = list(dict.fromkeys([*(placement.pod for placement in placed), *pods]))
         self._index = {row: index for index, row in enumerate(rows)}
         snapshot = self._empty_snapshot(np.array(rows, dtype=np.int64), removed)
         if placed:
-            indices = np.array([self._index[each.pod] for each in placed], dtype=np.int64)
-            snapshot.assume_all(indices, np.array([each.node for each in placed], dtype=np.int64))
+            indices = np.array([self._index[placement.pod] for placement in placed], dtype=np.int64)
+            snapshot.assume_all(indices, np.array([placement.node for placement in placed], dtype=np.int64))
         return snapshot
 
     def _empty_snapshot(self, pods: Ints, removed: set[int]) -> SchedulingSnapshot:

@@ -174,7 +174,7 @@ class Descheduler:
         return DeschedulerPolicy(tuple(strategies), limits)
 
     def __repr__(self) -> str:
-        # Manifests hold this text, and those of earlier versions have no `by_usage`.
+        # Manifests hold this text, and the manifests of earlier versions have no `by_usage`.
         names = [item.name for item in fields(self) if item.name != "by_usage" or self.by_usage]
         return f"{type(self).__qualname__}({', '.join(f'{name}={getattr(self, name)!r}' for name in names)})"
 

@@ -90,7 +90,7 @@ class Fault:
         """Return the Weibull distribution defined by the fields named `mean` and `shape`; by default exponential."""
         mean_ns = self.ns(mean)
         value = check_weibull_shape(getattr(self, shape), self.where(shape)) if shape else 1.0
-        # Any other shape would let some permanent faults end.
+        # Shape 0 makes the length constant. Any other shape would let some permanent faults end.
         return Weibull(mean_ns, 0.0 if self._lasts_for_good(mean) else value)
 
     def _lasts_for_good(self, key: str) -> bool:

@@ -222,22 +222,23 @@ class CorrelatedFailures(Fault):
         check_probability(self.probability, self.where("probability"))
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        at, failed = self.strikes(targets, until_ns, rng)
-        if not len(at):
+        primary_ns, failed = self.strikes(targets, until_ns, rng)
+        if not len(primary_ns):
             return combine_faults([])
         failure, member, is_primary = _neighborhoods(targets.groups(self.label), failed)
         follows = is_primary | (rng.random(len(failure)) < self.probability)
         lag = np.where(is_primary, 0, Weibull(self.ns("lag")).draw(len(failure), rng))
-        start = (at[failure] + lag)[follows]
+        start = (primary_ns[failure] + lag)[follows]
         duration = self.weibull("repair", "repair_shape").draw(len(start), rng)
         times = fault_times(start, DOWN, member[follows], duration)
         return times.take(times.start_ns < until_ns)
 
     def strikes(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> tuple[Ints, Ints]:
         """Draw the primary failures. Return (time in ns, node row), each int64[A], by time."""
+        # The empty array lets the concatenation work without any group.
         nodes = np.concatenate([*targets.groups(self.label), np.zeros(0, dtype=np.int64)])
-        at = draw_poisson_times(len(nodes) / self.ns("mtbf"), until_ns, rng)
-        return at, nodes[rng.integers(0, len(nodes), len(at))] if len(at) else nodes[:0]
+        at_ns = draw_poisson_times(len(nodes) / self.ns("mtbf"), until_ns, rng)
+        return at_ns, nodes[rng.integers(0, len(nodes), len(at_ns))] if len(at_ns) else nodes[:0]
 
 
 class ListedEvent(NamedTuple):
@@ -300,16 +301,17 @@ class ListedFailures(Fault):
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         parts = []
         for number in range(len(self.events)):
-            at, duration, effect, value = self.event(number)
+            at_ns, duration, effect, value = self.event(number)
             rows = self._rows(self.events[number], targets)
-            start = np.full(len(rows), at, dtype=np.int64)
+            start = np.full(len(rows), at_ns, dtype=np.int64)
             parts.append(fault_times(start, effect, rows, np.full(len(rows), duration, dtype=np.int64), value))
         times = combine_faults(parts)
         return times.take(times.start_ns < until_ns)
 
     def event(self, number: int) -> ListedEvent:
         """Validate and return ``events[number]``."""
-        event, where = self.events[number], f"fault {self.name!r}, events[{number}]"
+        event = self.events[number]
+        where = f"fault {self.name!r}, events[{number}]"
         for key in event:
             if key not in self._KEYS:
                 hint = f"in {where}."
@@ -324,7 +326,7 @@ class ListedFailures(Fault):
         if effect not in EFFECTS:
             raise UnknownName("effect", effect, EFFECTS, f"in {where}.")
         code = EFFECTS.index(effect)
-        at = duration_ns(event["at"], f"{where}, at")
+        at_ns = duration_ns(event["at"], f"{where}, at")
         duration = self._duration_ns(event, code, where)
         amount = self._amount(event, code, where)
         if (code == TAINT) != ("taint" in event):
@@ -332,7 +334,7 @@ class ListedFailures(Fault):
         if code == TAINT:
             self.taint(number)
             amount = number
-        return ListedEvent(at, duration, code, amount)
+        return ListedEvent(at_ns, duration, code, amount)
 
     def taint(self, number: int) -> Taint:
         """Validate and return the taint of ``events[number]``."""
@@ -402,13 +404,16 @@ class FlappingHeartbeats(Fault):
             len(rows), Weibull(self.ns("mtbf")), self.weibull("duration"), until_ns, rng
         )
         parts = []
-        now, end = start.copy(), start + length
+        now = start.copy()
+        end = start + length
         while len(now):
             lost = np.minimum(Weibull(self.ns("lost")).draw(len(now), rng), end - now)
             parts.append(fault_times(now, SILENT, rows[index], lost))
             now = now + lost + Weibull(self.ns("heard")).draw(len(now), rng)
             ongoing = now < np.minimum(end, until_ns)
-            now, end, index = now[ongoing], end[ongoing], index[ongoing]
+            now = now[ongoing]
+            end = end[ongoing]
+            index = index[ongoing]
         return combine_faults(parts)
 
 
@@ -491,8 +496,10 @@ class LostHeartbeats(Fault):
         check_probability_below_one(self.probability, self.where("probability")), self.ns("every")
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
-        rows, every = targets.rows(self.nodes), self.ns("every")
+        rows = targets.rows(self.nodes)
+        every = self.ns("every")
         start = draw_poisson_times(_rate(self.probability, every) * len(rows), until_ns, rng)
+        # Without nodes, `start` is empty too.
         node = rows[rng.integers(0, len(rows), len(start))] if len(rows) else start
         return fault_times(start, SILENT, node, np.full(len(start), every, dtype=np.int64))
 
@@ -643,6 +650,7 @@ KINDS: Final[dict[str, type[Fault]]] = {
 
 
 def _expand_groups(groups: Sequence[Ints], index: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
+    """Return one fault for each node of each affected group. `index` has the group of each outage."""
     size = np.array([len(group) for group in groups], dtype=np.int64)[index] if len(groups) else index
     rows = np.concatenate([*(groups[group] for group in index.tolist()), np.zeros(0, dtype=np.int64)])
     return fault_times(np.repeat(start, size), effect, rows, np.repeat(duration, size))
@@ -652,7 +660,8 @@ def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, An
     """Return (failure index, node, whether it is the primary) for each node in each failure's group."""
     nodes = np.concatenate(groups)
     size = np.array([len(group) for group in groups], dtype=np.int64)
-    group_of, begin = np.repeat(np.arange(len(groups)), size), np.cumsum(size) - size
+    group_of = np.repeat(np.arange(len(groups)), size)
+    begin = np.cumsum(size) - size
     by_row = np.argsort(nodes)
     group = group_of[by_row[np.searchsorted(nodes[by_row], failed)]]
     count = size[group]
@@ -663,4 +672,5 @@ def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, An
 
 
 def _rate(probability: float, every_ns: int) -> float:
+    """Return the Poisson rate, per ns, at which an interval of `every_ns` has an event with this probability."""
     return -math.log1p(-probability) / every_ns

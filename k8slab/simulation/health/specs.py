@@ -216,14 +216,17 @@ def build_health(world: World, faults: Sequence[Fault] = (), health: Health | No
     world.on_join.append(
         JoinWatcher(lambda rows, at_ns: timelines.join(rows, at_ns, controllers.node_faults), timelines.first_fault_ns)
     )
-    world.parts.health, world.parts.lives = settings, timelines
-    world.parts.node_faults, world.parts.evictor = controllers.node_faults, controllers.evictor
+    world.parts.health = settings
+    world.parts.lives = timelines
+    world.parts.node_faults = controllers.node_faults
+    world.parts.evictor = controllers.evictor
     world.restarts = controllers.restarts
 
 
 def restart_policies(world: World, rows: Ints) -> list[str]:
     """Return the restart policy of each pod."""
-    workloads, owners = world.workloads, world.state.pod_owner[rows].tolist()
+    workloads = world.workloads
+    owners = world.state.pod_owner[rows].tolist()
     return [_JOB_POLICY if owner >= 0 and workloads.spec(owner).kind == "Job" else "Always" for owner in owners]
 
 
@@ -237,7 +240,10 @@ def _add_node_events(world: World, faults: Sequence[Fault], node_faults: NodeFau
 
 
 def fail_node(world: World, node: str, effect: str, duration_ns: int | None, name: str) -> None:
-    """Give a node a named fault from now on, for good with None. Raises InputError without health controllers."""
+    """Give a node a named fault from now on, which is permanent if `duration_ns` is None.
+
+    Raises InputError if the run has no health controllers.
+    """
     timelines = world.parts.lives
     node_faults = world.parts.node_faults
     if timelines is None or node_faults is None:
@@ -254,10 +260,13 @@ def fail_node(world: World, node: str, effect: str, duration_ns: int | None, nam
 
 
 def node_changed(world: World, node_row: int, now_ns: int) -> None:
-    """Tell the node lifecycle controller that a node was tainted or deleted. A NoExecute taint adds it to the run."""
+    """Tell the node lifecycle controller that a node was tainted or deleted.
+
+    If the run has no such controller yet, a NoExecute taint adds one.
+    """
     lifecycle = world.find_controller(NodeLifecycleController)
     if lifecycle is not None:
-        if is_deleted(world.state, node_row):  # It reads taints from the journal.
+        if is_deleted(world.state, node_row):  # The controller reads taints from the journal by itself.
             lifecycle.changed(node_row, now_ns)
     elif any(taint.effect == "NoExecute" for taint in world.state.node_taints(node_row)):
         evictor, _ = ensure_evictor(world)
@@ -282,7 +291,8 @@ def _enable_preemption(world: World, evictor: Evictor, budgets: DisruptionBudget
         namespace_of=lambda name: world.workloads.spec(world.workloads.owner(name)).namespace,
         compiled=True,
     )
-    world.scheduler.preempt, world.scheduler.may_ever_help = preemptor.preempt, preemptor.may_ever_help
+    world.scheduler.preempt = preemptor.preempt
+    world.scheduler.may_ever_help = preemptor.may_ever_help
 
 
 def _draw_faults(world: World, faults: Sequence[Fault]) -> FaultTimes:
@@ -316,6 +326,7 @@ class _HealthControllers:
             policy_of=partial(restart_policies, world),
             move_after=settings.move_after,
             move=self.evictor.delete,
+            # `monitor` is created below, before this callback and the prober's are called.
             restarted=lambda rows: monitor.restarted(rows),
             stopped=self.evictor.end_early,
         )
@@ -331,6 +342,7 @@ class _HealthControllers:
             world.kubelets.down,
         )
         slow = slow and bool(self._probes)
+        # By node row, the factor by which the node is slowed down.
         self._slow: dict[int, float] = {}
         self.node_faults = NodeFaults(drawn, world.kubelets, self.evictor, self._slowed if slow else None)
         rates = EvictionRates(
@@ -377,6 +389,7 @@ class _HealthControllers:
                     controller = self._exit_controller(fault, crash, "Error", fault.exit_code)
             elif isinstance(fault, OomKills):
                 oom = OomTimes(world.usage, world.state, fault.limit_factor, fault.ns("ramp"))
+                # 137 is the exit code after SIGKILL.
                 controller = self._exit_controller(fault, oom, "OOMKilled", 137)
             else:
                 continue
@@ -390,7 +403,8 @@ class _HealthControllers:
 
     def _hang_controller(self, fault: PodHangs, delays: CrashTimes) -> SkippableContainerFaults:
         """Return the controller for a hang fault, which only probes can detect."""
-        duration_ns, until_ns = fault.ns("duration"), self._world.until_ns
+        duration_ns = fault.ns("duration")
+        until_ns = self._world.until_ns
 
         def emit(rows: Ints, nodes: Ints, now_ns: int) -> None:
             self._emit_fault(rows, nodes, "hang", now_ns, min(now_ns + duration_ns, until_ns))
@@ -471,6 +485,7 @@ class _HealthControllers:
         return self._startup_ns[int(self._world.state.pod_owner[row])]
 
     def _slowed(self, rows: Ints, factors: np.ndarray, now_ns: int) -> None:
+        """Record the new slowdown of nodes, and make the probes of their pods begin or cease to time out."""
         state = self._world.state
         for row, factor in zip(rows.tolist(), factors.tolist(), strict=True):
             before = self._slow.pop(row, 1.0)
@@ -489,8 +504,10 @@ class _HealthControllers:
         """Make containers that start on a slow node fail their probes immediately, if they would time out."""
         if not self._slow:
             return
-        rows, nodes = starts.pod_rows, self._world.state.pod_node[starts.pod_rows].tolist()
+        rows = starts.pod_rows
+        nodes = self._world.state.pod_node[starts.pod_rows].tolist()
         for index in [index for index, node in enumerate(nodes) if node in self._slow]:
-            start_ns, probes = int(starts.start_ns[index]), self._probes_of(int(rows[index]))
+            start_ns = int(starts.start_ns[index])
+            probes = self._probes_of(int(rows[index]))
             if probes is not None and start_ns < NEVER and probes.time_out_at(self._slow[nodes[index]]):
                 self.prober.fall_ill(rows[index : index + 1], start_ns)

@@ -118,7 +118,7 @@ class QueueFastForwarder:
         return self._world.kubelets.outage_transitions, *watched_nodes
 
     def _follow_taints(self) -> bool:
-        """Update the loaded loop after changes of the state. Return False unless these only affect the score index."""
+        """Update the loaded loop after state changes. Return False if they affect more than the score index."""
         changes = self._world.state.changes(self._version) if self._loaded is not None else []
         if self._loaded is None or any(change.event_type != "NODE_UPDATED" for change in changes):
             return False
@@ -139,10 +139,12 @@ class QueueFastForwarder:
 
     @cached_property
     def _inputs(self) -> LoopInputs:
+        # Reserve journal entries for each pod's arrival, binding and end.
         self._world.state.journal.reserve(3 * self._scheduler.parts.table.member_count)
         return LoopInputs(self._world, self._scheduler)
 
     def _is_worth_loading(self) -> bool:
+        """Return False, and count one skip, while loads are skipped because earlier loads did not pay off."""
         if self._skips:
             self._skips -= 1
             return False
@@ -202,7 +204,7 @@ class QueueFastForwarder:
         if counts[loop_state.STOPPED] or is_done:
             self._loaded = None
         else:
-            self._loaded = loaded._replace(waiting=loaded.waiting[:0])  # the loop now has them in its queue
+            self._loaded = loaded._replace(waiting=loaded.waiting[:0])  # the waiting jobs are now in the loop's queue
         self._events += count
         return end_ns >= 0
 
@@ -252,7 +254,7 @@ class QueueFastForwarder:
 
 
 def _sort_queue(scheduler: JobScheduler, loop: loop_state.Loop) -> None:
-    """Sort the waiting jobs for the kernel. After an error, Python repeats the time step and raises it."""
+    """Sort the waiting jobs for the kernel. After an error, Python repeats the time step and raises the error."""
     state = loop.state
     counts = state.counts
     parts = scheduler.parts

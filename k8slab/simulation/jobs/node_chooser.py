@@ -35,13 +35,13 @@ from k8slab.simulation.runtime.world import World
 
 
 class _Scores(Protocol):
-    """The scores that the index lacks. `sample` is the position of a pod among those of the snapshot."""
+    """The scores that the index lacks. `sample` is the position of a pod among the pods of the snapshot."""
 
     def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
-        """Return the total score of each node, float64[N], given the index's. It stays -inf where that is."""
+        """Return the total score of each node, float64[N]. It is -inf where the index's score, `encoded`, is -inf."""
 
     def device(self, loop: Loop, sample: int, pod: int, node: int) -> int:
-        """Return the GPU for a pod that requests a share of one, or -1 for the default rule. Follows `total`."""
+        """Return the GPU for a pod that requests a share of one, or -1 for the default rule. Call `total` first."""
 
 
 class _DeviceScores:
@@ -61,7 +61,10 @@ class _DeviceScores:
 
 
 class _PluginScores:
-    """Per-node scores. offset : what to add to an encoded score of the index to get the built-in scores"""
+    """Per-node scores.
+
+    offset : what to add to an encoded score of the index to get the built-in scores
+    """
 
     def __init__(self, inputs: node_plugins.NodePlugins, allocatable: Ints, offset: float) -> None:
         self._inputs = inputs
@@ -110,7 +113,7 @@ class NodeChooser:
         self.reads_taints = any(item.source.declared for item in node_plugins_of(world.policy))
         self._scores: _Scores | None = None
         self._follows_estimate = False
-        # The loop has only its address, so this reference keeps it alive.
+        # The loop has only the callback's address, so this reference keeps the callback alive.
         self._function = CFUNCTYPE(None)()
         # What `_scores` was built from.
         self._estimate: object = None
@@ -202,7 +205,7 @@ class NodeChooser:
 def _scored_attributes(nodes: NodeColumns, loop: Loop, *, with_taints: bool) -> list[object]:
     """Return a copy of what `_Scores` can read of the nodes.
 
-    cluster-autoscaler changes soft taints at most scans, and those matter only to the index.
+    cluster-autoscaler changes soft taints at most scans, and these taints matter only to the index.
     """
     attributes = [*attributes_except_taints(nodes), loop.needs.allowed.tobytes()]
     if with_taints:

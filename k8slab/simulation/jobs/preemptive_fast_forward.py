@@ -241,7 +241,7 @@ class PreemptiveFastForwarder:
         if count:
             codes = EVENT_CODES.take(event_type)
             world.state.apply_events(loop.events.at_ns[:count], codes, loop.events.pod[:count], nodes)
-            if loaded.placing.scans:  # they leave the index stale
+            if loaded.placing.scans:  # scans leave the index stale
                 rescore(loaded.placing.position[np.unique(nodes[nodes >= 0])], loaded.placing.scores)
         world.clock.sleep_until(counts.item(loop_state.NOW))
         world.kubelets.skip_journal()

@@ -177,7 +177,7 @@ class ClusterAutoscaler:
 
     Notes
     -----
-    A scale-up is postponed while all pods that need new nodes are younger than 2 s, or while all of those that request
+    A scale-up is postponed while all pods that need new nodes are younger than 2 s, or while all such pods that request
     GPUs are younger than 30 s.
 
     Labels take the place of annotations. A node is not removed if it has the label
@@ -258,6 +258,7 @@ class ClusterAutoscaler:
             )
         self._parse_priorities()
         for key in _DURATION_FIELDS:
+            # Only the scan interval must be positive.
             duration_ns(getattr(self, key), f"{self}: {key}", least_ns=int(key == "scan_interval"))
         for key, maximum in (
             ("utilization_threshold", 1),

@@ -17,7 +17,11 @@ if TYPE_CHECKING:
 
 
 class _Size(NamedTuple):
-    """The requests that the autoscaler gave to the containers of a pod, int64[C, 2], and to the pod, int64[2]."""
+    """The requests that the autoscaler gave to a pod.
+
+    containers : int64[C, 2]  the CPU and memory of each container
+    pod        : int64[2]     the CPU and memory of the whole pod
+    """
 
     containers: Ints
     pod: Ints
@@ -54,7 +58,7 @@ class WorkloadContainers:
                     for name, mean in zip(samples.names, np.nan_to_num(samples.values).mean(axis=1), strict=True):
                         amounts[name] += mean
         else:
-            amounts = {item.name: item.requests[AXES[resource]] for item in self._declared.running}
+            amounts = {container.name: container.requests[AXES[resource]] for container in self._declared.running}
         if not (total := sum(amounts.values())):
             return np.full(len(self.names), 1 / len(amounts))
         return np.array([amounts[name] / total for name in self.names])
@@ -71,8 +75,9 @@ class WorkloadContainers:
         return split
 
     def _measured(self, pod_rows: Ints, resource: str, used: Floats, now_ns: int) -> Floats:
-        """Return what the containers that each pod's usage names get of the pod's `used`."""
-        pods, moments = self._pods, self._pods.now(pod_rows, resource, now_ns)
+        """Split each pod's `used` amount among the containers that its recorded usage names."""
+        pods = self._pods
+        moments = self._pods.now(pod_rows, resource, now_ns)
         if not pods.may_exceed(pod_rows, resource).any():
             return pods.demand(moments, resource, used)
         wanted = self._world.usage.by_resource(pod_rows, [self._columns[AXES[resource]]], now_ns)[0].astype(np.float64)
@@ -97,6 +102,7 @@ class WorkloadContainers:
     def given_requests(self, pod_row: int, axis: int, pod_request: int) -> dict[str, int] | None:
         """Return the requests that the autoscaler last gave to the containers of a pod with this request, if any."""
         created = bisect_right(self._first_rows, pod_row)
+        # The size with which the pod was created, if any, followed by its resizes.
         sizes = [*self._created[max(created - 1, 0) : created], *self._resized.get(pod_row, ())]
         for size in reversed(sizes):
             if size.pod[axis] == pod_request:

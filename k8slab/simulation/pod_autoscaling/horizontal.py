@@ -134,6 +134,7 @@ class Metric:
                 raise InputError(f"{self.kind} metric: utilization={value!r}; expected a whole percentage, such as 60")
             return int(value)
         if resource:
+            # The HPA works in thousandths, and CPU amounts are in thousandths already.
             return amount(resource, value, target_key) * (1 if resource == CPU else _MILLI)
         return round_up(parse_quantity(value, target_key) * _MILLI)
 
@@ -276,7 +277,10 @@ class AutoscalerFlags:
 
 
 class _TargetMetrics(tuple[Metric, ...]):
-    """The metrics that `target` stands for. `dataclasses.replace` passes them along with a new target."""
+    """The metrics that `target` stands for.
+
+    `dataclasses.replace` passes the old metrics along with a new target. This type tells them from a user's metrics.
+    """
 
 
 _DEFAULT_METRICS: Final = (Metric(utilization=80),)
@@ -556,7 +560,10 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
     for scaler in autoscalers:
         hpa = scaler.hpa()
         # Prefix metric names with the autoscaler's name, so that two autoscalers can use the same metric name.
-        specs = tuple(replace(m, name=f"{scaler.name}/{m.name}") if m.name else m for m in hpa.metrics)
+        specs = tuple(
+            replace(metric_spec, name=f"{scaler.name}/{metric_spec.name}") if metric_spec.name else metric_spec
+            for metric_spec in hpa.metrics
+        )
         workloads.append(ScaledWorkload(scaler.name, scaler.deployment, replace(hpa, metrics=specs)))
     sources = {
         f"{scaler.name}/{metric.name}": metric.reader()
@@ -592,7 +599,8 @@ def _build_horizontal(autoscalers: Sequence[HorizontalAutoscaler], world: World,
 def _without_window_edge(config: HpaConfig) -> HpaConfig:
     """Let a recommendation expire at the sync that comes exactly one window later.
 
-    Upstream's window includes its edge, but real syncs are always a little more than a period apart, so none meets it.
+    Upstream's window includes its edge. But real syncs are always a little more than a period apart, so no sync falls
+    exactly on the edge.
     """
     return replace(config, downscale_stabilization_ns=max(0, config.downscale_stabilization_ns - 1))
 

@@ -147,10 +147,14 @@ class SimulatedMetrics:
         return (round(value * _MILLI),)
 
     def steady_until_ns(self, now_ns: int) -> int:
-        swings = self._delivered is not None or any(load.varies for load in self._usage.loads_by_owner.values())
-        varies = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
+        usage_varies = self._delivered is not None or any(load.varies for load in self._usage.loads_by_owner.values())
+        sources_vary = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.
-        return now_ns if swings or varies or self._has_node_faults() or self._next_scrape_differs(now_ns) else NEVER
+        return (
+            now_ns
+            if usage_varies or sources_vary or self._has_node_faults() or self._next_scrape_differs(now_ns)
+            else NEVER
+        )
 
     def _next_scrape_differs(self, now_ns: int) -> bool:
         """Return whether a pod has changed too recently for the last scrape to show it."""

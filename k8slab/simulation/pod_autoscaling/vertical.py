@@ -17,6 +17,7 @@ from k8slab.simulation.pod_autoscaling.horizontal import check_target_name
 from k8slab.simulation.runtime.world import World
 from k8slab.units import Quantity, amount
 
+# Stands for no upper bound.
 _LARGEST = 2**62
 # The values of updateMode in a VerticalPodAutoscaler manifest.
 _MANIFEST_MODES = {"Off": "off", "Initial": "initial", "Recreate": "recreate", "Auto": "recreate"}
@@ -97,7 +98,7 @@ class VerticalAutoscaler:
             If the Deployment does not exist.
         """
         workloads = world.workloads
-        names = [name for n, name in enumerate(workloads.names) if workloads.spec(n).kind == "Deployment"]
+        names = [name for owner, name in enumerate(workloads.names) if workloads.spec(owner).kind == "Deployment"]
         if self.deployment not in names:
             raise UnknownName("deployment", self.deployment, names, f"In {self}.")
         return SizedWorkload(

@@ -32,7 +32,7 @@ def accepts_durations(*names: str, ranges: tuple[str, ...] = ()) -> Callable[[Ta
             target.__init__ = decorate(target.__init__)  # type: ignore[misc]
             return cast(Target, target)
         parameters = inspect.signature(target).parameters.values()
-        positional = [item.name for item in parameters if item.kind is item.POSITIONAL_OR_KEYWORD]
+        positional = [parameter.name for parameter in parameters if parameter.kind is parameter.POSITIONAL_OR_KEYWORD]
         owner = target.__qualname__.removesuffix(".__init__")
 
         @wraps(target)
@@ -54,7 +54,7 @@ def accepts_durations(*names: str, ranges: tuple[str, ...] = ()) -> Callable[[Ta
                     values[position] = convert(values[position], name, f"{owner}, {name}")
             return target(*values, **keywords)
 
-        # The error for a wrong keyword lists these as valid.
+        # The error for a wrong keyword lists these aliases as valid.
         vars(call)["keyword_aliases"] = tuple(map(_short_keyword, (*names, *ranges)))
         return cast(Target, call)
 

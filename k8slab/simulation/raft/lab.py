@@ -41,6 +41,7 @@ from k8slab.units import format_duration
 # Long enough for several elections, even with the slowest clocks and repeated split votes.
 _RECOVERY_NS: Final = 30 * SECOND
 _STEP_NS: Final = 250 * MS
+# The client number of the writes that check recovery.
 _PROBE_CLIENT: Final = 1_000_000
 
 
@@ -241,7 +242,7 @@ def run_schedule(schedule: Schedule, config: RaftConfig = DEFAULT_CONFIG, *, ses
         violation = Violation(violated.rule, str(violated), world.now)
     except (LogConflict, AssertionError) as error:
         violation = Violation("refusal", str(error), world.now)
-    # A violation ends the run early, which is no fault of the later actions.
+    # A violation ends the run early, so later actions are not reported as missed.
     if violation is None:
         late = [action for action in schedule.actions if action.at_ns > world.now]
         reason = f"the run ended at {format_duration(world.now)}"

@@ -229,6 +229,7 @@ def _next_steps(
     operations: list[Operation], returns: list[float], done: int, state: State, model: Model
 ) -> list[tuple[int, State]]:
     """Return the (operation, next state) steps that give the observed response, the most promising last."""
+    # The operations whose bit is not set in `done`.
     remaining = [index for index in range(len(operations)) if not done >> index & 1]
     first_return = min((returns[index] for index in remaining), default=_FOREVER)
     steps, no_ops = [], []

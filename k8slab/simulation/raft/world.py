@@ -212,7 +212,8 @@ class SimulatedCluster:
         heappush(self._calendar, (at_ns, self._arrivals, handler, arguments))
 
     def _start_clock(self, member: LabMember) -> None:
-        clocks, rng = self.schedule.clocks, self._streams["clocks"]
+        clocks = self.schedule.clocks
+        rng = self._streams["clocks"]
         rate = 1.0 + clocks.drift * (2.0 * rng.uniform() - 1.0)
         period = max(1, round(clocks.tick_ns * rate))
         self._schedule_event(self.now + rng.between(0, period), self._tick, member, member.life, period)
@@ -248,7 +249,8 @@ class SimulatedCluster:
 
     def _on_sync_done(self, member: LabMember, incarnation: int) -> None:
         if member.up and member.life == incarnation and member.writing is not None:
-            ready, member.writing = member.writing, None
+            ready = member.writing
+            member.writing = None
             self._complete_ready(member, ready)
             self._process_ready(member)
 
@@ -284,7 +286,8 @@ class SimulatedCluster:
     def _observe(self, member: LabMember) -> None:
         if member.up and self.invariants is not None:
             self.invariants.after_event(member.raft)
-        role, term = member.raft.role if member.up else "down", member.raft.term
+        role = member.raft.role if member.up else "down"
+        term = member.raft.term
         if (role, term) != self._roles[member.name]:
             self._roles[member.name] = role, term
             self.record.roles.append(RoleChange(self.now, member.name, role, term))
@@ -299,13 +302,15 @@ class SimulatedCluster:
     def _send(self, member: LabMember, message: Message) -> None:
         if self.invariants is not None:
             self.invariants.on_send(message, member.store)
-        network, rng = self.network, self._streams["network"]
+        network = self.network
+        rng = self._streams["network"]
         copies = 2 if rng.chance(network.duplicate) else 1
         lost = message.target not in self.members or (message.source, message.target) in self._blocked
         for _ in range(copies):
             if lost or rng.chance(network.loss):
                 self._drop(member, message)
                 continue
+            # A late message takes ten times as long.
             delay = rng.between(*network.delay_ns) * (10 if rng.chance(network.late) else 1)
             if network.tail_ns:
                 delay += rng.exponential(network.tail_ns)
@@ -477,7 +482,11 @@ class SimulatedCluster:
     @property
     def leader(self) -> str:
         """The running leader with the highest term, or "" if there is none."""
-        leaders = [(m.raft.term, m.name) for m in self.members.values() if m.up and m.raft.role == "leader"]
+        leaders = [
+            (member.raft.term, member.name)
+            for member in self.members.values()
+            if member.up and member.raft.role == "leader"
+        ]
         return max(leaders)[1] if leaders else ""
 
     # -- clients -----------------------------------------------------------------
@@ -505,6 +514,7 @@ class SimulatedCluster:
             return
         self._schedule_event(self.now + _RETRY_NS, self._send_request, client, serial)
         rng = self._streams["clients"]
+        # A client without a known server usually finds the leader, and otherwise tries any member.
         if not client.server:
             client.server = self.leader if rng.chance(0.7) else rng.pick(list(self.members))
         member = self.members.get(client.server)

@@ -95,8 +95,11 @@ class History:
         self._resizes = resizes
         self.until_ns = until_ns
         journal = state.journal.columns(copy=False)
-        self._time, self._event_type = journal["time_ns"], journal["verb"]
-        self._pod, self._node, self._value = journal["pod_row"], journal["node_row"], journal["value"]
+        self._time = journal["time_ns"]
+        self._event_type = journal["verb"]
+        self._pod = journal["pod_row"]
+        self._node = journal["node_row"]
+        self._value = journal["value"]
 
     def _where(self, *event_types: str) -> npt.NDArray[np.bool_]:
         # np.isin would widen the column to int64.
@@ -143,10 +146,10 @@ class History:
         return np.asarray(total + still_pending * self.until_ns)
 
     def _first(self, *event_types: str) -> Ints:
-        at = np.full(self.state.pod_count, NEVER, dtype=np.int64)
+        first_ns = np.full(self.state.pod_count, NEVER, dtype=np.int64)
         chosen = self._where(*event_types)
-        np.minimum.at(at, self._pod[chosen], self._time[chosen])
-        return at
+        np.minimum.at(first_ns, self._pod[chosen], self._time[chosen])
+        return first_ns
 
     def _count(self, event_type: str) -> Ints:
         return np.bincount(self._pod[self._where(event_type)], minlength=self.state.pod_count)
@@ -158,6 +161,7 @@ class History:
         return self._where("POD_ADDED", "UNBOUND"), self._where("BOUND") | first_end
 
     def _ended_of(self, pods: Ints) -> Ints:
+        """Return the end time of each pod, or NEVER for row -1, which marks a journal entry without a pod."""
         ended = np.append(self.ended_ns, NEVER)
         return np.asarray(ended[np.where(pods >= 0, pods, -1)])
 
@@ -184,9 +188,9 @@ class History:
 
     def pods_of(self, owner: int) -> StepFunction:
         """Return the number of bound pods of a workload."""
-        at, change, owners = self._owned
+        at_ns, change, owners = self._owned
         owned = owners == owner
-        return StepFunction(at[owned], change[owned])
+        return StepFunction(at_ns[owned], change[owned])
 
     @cached_property
     def _owned(self) -> tuple[Ints, Ints, npt.NDArray[np.int32]]:
@@ -194,7 +198,8 @@ class History:
         up, down = self._binding_transitions()
         chosen = np.flatnonzero(up | down)
         owners = self.state.pod_owner[self._pod[chosen]]
-        chosen, owners = chosen[owners >= 0], owners[owners >= 0]
+        chosen = chosen[owners >= 0]
+        owners = owners[owners >= 0]
         return self._time[chosen], np.where(up[chosen], 1, -1), owners
 
     @cached_property
@@ -242,7 +247,8 @@ class History:
         """Return the time, node and amount of each change in the bound pods' requests for a resource."""
         at_ns, node, pod, sign = self.bindings()
         requests = self.state.pod_request[:, resource]
-        resized, growth = self._resizes.pod_rows, self._resizes.growth.get(resource)
+        resized = self._resizes.pod_rows
+        growth = self._resizes.growth.get(resource)
         if growth is None or not len(growth):
             return at_ns, node, sign * requests[pod]
         # A workload pod is bound only once, so it adds its first request and releases its last.
@@ -257,13 +263,14 @@ class History:
     @cached_property
     def ready_ns(self) -> Ints:
         """int64[N]: the total time that each node was ready."""
-        total, (node, at_ns, sign) = np.zeros(self.state.node_count, dtype=np.int64), self._readiness_changes
+        total = np.zeros(self.state.node_count, dtype=np.int64)
+        node, at_ns, sign = self._readiness_changes
         np.add.at(total, node, sign * (self.until_ns - at_ns))
         return total
 
     @cached_property
     def outages(self) -> Outages:
-        """The times at which nodes were not ready or cordoned. One that outlasts the run ends at NEVER."""
+        """The times at which nodes were not ready or cordoned. An outage that outlasts the run ends at NEVER."""
         joined_ns, removed_ns = self.node_lifetimes()
         node, at_ns, sign = self._readiness_changes
         # From its join to its removal, each node alternates between an outage, which may be empty, and being ready.
@@ -272,7 +279,9 @@ class History:
         last_ready = np.bincount(node, sign, len(joined_ns))[present] > 0
         open_nodes = present[~last_ready]
         end_node, end_ns = np.append(node[sign > 0], open_nodes), np.append(at_ns[sign > 0], removed_ns[open_nodes])
-        start_ns, end_ns = start_ns[np.lexsort((start_ns, start_node))], end_ns[np.lexsort((end_ns, end_node))]
+        # Each node has as many starts as ends, so sorting both pairs them.
+        start_ns = start_ns[np.lexsort((start_ns, start_node))]
+        end_ns = end_ns[np.lexsort((end_ns, end_node))]
         lasts = end_ns > start_ns
         return Outages(np.sort(start_node)[lasts], start_ns[lasts], end_ns[lasts])
 
@@ -284,7 +293,8 @@ class History:
     @cached_property
     def _readiness_changes(self) -> Ints:
         """int64[3, K]: the node and time of each change in readiness, and 1 if the node becomes ready, or else -1."""
-        changes, ready = [], [False] * self.state.node_count
+        changes = []
+        ready = [False] * self.state.node_count
         chosen = self._where("NODE_ADDED", "NODE_STATE", "NODE_REMOVED")
         entries = (column[chosen].tolist() for column in (self._time, self._event_type, self._node, self._value))
         for at_ns, event_type, node, value in zip(*entries, strict=True):

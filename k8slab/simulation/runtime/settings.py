@@ -85,7 +85,7 @@ class Setting:
     """One argument of `Simulation`. Each function is optional.
 
     name               : the attribute of `Simulation` and the key in the manifest
-    label              : what tables and paragraphs call it
+    label              : what tables and paragraphs call the argument
     is_used            : whether a run uses it; by default, if the value is neither None nor empty
     manifest           : its JSON value; by default numbers, text and mappings as they are, and the repr of objects
     rows               : its rows in tables; by default one per dataclass, or else one under `label`
@@ -371,6 +371,8 @@ def draws_ahead(inputs: RunInputs) -> bool:
 
 def setting_notices(inputs: RunInputs) -> list[Notice]:
     """Return the notices of the settings that were read from files, and of autoscalers."""
-    sources = [getattr(inputs, item.name) for item in SETTINGS if item.has_notices and item.applies_to(inputs)]
+    sources = [
+        getattr(inputs, setting.name) for setting in SETTINGS if setting.has_notices and setting.applies_to(inputs)
+    ]
     sources += [autoscaler for autoscaler in inputs.autoscalers if hasattr(autoscaler, "notices")]
     return [notice for source in sources for notice in getattr(source, "notices", ())]

@@ -219,7 +219,8 @@ class RecordedLoad(metaclass=SuggestsConstructors):
         """
         from k8slab.datasets.time_series import read_series
 
-        name, content = source_name(file), read_bytes(file, "a load")
+        name = source_name(file)
+        content = read_bytes(file, "a load")
         if not is_range_query(content, name):
             return cls(read_series(content, name, column, time_unit), cpu_per_unit=cpu_per_unit, gaps=gaps)
         if column is not None or time_unit is not None:
@@ -329,6 +330,7 @@ class RecordedLoad(metaclass=SuggestsConstructors):
 
 def is_range_query(content: bytes, name: str) -> bool:
     """Return whether a file holds the answer of Prometheus, and not a table."""
+    # Skip whitespace, byte order marks, and the zero bytes of UTF-16 and UTF-32.
     is_json = content[:1024].lstrip(b" \t\r\n\0\xef\xbb\xbf\xfe\xff").startswith((b"{", b"["))
     return is_json or name.lower().endswith((".json", ".yaml", ".yml"))
 
@@ -404,6 +406,7 @@ def _index_ns(index: pd.Index[Any]) -> Ints:
         seconds = index.to_numpy(dtype=np.float64)
         if np.abs(seconds).max() > _MAX_INDEX_S:
             raise InputError(f"load: the index reaches {seconds.max():g}; {expected}. Use pd.to_datetime with a unit.")
+        # Round to whole microseconds.
         return np.asarray(np.rint((seconds - seconds.min()) * 1e6).astype(np.int64) * 1000)
     try:
         if isinstance(index, pd.PeriodIndex):
@@ -452,7 +455,7 @@ def _report_gaps(times_ns: Ints, values: Floats, end_ns: int, gaps: Gaps | None)
 
 
 def _filled(times_ns: Ints, values: Floats, gaps: Gaps) -> Floats:
-    """Replace NaN. Unless gaps are zero, the first valid value also applies before it."""
+    """Replace NaN. Unless `gaps` is "zero", the first valid value also fills any gap at the start."""
     (valid,) = np.nonzero(~np.isnan(values))
     if gaps == "zero":
         return np.nan_to_num(values)

@@ -1,4 +1,4 @@
-"""The command line of cluster-autoscaler: the flags of version 1.36, and those removed since 1.25."""
+"""The command line of cluster-autoscaler: the flags of version 1.36, and the flags removed since 1.25."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ _UNMODELED: Final[dict[str, tuple[Callable[[str], Any], str]]] = {
     "node-info-cache-expire-time": (configured_duration_ns, "87600h"),
     "scale-down-simulation-timeout": (configured_duration_ns, "30s"),
 }  # fmt: skip
-# Flags for logs, connections and leader election, those that only tune an unmodeled feature, and unused ones.
+# Flags for logs, connections and leader election, flags that only tune an unmodeled feature, and unused flags.
 _SWITCHES_WITHOUT_EFFECT: Final = (
     "add-dir-header", "alsologtostderr", "aws-use-static-instance-list", "bulk-mig-instances-listing-enabled",
     "capacity-buffer-controller-enabled", "capacity-buffer-pod-dry-run-enabled", "check-capacity-batch-processing",
@@ -232,7 +232,7 @@ def parse_flags(command: str | Sequence[str]) -> Flags:
 def _apply(name: str, value: str, flags: Flags) -> None:
     if name == "nodes":
         flags.groups.append(_parsed(name, value, _group_bounds))
-    elif name == "max-empty-bulk-delete":  # Its successor prevails.
+    elif name == "max-empty-bulk-delete":  # Its successor, --max-scale-down-parallelism, takes precedence.
         flags.settings.setdefault(_SETTINGS[name][0], _parsed(name, value, int))
     elif name in _SETTINGS:
         setting, parser = _SETTINGS[name]
@@ -281,6 +281,7 @@ def _parsed(name: str, value: str, parser: Callable[[str], Any]) -> Any:
 
 
 def _drop_grpc_expander(flags: Flags) -> None:
+    """Remove the gRPC expander, which is not modeled, from the chain of expanders."""
     chain = flags.settings.get("expander", "").split(",")
     if "grpc" in chain:
         flags.unmodeled.append("grpc in --expander")

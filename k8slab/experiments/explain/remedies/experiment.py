@@ -26,13 +26,13 @@ if TYPE_CHECKING:
     from k8slab.experiments.explain.remedies.subject import Outcome
     from k8slab.experiments.runtime.run import Run
 
-# A stronger form of a remedy is tested if it removed less than this part of the share of its cause.
+# A stronger form of a remedy is tested if the remedy removed less than this fraction of its cause's share of waiting.
 _ENOUGH: Final = 0.8
 # The first round leaves the rest of the runs for stronger forms.
 _FIRST_ROUND: Final = 2 / 3
 # The most remedies of one run that are repeated with further seeds.
 _MAX_CONFIRMED: Final = 4
-# After so many, only the search for the best remedy goes on, and not that for one without added cost.
+# After this many confirmations, only the best remedy is still confirmed, and not the best one without added cost.
 _USUALLY_CONFIRMED: Final = 2
 
 
@@ -91,27 +91,31 @@ class _Experiment:
             checked = waits.with_causes(diagnosis, chosen, for_one=True)
         found = []
         for cause, share_percent in candidates.shares_by_cause(checked).items():
-            own = candidates.candidates_of(diagnosis, checked, cause, share_percent)
-            if not own:
+            for_cause = candidates.candidates_of(diagnosis, checked, cause, share_percent)
+            if not for_cause:
                 self._findings.add_cause_without_remedy(cause, share_percent)
-            found += own
+            found += for_cause
         return candidates.distinct(found)
 
     def _untested(self) -> list[Candidate]:
-        return [item for item in candidates.distinct(self._candidates) if item.steps[0].label not in self._tested]
+        return [
+            candidate
+            for candidate in candidates.distinct(self._candidates)
+            if candidate.steps[0].label not in self._tested
+        ]
 
     def run(self, workers: int | None, bar: ProgressBar) -> None:
         """Test the candidates in order of weight, until none is left or the limit is reached."""
-        left = self.most_runs
-        size = min(left, self._first_round)
-        while batch := self._untested()[:size]:
+        runs_left = self.most_runs
+        batch_size = min(runs_left, self._first_round)
+        while batch := self._untested()[:batch_size]:
             self._test(batch, workers, bar)
-            left -= len(batch)
-            size = left
-        bar.advance(left)
+            runs_left -= len(batch)
+            batch_size = runs_left
+        bar.advance(runs_left)
 
     def confirm(self, seeds: int, workers: int | None, bar: ProgressBar) -> None:
-        """Repeat the remedies that the answer would name with further seeds. If one fails, the next takes its place."""
+        """Repeat the remedies that the answer would name with further seeds. The next remedy replaces a failed one."""
         confirmation = Confirmation(self._run, self._subject, self._findings.base, seeds, workers, bar)
         for done in range(_MAX_CONFIRMED):
             wanted = shortlist(self._findings.rows)
@@ -124,11 +128,12 @@ class _Experiment:
 
     def _test(self, batch: Sequence[Candidate], workers: int | None, bar: ProgressBar) -> None:
         simulation, subject = self._run.simulation, self._subject
-        span, horizon_ns = span_of(self._run), self._run.until_ns
+        span = span_of(self._run)
+        horizon_ns = self._run.until_ns
 
         def outcome_of(change: Change) -> Outcome | str:
             """Return the outcome, or why the changed simulation does not run."""
-            with collected_warnings():  # the result lists those that are new
+            with collected_warnings():  # the result lists the warnings that are new
                 try:
                     changed = simulation.replaced(**change.arguments(simulation))
                     return measure(repeat(changed, span), subject, horizon_ns)
@@ -148,9 +153,9 @@ class _Experiment:
         self._results[change.label] = change, outcome
         removed_percent = self._findings.add(change, candidate.cause, outcome)
         if stronger and removed_percent < _ENOUGH * candidate.share_percent:
-            # It keeps its place, so that the next round does not depend on which run finished first.
+            # The candidate keeps its place, so that the next round does not depend on which run finished first.
             self._candidates[self._candidates.index(candidate)] = candidate._replace(steps=tuple(stronger))
 
     def findings(self, reason: str) -> RunRemedies:
         """Return the results so far. `reason` says why the other remedies were not tested."""
-        return self._findings.summary([item.steps[0] for item in self._untested()], reason)
+        return self._findings.summary([candidate.steps[0] for candidate in self._untested()], reason)
