@@ -105,7 +105,12 @@ class Trials:
 
     def select(self, metrics: str | Iterable[str] | None) -> list[str]:
         """Return the named metrics, or all for None. Raises UnknownName for any other name."""
-        names = list(self.metrics if metrics is None else [metrics] if isinstance(metrics, str) else metrics)
+        if metrics is None:
+            names = list(self.metrics)
+        elif isinstance(metrics, str):
+            names = [metrics]
+        else:
+            names = list(metrics)
         for name in names:
             if name not in self.metrics:
                 raise UnknownName("metric", name, self.metrics)

@@ -104,7 +104,10 @@ def read_power_curves(source: TableSource) -> CheckedTable:
     for idle, peak in (("idle_watts", "max_watts"), GPU_COLUMNS):
         # The main curve is required in every row, and the GPU curve only in rows that have one of its ends.
         is_needed = frame[[idle, peak]].notna().any(axis="columns") | (idle == "idle_watts")
-        for row in np.flatnonzero(is_needed & ~(frame[idle] <= frame[peak]))[:1].tolist():
+        # The negated comparison also rejects empty cells, which are NaN.
+        invalid_rows = np.flatnonzero(is_needed & ~(frame[idle] <= frame[peak]))
+        if len(invalid_rows):
+            row = invalid_rows.item(0)
             raise InputError(f"{table.origin}, {table.locate(row)}: expected {idle}, and {peak} of at least as much")
     table.cells("node_type").reject(frame["node_type"].duplicated().to_numpy(), "one row for each node type")
     return _finished(table, frame, "Power is read from idle_watts, max_watts and columns such as watts_at_50.")

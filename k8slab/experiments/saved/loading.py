@@ -223,7 +223,12 @@ def _load_tables(folder: Path) -> SavedTables:
     if not isinstance(manifest.get("versions"), dict) or "k8slab" not in manifest["versions"]:
         raise InputError(f"{str(folder)!r} is not a saved result: its {MANIFEST} was not written by k8slab")
     # Only some manifests of that version name their kind. The others are recognized by their keys.
-    kind = manifest.get("kind", "reproduction" if "study" in manifest else "run" if "until_ns" in manifest else None)
+    implied_kind = None
+    if "study" in manifest:
+        implied_kind = "reproduction"
+    elif "until_ns" in manifest:
+        implied_kind = "run"
+    kind = manifest.get("kind", implied_kind)
     if kind not in _PLAIN_TABLES or manifest["versions"]["k8slab"] != _UNINDEXED_VERSION or (folder / ARCHIVE).exists():
         raise DamagedResult(folder, f"{INDEX} is missing")
     frames = {}

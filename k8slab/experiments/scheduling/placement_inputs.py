@@ -122,7 +122,8 @@ def checked_departures(departures: npt.ArrayLike | None, order: Ints | None, pod
     if order is not None:
         arrival[order] = np.arange(pods)
     invalid = (numbers >= pods) | ((numbers <= arrival) & (numbers != -1))
-    for row in np.flatnonzero(invalid)[:1].tolist():
+    if invalid.any():
+        row = np.flatnonzero(invalid).item(0)
         raise InputError(
             f"departures[{row}] is {numbers[row]:,}, but the pod has arrival index {arrival[row]:,}; expected an index "
             f"from {arrival[row] + 1:,} to {pods - 1:,}, or -1 if the pod stays"

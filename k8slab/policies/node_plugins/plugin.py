@@ -146,7 +146,9 @@ class NodePlugin:
     def _evaluate(self, decision: Decision, checked: Mask) -> Floats:
         """Return the result on each node, float64[N]. Raises PluginError unless it is finite on the `checked` nodes."""
         result = self._run(decision.snapshot, decision.pod, decision.rows, decision.nodes.requested, binding=False)
-        for node in np.flatnonzero(checked & ~np.isfinite(result))[:1].tolist():
+        failed_nodes = np.flatnonzero(checked & ~np.isfinite(result))
+        if len(failed_nodes):
+            node = failed_nodes.item(0)
             raise PluginError(
                 f"plugin {self.name!r} {self._failure(result[node])} for pod {decision.pods.names[decision.pod]!r} on "
                 f"node {decision.nodes.names[node]!r}\n{self.source.location()}\n"

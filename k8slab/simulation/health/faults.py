@@ -217,7 +217,8 @@ class CorrelatedFailures(Fault):
     repair_shape: float = 1.0
 
     def check(self) -> None:
-        self.ns("mtbf"), self.ns("lag")
+        self.ns("mtbf")
+        self.ns("lag")
         self.weibull("repair", "repair_shape")
         check_probability(self.probability, self.where("probability"))
 
@@ -444,7 +445,9 @@ class SlowNodes(Fault):
     nodes: Sequence[str] | Mapping[str, str] = ()
 
     def check(self) -> None:
-        self.ns("mtbf"), self.ns("duration"), self._factors()
+        self.ns("mtbf")
+        self.ns("duration")
+        self._factors()
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows = targets.rows(self.nodes)
@@ -493,7 +496,8 @@ class LostHeartbeats(Fault):
     nodes: Sequence[str] | Mapping[str, str] = ()
 
     def check(self) -> None:
-        check_probability_below_one(self.probability, self.where("probability")), self.ns("every")
+        check_probability_below_one(self.probability, self.where("probability"))
+        self.ns("every")
 
     def draw(self, targets: FaultTargets, until_ns: int, rng: np.random.Generator) -> FaultTimes:
         rows = targets.rows(self.nodes)
