@@ -33,7 +33,7 @@ THUMBNAIL_PIXELS = (560, 360)
 API_MODULES = (
     "k8slab", "k8slab.datasets", "k8slab.simulation", "k8slab.envs", "k8slab.raft", "k8slab.analysis",
     "k8slab.policies.plugins", "k8slab.application", "k8slab.infrastructure", "k8slab.domain.ports", "k8slab.errors",
-    "k8slab.simulation.changes",
+    "k8slab.simulation.changes", "k8slab.application.jobs.planning",
 )  # fmt: skip
 # Public classes that users receive from functions, and that no module above exports.
 RESULT_CLASSES = (

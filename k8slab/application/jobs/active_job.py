@@ -118,7 +118,8 @@ class ActiveJob(QueuedJob):
         return pods[state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)]
 
     @property
-    def _is_elastic(self) -> bool:
+    def is_elastic(self) -> bool:
+        """Whether the trace gives the job a range of sizes, from `min_size` to `max_size`."""
         return bool(self._table.nominal.item(self._jobs))
 
     @property

@@ -57,7 +57,7 @@ class Allocator:
     function    : the run's copy of `allocate`
     rejected    : the jobs that the function has rejected
     unplaced    : the number of starts that did not fit the nodes, under ``when_blocked="skip"``
-    intrusions  : the number of starts that took room that a built-in function had reserved for a later start
+    intrusions  : the number of starts that took room that the function had reserved for a later start
     """
 
     def __init__(
@@ -173,8 +173,8 @@ class Allocator:
         jobs, running_pods = self._active()
         self._update_views(jobs)
         capacity = self._capacity = Capacity(self._parts, running_pods, now_ns, self._capacity)
-        # A built-in function can leave out the jobs that run on as they are. A subclass may change its whole answer.
-        revise = vars(type(self.function)).get("_revise_sizes")
+        # This method leaves out the jobs that stay as they are. An inherited one would skip a subclass's `__call__`.
+        revise = vars(type(self.function)).get("__k8slab_revise__")
         try:
             if revise is None:
                 answer = self.function(list(self._views.values()), capacity)
@@ -215,9 +215,9 @@ class Allocator:
         changes = {}
         masks: dict[str, Mask] = {}
         for view, value in answer.items():
-            if not isinstance(view, ActiveJob) or omitted.pop(view._jobs, None) is None:
+            job = view.number if isinstance(view, ActiveJob) else -1
+            if omitted.pop(job, None) is None:
                 raise InputError(f"the key {view!r} is not one of the jobs of this call")
-            job = view._jobs
             if type(value) is int and value == sizes.get(job) and job not in reserved:
                 continue  # most jobs run on as they are
             wanted = self._read(view, value, masks)
@@ -231,32 +231,32 @@ class Allocator:
 
     def _read(self, job: ActiveJob, value: Any, masks: dict[str, Mask]) -> _Wanted:
         """Check one job's part of an answer. `masks` keeps the nodes of each set of labels in that answer."""
-        state: Any = self._parts.state
-        if isinstance(value, tuple) and len(value) == 2 and isinstance(value[1], Mapping):
-            labels = repr(dict(value[1]))
-            if labels not in masks:
-                masks[labels] = nodes_with_labels(state, value[1])
-            allowed = masks[labels]
-            if value[0] and not np.count_nonzero(allowed):
-                raise InputError(f"job {job.name} was given nodes with the labels {labels}, and there are none")
-            return self._read(job, value[0], masks)._replace(allowed=allowed)
+        if _is_pair(value) and isinstance(value[1], Mapping):
+            size, labels = value
+            allowed = self._allowed_nodes(job, size, labels, masks)
+            return self._read(job, size, masks)._replace(allowed=allowed)
         if isinstance(value, Sequence) and not isinstance(value, str) and all(isinstance(n, str) for n in value):
-            if -1 in (rows := [state.node_row(name) for name in value]):
-                raise InputError(f"job {job.name} was given node {value[rows.index(-1)]!r}, which does not exist")
-            return self._read(job, len(value), masks)._replace(nodes=rows)
-        if isinstance(value, list) and all(isinstance(item, tuple) and len(item) == 2 for item in value):
+            rows = self._node_rows(job, value)
+            return _Wanted(_checked_size(job, len(rows)), nodes=rows)
+        if isinstance(value, list) and all(map(_is_pair, value)):
             gpus = [_gpu_indexes(job, indexes) for _, indexes in value]
             return self._read(job, [node for node, _ in value], masks)._replace(gpus=gpus)
-        if not isinstance(value, Integral) and not (isinstance(value, float) and value.is_integer()):
-            expected = "a number of pods, (number, node labels), or for each pod a node name or (node name, GPUs)"
-            raise InputError(f"job {job.name} was given {value!r}; expected {expected}")
-        size = int(value)
-        if size not in (0, job.size) and not job.min_size <= size <= job.max_size:
-            sizes = counted(job.max_size, "pod")
-            if job.min_size < job.max_size:
-                sizes = f"{job.min_size:,} to {sizes}"
-            raise InputError(f"job {job.name} was given size {size:,}; it runs with {sizes}, or waits with 0")
-        return _Wanted(size)
+        return _Wanted(_checked_size(job, value))
+
+    def _allowed_nodes(self, job: ActiveJob, size: object, labels: Mapping[str, str], masks: dict[str, Mask]) -> Mask:
+        """Return bool[N]: the nodes with these labels. Only a job that is to wait may have none."""
+        text = repr(dict(labels))
+        if text not in masks:
+            masks[text] = nodes_with_labels(self._parts.state, labels)
+        if size and not np.count_nonzero(masks[text]):
+            raise InputError(f"job {job.name} was given nodes with the labels {text}, and there are none")
+        return masks[text]
+
+    def _node_rows(self, job: ActiveJob, names: Sequence[str]) -> list[int]:
+        rows = [self._parts.state.node_row(name) for name in names]
+        if -1 in rows:
+            raise InputError(f"job {job.name} was given node {names[rows.index(-1)]!r}, which does not exist")
+        return rows
 
     def _apply(self, changes: Mapping[int, _Wanted], now_ns: int) -> None:
         """Stop every running job that changes, and only then start jobs, so that they find the freed capacity."""
@@ -285,6 +285,24 @@ class Allocator:
 
 class _DoesNotFit(Exception):
     """The pods of a job cannot be placed as an answer says."""
+
+
+def _is_pair(value: object) -> bool:
+    return isinstance(value, tuple) and len(value) == 2
+
+
+def _checked_size(job: ActiveJob, value: object) -> int:
+    """Return a number of pods with which a job can run, or 0. Raises InputError for any other value."""
+    if not isinstance(value, Integral) and not (isinstance(value, float) and value.is_integer()):
+        expected = "a number of pods, (number, node labels), or for each pod a node name or (node name, GPUs)"
+        raise InputError(f"job {job.name} was given {value!r}; expected {expected}")
+    size = int(value)
+    if size not in (0, job.size) and not job.min_size <= size <= job.max_size:
+        sizes = counted(job.max_size, "pod")
+        if job.min_size < job.max_size:
+            sizes = f"{job.min_size:,} to {sizes}"
+        raise InputError(f"job {job.name} was given size {size:,}; it runs with {sizes}, or waits with 0")
+    return size
 
 
 def _gpu_indexes(job: ActiveJob, value: Any) -> tuple[int, ...]:

@@ -1,4 +1,4 @@
-"""Divide the nodes among jobs in order of precedence, for the built-in allocation functions that suspend jobs."""
+"""Divide the nodes among jobs in order of precedence, for allocation functions that suspend jobs."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from k8slab import kernels
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, Staying, held_room
+from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room, Staying
 from k8slab.domain.arrays import Mask
 from k8slab.domain.columns import NEVER
 
@@ -30,9 +30,19 @@ class Division:
     A running job stays on its nodes unless an earlier grant has taken them. Another job gets idle room if there is any,
     and otherwise that of the running jobs that come last.
 
-    bidders : the jobs that will ask for room, in order
-    kept    : the running jobs that keep their room in any case: until when, by their numbers
-    rooms   : the room of each job that has got a grant, by its number
+    Parameters
+    ----------
+    capacity : Capacity
+        The capacity of this call.
+    bidders : iterable of ActiveJob
+        The jobs that will ask for room, in order.
+    kept : mapping of int to int, optional
+        The numbers of the running jobs that keep their room in any case, and until when in nanoseconds.
+
+    Attributes
+    ----------
+    rooms : dict of int to Room
+        The room of each job that has got a grant, by the job's number.
     """
 
     def __init__(self, capacity: Capacity, bidders: Iterable[ActiveJob], kept: Mapping[int, int] | None = None) -> None:
@@ -40,8 +50,8 @@ class Division:
         self._capacity = capacity
         self._needs = capacity._needs
         self._kept = kept or {}
-        running = (job for job in bidders if job.number in capacity._sizes)
-        self._held = {job.number: held_room(job.pod_rows, capacity) for job in running}
+        self._sizes = capacity.sizes
+        self._held = {job.number: capacity.room_of(job) for job in bidders if job.number in self._sizes}
         self._undecided = dict(self._held)
         # The jobs whose room is not where they run.
         self._moved: set[int] = set()
@@ -61,12 +71,27 @@ class Division:
         accepts: Callable[[Room], bool] | None = None,
         demand: Demand | None = None,
     ) -> bool:
-        """Give a job room for this many pods, in place of its earlier grant. Return False if there is none.
+        """Give a job room for a number of pods, in place of its earlier grant.
 
-        allowed : bool[N]  the nodes that it may use
-        avoided : bool[N]  nodes that it leaves or does not take if there is idle room elsewhere
-        accepts : returns whether the job wants the room that was found
-        demand  : that of the job at this size, if the caller has it
+        Parameters
+        ----------
+        job : ActiveJob
+            One of the bidders or of the kept jobs.
+        size : int
+            The number of pods.
+        allowed : bool[N], optional
+            The nodes that the job may use.
+        avoided : bool[N], optional
+            Nodes that the job leaves, or does not take, if there is idle room elsewhere.
+        accepts : callable, optional
+            Takes the `Room` that was found, and returns whether the job wants it.
+        demand : Demand, optional
+            The job's demand at this size, if the caller has it already.
+
+        Returns
+        -------
+        bool
+            False if there is no room. The job then keeps its earlier grant.
         """
         number = job.number
         if (held := self._undecided.pop(number, None)) is not None:
@@ -81,7 +106,7 @@ class Division:
         own = self._own_room(job, size, allowed)
         room = own
         if own is None or (avoided is not None and any(avoided[own.nodes].tolist())):
-            demand = demand or Demand.of(job, size, self._capacity)
+            demand = demand or self._capacity.demand(job, size)
             if avoided is not None:
                 room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or own
             room = room or self._take_room(demand, self._needs_within(allowed, None))
@@ -98,17 +123,27 @@ class Division:
         return True
 
     def profile(self, end_ns: Mapping[int, int] | None = None) -> Profile:
-        """Return the kept jobs and the grants as reservations that last until these times, by default for good."""
+        """Return the kept jobs and the grants as reservations, for `Capacity.follow`.
+
+        Parameters
+        ----------
+        end_ns : mapping of int to int, optional
+            When the reservation of each of these jobs ends, by the job's number. By default, none ends.
+
+        Returns
+        -------
+        Profile
+        """
         capacity = self._capacity
         running = dict.fromkeys([*self._kept, *self.rooms], NEVER) if end_ns is None else dict(end_ns)
         reserved = {}
         for job, room in self.rooms.items():
-            if job in self._moved or len(room.pods) != capacity._sizes[job]:
-                reserved[job] = Reservation(capacity._now_ns, running.pop(job), room)
+            if job in self._moved or len(room.pods) != self._sizes[job]:
+                reserved[job] = Reservation(capacity.now_ns, running.pop(job), room)
         return Profile(capacity, running, reserved)
 
     def _held_room(self, job: ActiveJob) -> Room:
-        return self._held.get(job.number) or held_room(job.pod_rows, self._capacity)
+        return self._held.get(job.number) or self._capacity.room_of(job)
 
     def _may_stay(self, held: Room, size: int, allowed: Mask | None, avoided: Mask | None) -> bool:
         """Return whether an undecided job asks for all the room that it holds, and may keep it."""

@@ -1,19 +1,19 @@
-"""Reservations of nodes and GPU devices over time, for the built-in allocation functions."""
+"""Reservations of nodes and GPU devices over time, for allocation functions."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
 from k8slab import kernels
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
+from k8slab.domain.ports import StateReadPort
 
 if TYPE_CHECKING:
-    from k8slab.application.jobs.active_job import ActiveJob
     from k8slab.application.jobs.allocation_capacity import Capacity
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds
 
@@ -21,7 +21,17 @@ _PAST_NS: Final = -1
 
 
 class Room(NamedTuple):
-    """Pods, int64[n], with the node of each, int64[n], and its units on the node's GPU devices, int64[n, D]."""
+    """The place of a job's pods on the nodes.
+
+    Attributes
+    ----------
+    pods : int64[n]
+        The rows of the pods.
+    nodes : int64[n]
+        The row of each pod's node.
+    units : int64[n, D]
+        The units of each pod on its node's GPU devices.
+    """
 
     pods: Ints
     nodes: Ints
@@ -33,7 +43,13 @@ class Room(NamedTuple):
 
 
 class Reservation(NamedTuple):
-    """The room that a job holds from one time until just before another."""
+    """The room that a job holds from one time until just before another.
+
+    Attributes
+    ----------
+    start_ns, end_ns : int
+    room : Room
+    """
 
     start_ns: int
     end_ns: int
@@ -41,15 +57,18 @@ class Reservation(NamedTuple):
 
 
 class Demand(NamedTuple):
-    """The pods, int64[n], that a job needs room for, and the topology domains of which they must share one."""
+    """What a job needs room for. `Capacity.demand` returns it.
+
+    Attributes
+    ----------
+    pods : int64[n]
+        The rows of the pods.
+    domains : tuple
+        The topology domains, of which the pods must share one.
+    """
 
     pods: Ints
     domains: Domains
-
-    @classmethod
-    def of(cls, job: ActiveJob, size: int, capacity: Capacity) -> Demand:
-        """Return the demand of a job that starts with this many pods."""
-        return cls.of_pods(job.number, job._unfinished_pods[:size], capacity)
 
     @classmethod
     def of_pods(cls, job: int, pods: Ints, capacity: Capacity) -> Demand:
@@ -61,11 +80,6 @@ class Demand(NamedTuple):
         """Return the room that the last successful trial packing has found for the pods."""
         count = len(self.pods)
         return Room(self.pods, needs.trial_node[:count].copy(), needs.trial_units[:count].copy())
-
-
-def held_room(pods: Ints, capacity: Capacity) -> Room:
-    """Return the room of running pods."""
-    return Room(pods, *capacity._parts.model.held(pods))
 
 
 class Staying(NamedTuple):
@@ -95,11 +109,16 @@ class _Timeline(NamedTuple):
 class Profile:
     """The reservations of all jobs in one call of an allocation function. Jobs are given by their numbers.
 
-    As `Capacity._profile`, it confines the starts of the answer: the placement policy may choose any nodes that break
-    no other reservation.
+    Pass it to `Capacity.follow`, so that the starts of the answer keep to it.
 
-    running  : when each job that stays on its nodes is expected to end
-    reserved : the reservations of the other jobs. The profile changes this mapping.
+    Parameters
+    ----------
+    capacity : Capacity
+        The capacity of this call.
+    running : mapping of int to int
+        When each job that stays on its nodes is expected to end, in nanoseconds.
+    reserved : dict of int to Reservation
+        The reservations of the other jobs. The profile keeps this dict as `reserved`, and changes it.
     """
 
     def __init__(self, capacity: Capacity, running: Mapping[int, int], reserved: dict[int, Reservation]) -> None:
@@ -111,7 +130,15 @@ class Profile:
         self._timeline: _Timeline | None = None
 
     def reserve(self, job: int, reservation: Reservation) -> None:
-        """Add a job's reservation, in place of its earlier one."""
+        """Add a job's reservation, in place of its earlier one.
+
+        Parameters
+        ----------
+        job : int
+            The job's number.
+        reservation : Reservation
+            The reservation, such as a result of `earliest`.
+        """
         # The table is not needed again after the last start of a call, so it is updated when it is read.
         self._outdated[job] = None
         self.reserved[job] = reservation
@@ -137,18 +164,41 @@ class Profile:
         )
 
     def earliest(self, job: int, demand: Demand, length_ns: int, before_ns: int = NEVER) -> Reservation | None:
-        """Return the first interval that starts before `before_ns` and in which the other jobs leave room for a job."""
+        """Return the first interval in which the other jobs leave room for a job. This reserves nothing.
+
+        Parameters
+        ----------
+        job : int
+            The job's number.
+        demand : Demand
+            Its pods.
+        length_ns : int
+            The length of the interval.
+        before_ns : int, optional
+            The interval must start before this time.
+
+        Returns
+        -------
+        Reservation or None
+            None if there is no such interval.
+        """
         capacity = self._capacity
         free, events = self._current(job)
         start_ns = kernels.reservations.earliest_start(
-            free, self._needs, events, job, demand.pods, demand.domains, capacity._now_ns, before_ns, length_ns
+            free, self._needs, events, job, demand.pods, demand.domains, capacity.now_ns, before_ns, length_ns
         )
         if start_ns == NEVER:
             return None
         return Reservation(start_ns, min(start_ns + length_ns, NEVER), demand.found_room(self._needs))
 
     def move_forward(self, job: int) -> None:
-        """Move a job's reservation to the earliest time at which there is room, if that is earlier."""
+        """Move a job's reservation to the earliest time at which there is room, if that is earlier.
+
+        Parameters
+        ----------
+        job : int
+            The number of a job in `reserved`.
+        """
         reservation = self.reserved[job]
         demand = Demand.of_pods(job, reservation.room.pods, self._capacity)
         length_ns = NEVER if reservation.end_ns == NEVER else reservation.end_ns - reservation.start_ns
@@ -158,21 +208,28 @@ class Profile:
     def is_overbooked(self, *, only_later: bool = False) -> bool:
         """Return whether any reservation has lost its room, as to a job that overruns or with a node that has gone.
 
-        only_later : ignore the reservations that begin now
+        Parameters
+        ----------
+        only_later : bool, default False
+            Ignore the reservations that begin now.
+
+        Returns
+        -------
+        bool
         """
         if not self.reserved:
             return False
         devices = self._capacity._parts.model.device_count
         if any(item.room.units.shape[1] != devices for item in self.reserved.values()):
             return True
-        from_ns = self._capacity._now_ns + only_later
+        from_ns = self._capacity.now_ns + only_later
         free, events = self._current()
         return bool(kernels.reservations.is_overbooked(free, self._needs, events, from_ns))
 
     def starts_now(self, job: int, size: int) -> bool:
         """Return whether a job has a reservation for this many pods that begins now."""
         reservation = self.reserved.get(job)
-        is_due = reservation is not None and reservation.start_ns == self._capacity._now_ns
+        is_due = reservation is not None and reservation.start_ns == self._capacity.now_ns
         return is_due and len(self.reserved[job].room.pods) == size
 
     def free_for(self, job: int) -> FreeCapacity:
@@ -184,14 +241,7 @@ class Profile:
         )
 
 
-def nodes_mask(nodes: Ints, capacity: Capacity) -> Mask:
-    """Return bool[N] for node rows."""
-    mask = np.zeros(capacity._parts.state.node_count, dtype=np.bool_)
-    mask[nodes] = True
-    return mask
-
-
-def nodes_with_labels(state: Any, labels: Mapping[str, str]) -> Mask:
+def nodes_with_labels(state: StateReadPort, labels: Mapping[str, str]) -> Mask:
     """Return bool[N]: the nodes that have all of these labels."""
     matches = np.ones(state.node_count, dtype=np.bool_)
     for key, value in labels.items():

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import numpy as np
 
-from k8slab.application.jobs.baselines.amounts import dominant_share, nodes_for, request, usual_size
+from k8slab.application.jobs.planning import dominant_share, nodes_for, request, usual_size
 
 # Four pods, each with 2 cores, 100 bytes and 1 GPU. One has completed.
 JOB = SimpleNamespace(cpu=8, memory_bytes=400, gpus=4, pods=4, max_size=3)

@@ -31,7 +31,7 @@ class Job:
     attained_s: float = 0
     wait_s: float = 0
     speed_on: Callable = len
-    _is_elastic: bool = False
+    is_elastic: bool = False
 
 
 @dataclass

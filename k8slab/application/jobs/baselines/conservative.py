@@ -2,23 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from itertools import filterfalse
-from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import numpy as np
+import numpy.typing as npt
 
-from k8slab.application.jobs.baselines.amounts import by_number, total, usual_size
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, held_room
-from k8slab.domain.columns import NEVER
-from k8slab.domain.instants import SECOND_NS
+from k8slab.application.jobs.planning import NEVER, ActiveJob, Capacity, Profile, Reservation, total, usual_size
 
-if TYPE_CHECKING:
-    from k8slab.application.jobs.active_job import ActiveJob
-    from k8slab.application.jobs.allocation_capacity import Capacity
-    from k8slab.domain.arrays import Floats
-
+# A job that has exceeded its estimate is expected to run for at least this much longer.
 _MIN_OVERRUN_S: Final = 60.0
 
 
@@ -37,8 +30,11 @@ class ConservativeBackfilling:
       between pods rejects all of those, the job takes any nodes, which can delay others. The run then has a notice.
     """
 
+    # The reservations of the running and the waiting jobs, by number, and the total capacity at the last call.
     _reserved: dict[int, Reservation] = field(default_factory=dict, init=False, repr=False, compare=False)
-    _resources: Floats = field(default_factory=lambda: np.zeros(3), init=False, repr=False, compare=False)
+    _resources: npt.NDArray[np.float64] = field(
+        default_factory=lambda: np.zeros(3), init=False, repr=False, compare=False
+    )
 
     def __call__(self, jobs: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
         """Start the jobs whose reservations have come.
@@ -55,50 +51,57 @@ class ConservativeBackfilling:
         dict
             The answer of an allocation function.
         """
-        views = by_number(jobs)
-        starting = self._revise_sizes(views, capacity)
-        granted = capacity._sizes | {job.number: size for job, size in starting.items()}
-        return {view: granted[job] for job, view in views.items() if job in granted}
+        starting = self.__k8slab_revise__({job.number: job for job in jobs}, capacity)
+        sizes = {**capacity.sizes, **{job.number: size for job, size in starting.items()}}
+        return {job: sizes[job.number] for job in jobs if job.number in sizes}
 
-    def _revise_sizes(self, views: dict[int, ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
-        """Return the sizes of the jobs that start, in the queue's order. `views` has all jobs by number."""
-        now_ns = capacity._now_ns
-        reserved = self._reserved
-        sizes = capacity._sizes
-        ended = [*filterfalse(views.__contains__, reserved)]
-        for job in ended:
-            del reserved[job]
-        resources = total(capacity)
-        may_move = bool(ended) or (resources > self._resources).any()
-        self._resources[:] = resources
-        waiting = [*filterfalse(sizes.__contains__, views)]
-        earlier = {job: reserved.pop(job) for job in waiting if job in reserved}
-        running = dict(zip(reserved, map(attrgetter("end_ns"), reserved.values()), strict=True))
-        if min(running.values(), default=NEVER) <= now_ns:
-            running = {job: end_ns for job, end_ns in running.items() if end_ns > now_ns}
-        if len(running) + len(waiting) < len(views):
-            for job in views.keys() - running.keys() - set(waiting):
-                running[job] = self._extend(views[job], capacity)
-        profile = Profile(capacity, running, earlier)
-        missed = {job for job, reservation in earlier.items() if reservation.start_ns < now_ns}
+    def __k8slab_revise__(self, jobs: Mapping[int, ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
+        """Return the sizes of the jobs that start, in the queue's order. A run calls this instead of `__call__`."""
+        now_ns = capacity.now_ns
+        running = capacity.sizes
+        waiting = [number for number in jobs if number not in running]
+        has_more_room = self._release_room(jobs, capacity)
+        earlier = {number: self._reserved.pop(number) for number in waiting if number in self._reserved}
+        end_ns = self._expected_ends(jobs, capacity)
+
+        profile = Profile(capacity, end_ns, earlier)
+        missed = {number for number, reservation in earlier.items() if reservation.start_ns < now_ns}
         if missed or profile.is_overbooked():
-            profile = Profile(capacity, running, {})
-        for job in waiting:
-            if job not in profile.reserved:
-                _reserve(views[job], profile, capacity, has_missed=job in missed)
-            elif may_move:
-                profile.move_forward(job)
-        reserved.update(profile.reserved)
-        capacity._profile = profile
-        later_ns = [item.start_ns for item in profile.reserved.values() if item.start_ns > now_ns]
-        capacity._call_at_ns(min(later_ns, default=NEVER))
-        starting = {job for job, item in profile.reserved.items() if item.start_ns == now_ns}
-        return {views[job]: usual_size(views[job]) for job in waiting if job in starting}
+            profile = Profile(capacity, end_ns, {})  # All reservations are made anew.
+        for number in waiting:
+            if number not in profile.reserved:
+                _reserve(jobs[number], profile, capacity, has_missed=number in missed)
+            elif has_more_room:
+                profile.move_forward(number)
+        self._reserved.update(profile.reserved)
+        capacity.follow(profile)
 
-    def _extend(self, job: ActiveJob, capacity: Capacity) -> int:
-        """Give a running job that has exceeded its estimate a new reservation, and return its end."""
-        end_ns = capacity._now_ns + _length_ns(max(job.attained_s, _MIN_OVERRUN_S))
-        self._reserved[job.number] = Reservation(capacity._now_ns, end_ns, held_room(job.pod_rows, capacity))
+        later_ns = [item.start_ns for item in profile.reserved.values() if item.start_ns > now_ns]
+        capacity.call_at_ns(min(later_ns, default=NEVER))
+        starting = {number for number, item in profile.reserved.items() if item.start_ns == now_ns}
+        return {jobs[number]: usual_size(jobs[number]) for number in waiting if number in starting}
+
+    def _release_room(self, jobs: Mapping[int, ActiveJob], capacity: Capacity) -> bool:
+        """Drop the reservations of the jobs that have ended. Return whether any has, or the capacity has grown."""
+        ended = [number for number in self._reserved if number not in jobs]
+        for number in ended:
+            del self._reserved[number]
+        resources = total(capacity)
+        has_grown = bool((resources > self._resources).any())
+        self._resources[:] = resources
+        return bool(ended) or has_grown
+
+    def _expected_ends(self, jobs: Mapping[int, ActiveJob], capacity: Capacity) -> dict[int, int]:
+        """Return when each running job is expected to end. `_reserved` must hold no waiting job."""
+        now_ns = capacity.now_ns
+        end_ns = {number: item.end_ns for number, item in self._reserved.items() if item.end_ns > now_ns}
+        if len(end_ns) == len(capacity.sizes):
+            return end_ns
+        # The other running jobs have exceeded their estimates, or have started without a reservation.
+        for number in capacity.sizes.keys() - end_ns.keys():
+            job = jobs[number]
+            end_ns[number] = now_ns + _length_ns(max(job.attained_s, _MIN_OVERRUN_S))
+            self._reserved[number] = Reservation(now_ns, end_ns[number], capacity.room_of(job))
         return end_ns
 
 
@@ -106,11 +109,11 @@ def _reserve(job: ActiveJob, profile: Profile, capacity: Capacity, *, has_missed
     """Give a job the earliest reservation. It gets none if it will never fit, so that it holds back no other job."""
     # A very short job that a filter rejects would otherwise be retried without a pause.
     length_s = max(job.estimate_s - job.done_s, _MIN_OVERRUN_S if has_missed else 0.0)
-    reservation = profile.earliest(job.number, Demand.of(job, usual_size(job), capacity), _length_ns(length_s))
+    reservation = profile.earliest(job.number, capacity.demand(job, usual_size(job)), _length_ns(length_s))
     if reservation is not None:
         profile.reserve(job.number, reservation)
 
 
 def _length_ns(length_s: float) -> int:
     """Return at least 1 ns, so that a job without a run time holds its room too."""
-    return max(round(min(float(length_s) * SECOND_NS, NEVER)), 1)
+    return max(round(min(float(length_s) * 1e9, NEVER)), 1)

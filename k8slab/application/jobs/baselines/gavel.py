@@ -4,20 +4,14 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
-from k8slab.application.jobs.baselines.amounts import nodes_for
-from k8slab.application.jobs.baselines.bids import Bid, current_bid
-from k8slab.application.jobs.division import Division
-from k8slab.application.jobs.reservations import nodes_with_labels
+from k8slab.application.jobs.planning import ActiveJob, Bid, Capacity, Division, NodeCapacity, nodes_for
 
-if TYPE_CHECKING:
-    from k8slab.application.jobs.active_job import ActiveJob
-    from k8slab.application.jobs.allocation_capacity import Capacity, NodeCapacity
-    from k8slab.domain.arrays import Floats
-
+Floats = npt.NDArray[np.float64]
 # The node label that selects a GPU type, as pairs of key and value.
 GpuType = tuple[tuple[str, str], ...]
 # The cost of the jobs' mean GPU time in the program. It is small, so it only decides among equally fair solutions.
@@ -33,9 +27,12 @@ class _Account:
     got: int = 0
 
     def priority(self) -> tuple[float, float]:
-        if self.owed < 1e-9:
+        """Return the rounds owed for each round received, and the rounds owed to break ties."""
+        if self.owed < 1e-9:  # a rounding error of the solver
             return 0.0, 0.0
-        return self.owed / self.got if self.got else np.inf, self.owed
+        if not self.got:
+            return np.inf, self.owed
+        return self.owed / self.got, self.owed
 
 
 class _Options(NamedTuple):
@@ -47,7 +44,13 @@ class _Options(NamedTuple):
 
 @dataclass
 class _Rounds:
-    """The jobs and nodes for which the program was solved, the accounts, and the choices of the last round."""
+    """What the policy remembers between rounds.
+
+    inputs    : the jobs and nodes for which the program was solved
+    type_gpus : the milli-GPUs of each type
+    accounts  : the account of each job on each type that can run it
+    chosen    : the account on which each job was chosen in the last round
+    """
 
     inputs: tuple[list[ActiveJob], list[NodeCapacity]] | None = None
     type_gpus: dict[GpuType, float] = field(default_factory=dict)
@@ -56,16 +59,19 @@ class _Rounds:
 
     @cached_property
     def options(self) -> dict[ActiveJob, _Options]:
-        """Those of the jobs of the last round."""
+        """The options of each job of the last round."""
         return {}
 
     def read(self, jobs: list[ActiveJob], capacity: Capacity) -> None:
-        """Make `options` hold the current ones of these jobs."""
-        earlier, self.options = self.options, {}
+        """Make `options` hold the current options of these jobs."""
+        earlier = self.options
+        self.options = {}
         for job in jobs:
-            last = earlier.get(job)
-            bid = current_bid(job, capacity, None if last is None else last.bid)
-            self.options[job] = last if last is not None and last.bid is bid else _Options(bid, {})
+            bid = capacity.bid(job)
+            options = earlier.get(job)
+            if options is None or options.bid is not bid:
+                options = _Options(bid, samples={})
+            self.options[job] = options
 
 
 @dataclass(frozen=True)
@@ -107,15 +113,22 @@ class GavelLas:
         rounds.read(jobs, capacity)
         # A job that cannot run would hold back the rest for good.
         jobs = [job for job, options in rounds.options.items() if options.bid.could_run]
-        without_gpus = [job for job in jobs if not job.gpus]
         if (jobs, capacity.nodes) != rounds.inputs:
             rounds.inputs = (jobs, capacity.nodes)
             self._divide([job for job in jobs if job.gpus], capacity)
         for account in rounds.accounts.values():
             account.owed += account.share
+        answer = self._choose([job for job in jobs if not job.gpus], capacity)
+        # Jobs are placed in this order. Small ones last leave fewer gaps.
+        return dict(sorted(answer.items(), key=lambda item: -item[0].gpus))
+
+    def _choose(self, without_gpus: list[ActiveJob], capacity: Capacity) -> dict[ActiveJob, Any]:
+        """Give GPUs to the accounts that are furthest behind, and then the rest to the jobs without GPUs."""
+        rounds = self._rounds
         accounts = sorted(rounds.accounts.items(), key=lambda item: item[1].priority(), reverse=True)
-        division = Division(capacity, dict.fromkeys([*(job for (job, _), _ in accounts), *without_gpus]))
-        nodes = {kind: nodes_with_labels(capacity._state, dict(kind)) for kind in rounds.type_gpus}
+        with_gpus = dict.fromkeys(job for (job, _), _ in accounts)
+        division = Division(capacity, [*with_gpus, *without_gpus])
+        nodes = {kind: capacity.nodes_with_labels(dict(kind)) for kind in rounds.type_gpus}
         free_gpus = dict(rounds.type_gpus)
         rounds.chosen = {}
         answer: dict[ActiveJob, Any] = {}
@@ -123,7 +136,10 @@ class GavelLas:
             if job in answer or not free_gpus[kind]:
                 continue
             bid = rounds.options[job].bid
-            if bid.milli_gpus <= free_gpus[kind] and division.grant(job, bid.size, nodes[kind], demand=bid.demand):
+            if bid.milli_gpus > free_gpus[kind]:
+                continue
+            is_granted = division.grant(job, bid.size, allowed=nodes[kind], demand=bid.demand)
+            if is_granted:
                 answer[job] = (bid.size, dict(kind))
                 rounds.chosen[job] = account
                 free_gpus[kind] -= bid.milli_gpus
@@ -131,9 +147,8 @@ class GavelLas:
             bid = rounds.options[job].bid
             if division.grant(job, bid.size, demand=bid.demand):
                 answer[job] = bid.size
-        capacity._profile = division.profile()
-        # Jobs are placed in this order. Small ones last leave fewer gaps.
-        return dict(sorted(answer.items(), key=lambda item: -item[0].gpus))
+        capacity.follow(division.profile())
+        return answer
 
     def _divide(self, jobs: list[ActiveJob], capacity: Capacity) -> None:
         """Solve the program, and keep an account for each job on each type that can run it."""

@@ -3,14 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
-from k8slab.application.jobs.baselines.amounts import dominant_share, nodes_for, request, runnable, total
-from k8slab.application.jobs.division import Division
-
-if TYPE_CHECKING:
-    from k8slab.application.jobs.active_job import ActiveJob
-    from k8slab.application.jobs.allocation_capacity import Capacity
+from k8slab.application.jobs.planning import ActiveJob, Capacity, Division, dominant_share, nodes_for, request, total
 
 
 @dataclass(frozen=True)
@@ -41,23 +35,29 @@ class Optimus:
         dict
             The answer of an allocation function.
         """
-        jobs = runnable(jobs, capacity)
+        # A job that cannot run would hold back the rest for good.
+        jobs = [job for job in jobs if job.size or capacity.could_run(job)]
         division = Division(capacity, jobs)
         sizes = {}
         for job in jobs:
             if division.grant(job, job.min_size):
                 sizes[job] = job.min_size
+        self._add_pods(sizes, division, capacity)
+        capacity.follow(division.profile())
+        return sizes
+
+    def _add_pods(self, sizes: dict[ActiveJob, int], division: Division, capacity: Capacity) -> None:
+        """Add one pod at a time to the job that gains most from it, while any job gains and finds room."""
         gains = {job: self.gain(job, size, capacity) for job, size in sizes.items() if size < job.max_size}
         while gains:
             job = max(gains, key=gains.__getitem__)
             is_granted = gains[job] > 0 and division.grant(job, sizes[job] + 1)
             if is_granted:
                 sizes[job] += 1
-                gains[job] = self.gain(job, sizes[job], capacity) if sizes[job] < job.max_size else 0.0
+            if is_granted and sizes[job] < job.max_size:
+                gains[job] = self.gain(job, sizes[job], capacity)
             else:
                 del gains[job]
-        capacity._profile = division.profile()
-        return sizes
 
     def gain(self, job: ActiveJob, size: int, capacity: Capacity) -> float:
         """Return the seconds that one more pod saves a job, divided by the pod's dominant share of the cluster.

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 if TYPE_CHECKING:
-    from k8slab.application.jobs.queued_job import QueuedJob
+    from k8slab.application.jobs.planning import QueuedJob
 
 
 def wfp3(job: QueuedJob) -> Any:

@@ -1,24 +1,27 @@
-"""The finish-time fairness of Themis."""
+"""The finish-time fairness of Themis. It uses only the public API, so a copy of this file runs as it is."""
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import filterfalse
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from k8slab.application.jobs.baselines.amounts import by_number, usual_size
-from k8slab.application.jobs.baselines.bids import Bid, current_bid
-from k8slab.application.jobs.division import Division
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, nodes_mask
-from k8slab.domain.columns import NEVER
-from k8slab.units import duration_ns
+import numpy as np
+import numpy.typing as npt
 
-if TYPE_CHECKING:
-    from k8slab.application.jobs.active_job import ActiveJob
-    from k8slab.application.jobs.allocation_capacity import Capacity
-    from k8slab.domain.arrays import Ints, Mask
+from k8slab.application.jobs.planning import (
+    NEVER,
+    ActiveJob,
+    Bid,
+    Capacity,
+    Demand,
+    Division,
+    Profile,
+    Reservation,
+    duration_ns,
+    usual_size,
+)
 
 
 class _Next(NamedTuple):
@@ -30,7 +33,14 @@ class _Next(NamedTuple):
 
 @dataclass
 class _History:
-    """The integral of the number of jobs over time, its value at each job's arrival, and the last call's leases."""
+    """What the policy remembers between calls. Jobs are given by their numbers.
+
+    time_s, job_count : the time of the last call, and the number of jobs then
+    job_seconds  : the integral of the number of jobs over time
+    at_arrival   : the value of `job_seconds` at each job's arrival
+    lease_end_ns : when the lease of each job ends
+    next         : the reservation of the last call
+    """
 
     time_s: float = 0.0
     job_count: int = 0
@@ -39,22 +49,26 @@ class _History:
     lease_end_ns: dict[int, int] = field(default_factory=dict)
     next: _Next | None = None
 
-    @cached_property
-    def bids(self) -> dict[int, Bid]:
-        """The last bid of each job."""
-        return {}
-
     def record(self, jobs: Collection[int], now_s: float) -> None:
+        """Advance to the time of a call with these jobs."""
         self.job_seconds += self.job_count * (now_s - self.time_s)
         self.time_s = now_s
         self.job_count = len(jobs)
-        for job in [*filterfalse(self.at_arrival.__contains__, jobs)]:
-            self.at_arrival[job] = self.job_seconds
-        if len(self.at_arrival) > len(jobs):
-            for job in [*filterfalse(jobs.__contains__, self.at_arrival)]:
-                del self.at_arrival[job]
-                self.lease_end_ns.pop(job, None)
-                self.bids.pop(job, None)
+        at_arrival = self.at_arrival
+        for number in jobs:
+            if number not in at_arrival:
+                at_arrival[number] = self.job_seconds
+        if len(at_arrival) > len(jobs):
+            ended = [number for number in at_arrival if number not in jobs]
+            for number in ended:
+                del at_arrival[number]
+                self.lease_end_ns.pop(number, None)
+
+    def end_leases(self, waiting: list[int], now_ns: int) -> None:
+        """End the leases that have expired, and the leases of jobs that no longer run, as after a node failure."""
+        expired = [number for number, end_ns in self.lease_end_ns.items() if end_ns <= now_ns]
+        for number in waiting + expired:
+            self.lease_end_ns.pop(number, None)
 
 
 @dataclass(frozen=True)
@@ -100,74 +114,105 @@ class Themis:
         dict
             The answer of an allocation function.
         """
-        views = by_number(jobs)
-        ends = self._history.lease_end_ns
-        sizes = capacity._sizes
+        running = capacity.sizes
+        leased = {number for number, end_ns in self._history.lease_end_ns.items() if end_ns > capacity.now_ns}
         # The jobs that keep their leases come first, in the queue's order.
-        kept = {view: sizes[job] for job, view in views.items() if job in sizes and ends.get(job, 0) > capacity._now_ns}
-        revised = self._revise_sizes(views, capacity)
+        kept = {job: running[job.number] for job in jobs if job.number in running and job.number in leased}
+        revised = self.__k8slab_revise__({job.number: job for job in jobs}, capacity)
         return kept | {job: size for job, size in revised.items() if size}
+
+    def __k8slab_revise__(self, jobs: Mapping[int, ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
+        """Return the sizes of the jobs that grow, get a lease, or stop. A run calls this instead of `__call__`."""
+        history = self._history
+        running = capacity.sizes
+        waiting = [number for number in jobs if number not in running]
+        jobs = _without_too_large(jobs, waiting, capacity)
+        history.record(jobs, capacity.now_s)
+        history.end_leases(waiting, capacity.now_ns)
+
+        leases = history.lease_end_ns
+        bidders = [job for number, job in jobs.items() if number not in leases]
+        elastic = _elastic_jobs(jobs, capacity)
+        offers = self._make_offers(jobs, bidders, elastic, capacity)
+        capacity.follow(offers.profile())
+        history.lease_end_ns = offers.leases
+        history.next = offers.next
+
+        refused = [job for job in bidders if job.number not in offers.leases]
+        if refused or any(_can_grow(job, offers.size(job)) for job in elastic):
+            capacity.call_at_ns(min(offers.leases.values(), default=NEVER))
+        grown = [job for job in elastic if job.number in leases and offers.size(job) != job.size]
+        sizes = {job: offers.size(job) for job in grown + offers.granted}
+        return sizes | {job: 0 for job in refused if job.number in running}
 
     @cached_property
     def _lease_ns(self) -> int:
         return duration_ns(self.lease)
 
-    def _revise_sizes(self, views: dict[int, ActiveJob], capacity: Capacity) -> dict[ActiveJob, int]:
-        """Return the sizes of the jobs that grow, get a lease, or stop. `views` has all jobs by number."""
-        history = self._history
-        lease_ns = self._lease_ns
-        bids = history.bids
-        waiting = [*filterfalse(capacity._sizes.__contains__, views)]
-        for job in waiting:
-            bids[job] = current_bid(views[job], capacity, bids.get(job))
-        # A job that cannot run would hold back the rest for good.
-        if too_large := {job for job in waiting if not bids[job].could_run}:
-            views = {job: view for job, view in views.items() if job not in too_large}
-        history.record(views, capacity.now_s)
-        leases = history.lease_end_ns
-        for job in waiting + [job for job, end_ns in leases.items() if end_ns <= capacity._now_ns]:
-            leases.pop(job, None)
-        ranked = bidders = [views[job] for job in filterfalse(leases.__contains__, views)]
-        elastic = [view for view in views.values() if view._is_elastic] if capacity._parts.table.has_elastic else []
+    def _make_offers(
+        self, jobs: Mapping[int, ActiveJob], bidders: list[ActiveJob], elastic: list[ActiveJob], capacity: Capacity
+    ) -> _Offers:
+        """Offer leases to the bidders, and then the rest to the elastic jobs, both from the most unfairly treated."""
+        leases = self._history.lease_end_ns
         # An elastic job takes part in the offers during its lease too, because it may grow.
-        if growing := {view.number for view in elastic if _can_grow(view, view.size)}:
-            ranked = [view for job, view in views.items() if job not in leases or job in growing]
-        for view in ranked:
-            if view.number in capacity._sizes:
-                bids[view.number] = current_bid(view, capacity, bids.get(view.number))
-        if len(ranked) > 1:
-            ranked = sorted(ranked, key=lambda job: -self._unfairness(job, lease_ns / 1e9, bids[job.number].share))
-        offers = _Offers(
-            capacity, {job: bids[job.number] for job in ranked if job.number not in leases}, leases, lease_ns
-        )
-        offers.make(history.next if history.next is not None and history.next.job in views else None)
+        growing = {job.number for job in elastic if _can_grow(job, job.size)}
+        candidates = bidders
+        if growing:
+            candidates = [job for number, job in jobs.items() if number not in leases or number in growing]
+        ranked = self._ranked_bids(candidates, capacity)
+        bids = {job: bid for job, bid in ranked if job.number not in leases}
+        offers = _Offers(capacity, bids, leases, self._lease_ns)
+        last = self._history.next
+        offers.make(last if last is not None and last.job in jobs else None)
         if elastic:
-            offers.grow(ranked)
-        history.lease_end_ns = offers.leases
-        history.next = offers.next
-        capacity._profile = offers.profile()
-        grown = [job for job in elastic if job.number in leases and offers.size(job) != job.size]
-        revised = {job: offers.size(job) for job in grown + offers.granted}
-        refused = [job for job in bidders if job.number not in offers.leases]
-        if refused or any(_can_grow(job, offers.size(job)) for job in elastic):
-            capacity._call_at_ns(min(offers.leases.values(), default=NEVER))
-        return revised | {job: 0 for job in refused if job.number in capacity._sizes}
+            offers.grow([job for job, _ in ranked])
+        return offers
+
+    def _ranked_bids(self, jobs: list[ActiveJob], capacity: Capacity) -> list[tuple[ActiveJob, Bid]]:
+        """Return the jobs with their bids, from the most unfairly treated. Ties keep their order."""
+        bids = [(job, capacity.bid(job)) for job in jobs]
+        if len(bids) > 1:  # Most calls have one new job, and need no estimate.
+            lease_s = self._lease_ns / 1e9
+            bids.sort(key=lambda item: -self._unfairness(item[0], lease_s, item[1].share))
+        return bids
 
     def _unfairness(self, job: ActiveJob, lease_s: float, share: float) -> float:
+        """Return a job's life if it waits for one more lease, divided by its run time on a fair part of the cluster.
+
+        share : the job's dominant share of the whole cluster
+        """
         history = self._history
         duration_s = job.duration_s
         if duration_s == float("inf"):
-            return 0.0
+            return 0.0  # A job that never ends has no finish time, so it comes last.
         ahead_s = lease_s + job.remaining_s
         life_s = job.wait_s + ahead_s
+        # The number of jobs is assumed to stay as it is now.
         mean_jobs = (history.job_seconds - history.at_arrival[job.number] + history.job_count * ahead_s) / life_s
-        least_slowdown = usual_size(job) / job.max_size if job._is_elastic else 1.0
+        # Only an elastic job can run faster than in its trace, if its part of the cluster is large enough.
+        least_slowdown = usual_size(job) / job.max_size if job.is_elastic else 1.0
         slowdown = max(mean_jobs * share, least_slowdown)
         return float(life_s / max(duration_s * slowdown, 1e-9))
 
 
+def _without_too_large(
+    jobs: Mapping[int, ActiveJob], waiting: list[int], capacity: Capacity
+) -> Mapping[int, ActiveJob]:
+    """Leave out the waiting jobs that can never run, which would hold back the rest for good."""
+    too_large = {number for number in waiting if not capacity.bid(jobs[number]).could_run}
+    if not too_large:
+        return jobs
+    return {number: job for number, job in jobs.items() if number not in too_large}
+
+
+def _elastic_jobs(jobs: Mapping[int, ActiveJob], capacity: Capacity) -> list[ActiveJob]:
+    if not capacity.has_elastic_jobs:  # This saves asking every job at every event.
+        return []
+    return [job for job in jobs.values() if job.is_elastic]
+
+
 def _can_grow(job: ActiveJob, size: int) -> bool:
-    return job._is_elastic and size < job.max_size
+    return job.is_elastic and size < job.max_size
 
 
 class _Offers:
@@ -176,6 +221,7 @@ class _Offers:
     bidders : the jobs without a lease and their bids, from the most unfairly treated
     leases  : when the lease of each job ends, by its number
     granted : the bidders that have got a lease
+    next    : the reservation of the first bidder that has got none
     """
 
     def __init__(
@@ -188,7 +234,8 @@ class _Offers:
         self._bidders = bidders
         self._lease_ns = lease_ns
         self._division = Division(capacity, bidders, leases)
-        self._avoided: Mask | None = None
+        # The reserved nodes, which later bidders take only if there is no other room.
+        self._avoided: npt.NDArray[np.bool_] | None = None
 
     def size(self, job: ActiveJob) -> int:
         """Return the number of pods of a job that has a lease."""
@@ -198,14 +245,17 @@ class _Offers:
     def make(self, last: _Next | None) -> None:
         """Give each bidder a lease if there is room. `last` is the reservation of the previous call."""
         if last is not None:
-            self._avoided = nodes_mask(last.reservation.room.nodes, self._capacity)
+            self._avoided = self._capacity.node_mask(last.reservation.room.nodes)
         for job, bid in self._bidders.items():
             if last is not None and job.number == last.job and self.next is None:
-                self._avoided = None
-            demand = bid.demand
-            least = demand if bid.least == bid.size else demand._replace(pods=demand.pods[: bid.least])
-            if self._grant(job, demand) or (least is not demand and self._grant(job, least)):
-                self.leases[job.number] = min(self._capacity._now_ns + self._lease_ns, NEVER)
+                self._avoided = None  # The nodes were kept for this job.
+            least = bid.demand
+            is_granted = self._grant(job, bid.demand)
+            if not is_granted and bid.least < bid.size:
+                least = self._capacity.demand(job, bid.least)
+                is_granted = self._grant(job, least)
+            if is_granted:
+                self.leases[job.number] = min(self._capacity.now_ns + self._lease_ns, NEVER)
                 self.granted.append(job)
                 self._shorten_lease(job.number)
             elif self.next is None:
@@ -226,7 +276,7 @@ class _Offers:
         """Return the leases and the reservation."""
         profile = self._division.profile(self.leases)
         if self.next is not None:
-            profile.reserved[self.next.job] = self.next.reservation
+            profile.reserve(self.next.job, self.next.reservation)
         return profile
 
     def _grant(self, job: ActiveJob, demand: Demand) -> bool:
@@ -239,14 +289,15 @@ class _Offers:
         before = self._speed(job, job.node_rows if room is None else room.nodes)
         return self._division.grant(job, size + 1, accepts=lambda room: self._speed(job, room.nodes) > before)
 
-    def _speed(self, job: ActiveJob, nodes: Ints) -> float:
-        return job.speed_on([self._capacity._state.node_name(row) for row in nodes.tolist()])
+    def _speed(self, job: ActiveJob, nodes: npt.NDArray[np.int64]) -> float:
+        return job.speed_on(self._capacity.node_names(nodes))
 
     def _reserve(self, job: ActiveJob, demand: Demand) -> None:
+        """Reserve the earliest lease that the current leases leave room for."""
         reservation = self._division.profile(self.leases).earliest(job.number, demand, self._lease_ns)
         if reservation is not None:
             self.next = _Next(job.number, reservation)
-            self._avoided = nodes_mask(reservation.room.nodes, self._capacity)
+            self._avoided = self._capacity.node_mask(reservation.room.nodes)
 
     def _shorten_lease(self, job: int) -> None:
         """End a job's lease at the start of the reservation if it has been granted a reserved node."""

@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 
 from k8slab.application.jobs.baselines.optimus import Optimus
+from k8slab.errors import InputWarning
 from tests.support.simulation.allocation_inputs import Job, cores, nodes_of, pods_of, run_with
 
 
@@ -35,6 +36,11 @@ def test_jobs_get_their_fewest_pods_in_order_while_they_fit():
 
 def test_job_that_fits_no_node_leaves_the_gpus_to_later_ones():
     assert first_sizes([3, 3], duration=100, gpu=[2, 2, 2, 1]) == {"a": 1, "b": 1, "d": 1}
+
+
+def test_job_that_is_too_large_holds_back_no_other():
+    with pytest.warns(InputWarning, match="too small for 1 job"):
+        assert first_sizes([2], duration=100, gpu=[4, 1]) == {"b": 1}
 
 
 @pytest.mark.parametrize(("gpus", "sizes"), [(3, [1, 2]), (4, [2, 2]), (5, [2, 3]), (6, [3, 3]), (9, [3, 3])])

@@ -24,7 +24,7 @@ def test_unfairness_uses_the_mean_number_of_jobs_since_the_arrival():
 
 @pytest.mark.parametrize(("max_size", "unfairness"), [(2, 14), (8, 28)])
 def test_elastic_job_is_compared_with_the_largest_size_that_its_share_allows(max_size, unfairness):
-    policy, job = Themis(), Job("a", max_size=max_size, _is_elastic=True)
+    policy, job = Themis(), Job("a", max_size=max_size, is_elastic=True)
     policy._history.record({job.number}, 0)
     assert policy._unfairness(job, 600, share=1 / 4) == pytest.approx(unfairness)
 

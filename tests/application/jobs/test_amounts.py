@@ -2,8 +2,8 @@
 
 import numpy as np
 
-from k8slab.application.jobs.baselines.amounts import dominant_share, nodes_for, runnable, total, usual_size
-from tests.support.simulation.allocation_inputs import Job, cores, node
+from k8slab.application.jobs.planning import dominant_share, nodes_for, total, usual_size
+from tests.support.simulation.allocation_inputs import Job, node
 
 
 def test_capacity_is_in_thousandths_of_cores_and_gpus():
@@ -16,11 +16,6 @@ def test_usual_size_of_an_elastic_job_is_that_of_its_trace():
 
 def test_resource_that_the_cluster_lacks_has_no_share():
     assert dominant_share(np.array([1, 6, 0]), np.array([4, 8, 0])) == 0.75
-
-
-def test_job_that_is_too_large_counts_only_while_it_runs():
-    jobs = [Job("running", cpu=5, size=1), Job("waiting", cpu=5), Job("small")]
-    assert [job.name for job in runnable(jobs, cores(4))] == ["running", "small"]
 
 
 def test_nodes_are_filled_by_the_resources_that_a_pod_requests():
