@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -12,7 +12,7 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.models import POD_PHASES, PodPhase
-from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.extended_state import ExtendedStatePort
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError
 
@@ -31,7 +31,7 @@ class JobInputs(OrderInputs):
     progress: JobProgress
     read_neighbors = False
 
-    def __init__(self, inputs: OrderInputs, state: ClusterStatePort, cpu_usage: Callable[[Ints], Ints]) -> None:
+    def __init__(self, inputs: OrderInputs, state: ExtendedStatePort, cpu_usage: Callable[[Ints], Ints]) -> None:
         vars(self).update(vars(inputs))
         self.state = state
         self.cpu_usage = cpu_usage
@@ -150,7 +150,7 @@ class ActiveJob(QueuedJob):
     @property
     def gpu_indexes(self) -> list[tuple[int, ...]]:
         """The indexes of each running pod's GPUs on its node. They are empty if GPUs are pooled."""
-        state: Any = self._inputs.state
+        state = self._inputs.state
         return [tuple(np.flatnonzero(units).tolist()) for units in state.pod_devices.amounts[self.pod_rows]]
 
     @property
@@ -198,7 +198,7 @@ class ActiveJob(QueuedJob):
         list of str or None
             None for a node without the label.
         """
-        state: Any = self._inputs.state
+        state = self._inputs.state
         column = state.node_label(key)
         return [None if column is None else column[row] for row in self.node_rows.tolist()]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
@@ -16,6 +16,7 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import Codes, Codes32, with_room
 from k8slab.domain.devices import device_requests
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.extended_state import ExtendedStatePort
 from k8slab.domain.resources import PODS
 from k8slab.domain.topology.placement import DomainTree
 from k8slab.errors import InputError
@@ -68,7 +69,7 @@ class CapacityModel:
     passing_taint = ""
 
     def __init__(
-        self, state: ClusterStatePort, policy: Policy, table: JobTable, tracker: JobTracker, levels: Sequence[str] = ()
+        self, state: ExtendedStatePort, policy: Policy, table: JobTable, tracker: JobTracker, levels: Sequence[str] = ()
     ) -> None:
         self.levels = levels
         self._tree: DomainTree | None = None
@@ -257,7 +258,7 @@ class CapacityModel:
 
     def free(self) -> FreeCapacity:
         """Return a copy of the current free capacity."""
-        state: Any = self._state  # the released port has no devices
+        state = self._state
         capacity = self._devices.capacity
         gpus = capacity - state.node_devices.used if capacity.shape[1] else capacity
         by_resource = state.allocatable - state.requested
@@ -312,7 +313,7 @@ class CapacityModel:
 
     def held(self, pods: Ints) -> tuple[Ints, Ints]:
         """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
-        state: Any = self._state
+        state = self._state
         nodes = state.pod_node[pods].astype(np.int64)
         if not (devices := self.device_count):
             return nodes, np.empty((len(pods), 0), dtype=np.int64)

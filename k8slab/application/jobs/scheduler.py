@@ -20,7 +20,8 @@ from k8slab.application.scheduling.controller import SchedulingController, is_wa
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.ports import Change, ClusterStatePort, EventSinkPort
+from k8slab.domain.ports import Change, EventSinkPort
+from k8slab.domain.ports.extended_state import ExtendedStatePort
 from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
 from k8slab.policies import Policy
 
@@ -83,7 +84,7 @@ class JobScheduler(SchedulingController):
 
     def __init__(
         self,
-        state: ClusterStatePort,
+        state: ExtendedStatePort,
         placer: GangPlacerPort,
         sink: EventSinkPort,
         *,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cache
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from k8slab.application.jobs.scheduler import JobScheduler
 from k8slab.application.kueue.node_watcher import NODE_EVENTS, NodeWatcher
@@ -165,7 +165,7 @@ class KueueController:
 
     def apply_flavors(self, job: int, flavors: Flavors, live_pods: set[int] | None = None) -> None:
         """Add the node labels and tolerations of flavors to the pods of a job, by default to all."""
-        state: Any = self._state  # the released port updates only requests
+        state = self._state
         pods = sorted(self._table.pods_of(job).tolist())
         leaves = self._leaves(job)
         for pod, pod_set in zip(pods, self._shape_of[job].names_by_pod, strict=True):

@@ -22,6 +22,7 @@ from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import device_requests, request_limits
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.ports import OF_CONTAINERS, ClusterStatePort
+from k8slab.domain.ports.extended_state import is_extended
 from k8slab.kernels.runtime.fast_forward_columns import (
     Completions,
     EventBuffer,
@@ -384,8 +385,8 @@ class IndexedPlacer:
 
     def _held_devices(self, interval: FastForwardInput, gpus: Gpus) -> Ints:
         """Return int64[D + n + W, .]: the GPU units of the interval's completions, and empty rows for its pods."""
-        # The released state port cannot gain this member. Only a simulation fast-forwards, and it has a ClusterState.
-        running = self._state.pod_devices.amounts[interval.completions.row]  # type: ignore[attr-defined]
+        assert is_extended(self._state), "only a simulation fast-forwards, and it has a ClusterState"
+        running = self._state.pod_devices.amounts[interval.completions.row]
         held = np.zeros((len(running) + len(interval.pods.row), gpus.free.shape[1]), dtype=np.int64)
         held[: len(running), : running.shape[1]] = running
         return held

@@ -15,6 +15,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.claims.subjects import has_claims
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.extended_state import journal_of
 from k8slab.kernels._numba.background import KernelNotReady, without_compiling
 from k8slab.policies.engine.compiled import tie_break_args
 from k8slab.policies.engine.dispatch import SMALL_PODS
@@ -83,7 +84,7 @@ class ScanCache:
 
     def _reset(self) -> None:
         """Discard everything that refers to pod rows or journal entries."""
-        self._journal = getattr(self._state, "journal", None)
+        self._journal = journal_of(self._state)
         self._scan: ResidentScan | None = None
         self._samples = _NO_ROWS
         self._label_keys: tuple[str, ...] = ()
@@ -105,7 +106,7 @@ class ScanCache:
         """
         self._calls += 1
         self._work += _DECISIONS_PER_SNAPSHOT + len(pods)
-        if self._journal is not getattr(self._state, "journal", None):
+        if self._journal is not journal_of(self._state):
             self._reset()  # Compacting or restoring the state replaces its journal and renumbers its pods.
         if not 0 < len(pods) <= SMALL_PODS or len(self._policy.profiles) > 1:
             self.reason = ""

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 
+from k8slab.domain.ports.extended_state import is_extended
 from k8slab.policies.engine.node_plugins import prepares
 from k8slab.policies.engine.stepwise import PlacementRun, place_stepwise
 from k8slab.policies.incremental.indexed_placer import IndexedPlacer, IndexView
@@ -101,8 +102,8 @@ class PlacementService:
         self._preempting_policy = policy
         self._policy = policy.map_profiles(lambda profile: replace(profile, post_filter=None))
         self._state = state
-        if prepares(policy) and hasattr(state, "estimate_workload"):  # the released port lacks it
-            state.estimate_workload()  # type: ignore[union-attr]
+        if prepares(policy) and is_extended(state):
+            state.estimate_workload()
         self._seed = seed
         self._numpy_decisions = numpy_decisions
         self._placers: dict[Policy, IndexedPlacer] = {}

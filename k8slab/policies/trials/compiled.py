@@ -11,6 +11,7 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import PodColumns
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.ports.extended_state import is_extended
 from k8slab.kernels.trials import placement
 from k8slab.kernels.trials import tables as changes
 from k8slab.policies import plugins
@@ -69,8 +70,8 @@ class CompiledTrial(Trial):
             return
         arrays = self._arrays(len(pods))
         if self._tables.has_devices:
-            # The released state port cannot gain this member, which every state with devices has.
-            amounts = self._state.pod_devices.amounts[pods]  # type: ignore[attr-defined]
+            assert is_extended(self._state), "only the extended port has devices"
+            amounts = self._state.pod_devices.amounts[pods]
             held = arrays.gpus.held[self.checkpoint() :][: len(pods)]
             held[:] = 0
             held[:, : amounts.shape[1]] = amounts

@@ -1,0 +1,56 @@
+"""The internal extension of the state port. The released port cannot gain members, because adapters would lack them."""
+
+from __future__ import annotations
+
+from typing import Protocol, TypeGuard
+
+import numpy.typing as npt
+
+from k8slab.domain.columns import Tolerations
+from k8slab.domain.devices import DeviceAllocations, Devices
+from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.ports.state import ClusterStatePort
+
+
+class ExtendedStatePort(ClusterStatePort, Protocol):
+    """What `k8slab.state.ClusterState` offers beyond the released port.
+
+    Code that runs only in simulations declares this port. Code that also accepts a user's adapter asks `is_extended`.
+    """
+
+    @property
+    def journal(self) -> object:
+        """An object that is replaced when the state is compacted or restored, which renumbers its pods."""
+
+    @property
+    def node_devices(self) -> Devices:
+        """The capacity and the usage of each node's GPU devices."""
+
+    @property
+    def pod_devices(self) -> DeviceAllocations:
+        """The units that each pod holds on its node's GPU devices."""
+
+    def estimate_workload(self) -> None:
+        """Make policies that depend on the workload estimate it from the pods that exist now or arrive later."""
+
+    def update_pod(
+        self,
+        pod_row: int,
+        *,
+        request: npt.ArrayLike | None = None,
+        tolerations: Tolerations | None = None,
+        spec: PodSpec | None = None,
+        force: bool = False,
+    ) -> None:
+        """Replace a pod's request, tolerations or spec. None keeps the current value."""
+
+
+def is_extended(state: ClusterStatePort | None) -> TypeGuard[ExtendedStatePort]:
+    """Return whether a state has the extended port, and is not an adapter of only the released port."""
+    # One member stands for all. A runtime check of the protocol would read every column, and this runs for each pod.
+    return hasattr(state, "estimate_workload")
+
+
+def journal_of(state: ClusterStatePort) -> object:
+    """Return `ExtendedStatePort.journal`, or None for an adapter, whose pods are never renumbered."""
+    return state.journal if is_extended(state) else None
