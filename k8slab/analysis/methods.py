@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.analysis.input_sentences import checksum_sentence, earlier_sentences, merged_sentences, placement_sentences
 from k8slab.analysis.policy_text import estimate_sentences
-from k8slab.application.jobs.baselines.papers import paper_sentences
+from k8slab.application.jobs.papers import paper_sentences
 from k8slab.application.jobs.queue_policy import QUEUES
 from k8slab.datasets.traces.pods import POOL_SOURCE
 from k8slab.policies.node_plugins import stranded_0_2

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from k8slab import limits
+
+# In the help of an option, this stands for the names of the built-in queues.
+QUEUE_NAMES: Final = "{queue names}"
 
 
 def _with_plain_flags(params: list[Any]) -> list[Any]:
@@ -21,10 +24,19 @@ def _with_plain_flags(params: list[Any]) -> list[Any]:
 
 
 class Command(TyperCommand):
-    """A command whose help shows flags without a type."""
+    """A command whose help shows flags without a type, and lists the queues in place of `QUEUE_NAMES`."""
 
     def get_params(self, ctx: Any) -> list[Any]:
         return _with_plain_flags(super().get_params(ctx))
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        for param in self.params:
+            if isinstance(param, TyperOption) and param.help and QUEUE_NAMES in param.help:
+                # Importing the queues when the option is defined would slow the start of every command.
+                from k8slab.application.jobs.queue_policy import queue_names_text
+
+                param.help = param.help.replace(QUEUE_NAMES, queue_names_text())
+        super().format_help(ctx, formatter)
 
 
 class Group(TyperGroup):

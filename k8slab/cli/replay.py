@@ -12,6 +12,7 @@ from rich.console import Console
 from k8slab.cli.console import plain, print_json, print_message, print_table, report_spinner, show_answer
 from k8slab.cli.loading import importing
 from k8slab.cli.options import (
+    QUEUE_NAMES,
     ExploreOption,
     JsonOption,
     NoReportOption,
@@ -93,8 +94,7 @@ def replay_command(
             "--queue",
             "-q",
             metavar="NAME",
-            help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf, wfp3, f1; the preemptive srtf, srsf, priority and "
-            "tiresias, or tiresias:1h,10h with thresholds; conservative, optimus, gavel-las and themis; or "
+            help=f"{QUEUE_NAMES}. Also tiresias:1h,10h with thresholds, or "
             "FILE.py:NAME for your own. Can be repeated. Default: fcfs and easy.",
         ),
     ] = None,

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from html import escape
 from pathlib import Path
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args
 
 import numpy as np
 
@@ -16,7 +16,6 @@ from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
 from k8slab.application.jobs.baselines.gavel import GavelLas
 from k8slab.application.jobs.baselines.optimus import Optimus
-from k8slab.application.jobs.baselines.papers import PAPERS
 from k8slab.application.jobs.baselines.slowdown_orders import f1, wfp3
 from k8slab.application.jobs.baselines.themis import Themis
 from k8slab.application.jobs.queued_job import QueuedJob
@@ -201,13 +200,21 @@ class QueuePolicy:
         """Return the name of the built-in queue of which this one changes only the settings, or ""."""
         if isinstance(self.order, preemptive_orders.TiresiasOrder):
             return "tiresias"
-        if self.order in (wfp3, f1) and self.allocate is None and self.preemption is None:
-            return self.order.__name__
-        for name, queue in QUEUES.items():
-            has_same_class = queue.allocate is not None and type(self.allocate) is type(queue.allocate)
-            if has_same_class or replace(self, name=name, topology=None) == queue:
+        for name, built_in in QUEUES.items():
+            if self._is_variant_of(built_in):
                 return name if name in PAPERS else ""
         return ""
+
+    def _is_variant_of(self, built_in: QueuePolicy) -> bool:
+        if built_in.allocate is not None:
+            # Objects of one class differ only in their settings, but all functions have the same class.
+            if inspect.isroutine(built_in.allocate):
+                return self.allocate == built_in.allocate
+            return type(self.allocate) is type(built_in.allocate)
+        # A queue that is named after its order is defined by the order, whatever happens at a job that does not fit.
+        if getattr(built_in.order, "__name__", "") == built_in.name:
+            return self.order == built_in.order and self.allocate is None and self.preemption == built_in.preemption
+        return replace(self, name=built_in.name, topology=None) == built_in
 
     def _repr_html_(self) -> str:
         rows = [("order", _order_text(self.order))]
@@ -239,29 +246,113 @@ def _order_text(order: Order) -> str:
     return summary or "The job with the lowest value of a custom function is first."
 
 
+class Paper(NamedTuple):
+    """A citation, and the differences as the end of a sentence that starts with "Unlike in the paper, "."""
+
+    citation: str
+    differences: str
+
+
+class BuiltInQueue(NamedTuple):
+    """A policy that users can select by its name, and the paper that it follows."""
+
+    policy: QueuePolicy
+    paper: Paper | None = None
+
+
+_NOT_KILLED: Final = "a job that exceeds its estimate is not killed"
+_LEARNED: Final = (
+    'Carastan-Santos and de Camargo, "Obtaining Dynamic Scheduling Policies with Simulation and Machine Learning", '
+    "SC 2017"
+)
+_WIDTH: Final = "the width of a job with GPUs is its number of GPUs, and a time below one second counts as one second"
 KUBERNETES: Final = QueuePolicy(highest_priority, "skip", name="kubernetes")
-QUEUES: Final = {
-    queue.name: queue
-    for queue in (
-        KUBERNETES,
-        QueuePolicy(submit_time, name="fcfs"),
-        QueuePolicy(runtime_estimate, name="sjf"),
+# One row for each built-in queue. The accepted names, the help texts and the citations are derived from these rows.
+_BUILT_IN: Final = (
+    BuiltInQueue(KUBERNETES),
+    BuiltInQueue(QueuePolicy(submit_time, name="fcfs")),
+    BuiltInQueue(QueuePolicy(runtime_estimate, name="sjf")),
+    BuiltInQueue(
         QueuePolicy(submit_time, "backfill", name="easy"),
+        Paper(
+            'Lifka, "The ANL/IBM SP Scheduling System", JSSPP 1995',
+            f"{_NOT_KILLED}, and the reservation covers several resources on each node",
+        ),
+    ),
+    BuiltInQueue(
         QueuePolicy(submit_time, "backfill", runtime_estimate, name="easy-sjbf"),
+        Paper(
+            'Tsafrir, Etsion and Feitelson, "Backfilling Using System-Generated Predictions Rather than User Runtime '
+            'Estimates", IEEE TPDS 18(6), 2007',
+            f"run times are not predicted from a user's earlier jobs, and {_NOT_KILLED}",
+        ),
+    ),
+    BuiltInQueue(
         QueuePolicy(dominant_share, "skip", name="drf"),
-        QueuePolicy(preemptive_orders.remaining_time, "skip", name="srtf", preemption="suspend"),
-        QueuePolicy(preemptive_orders.remaining_service, "skip", name="srsf", preemption="suspend"),
+        Paper(
+            'Ghodsi et al., "Dominant Resource Fairness: Fair Allocation of Multiple Resource Types", NSDI 2011',
+            "whole jobs start instead of single tasks, and a job that does not fit is skipped",
+        ),
+    ),
+    BuiltInQueue(QueuePolicy(preemptive_orders.remaining_time, "skip", name="srtf", preemption="suspend")),
+    BuiltInQueue(QueuePolicy(preemptive_orders.remaining_service, "skip", name="srsf", preemption="suspend")),
+    BuiltInQueue(
         QueuePolicy.tiresias(),
-        QueuePolicy(preemptive_orders.priority_then_running, "skip", name="priority", preemption="restart"),
+        Paper(
+            'Gu et al., "Tiresias: A GPU Cluster Manager for Distributed Deep Learning", NSDI 2019',
+            "there is no Gittins index and no promotion of starved jobs, and placement ignores the skew of a job's "
+            "model",
+        ),
+    ),
+    BuiltInQueue(QueuePolicy(preemptive_orders.priority_then_running, "skip", name="priority", preemption="restart")),
+    BuiltInQueue(
         QueuePolicy(when_blocked="skip", name="conservative", allocate=ConservativeBackfilling()),
+        Paper(
+            "Mu'alem and Feitelson, \"Utilization, Predictability, Workloads, and User Runtime Estimates in "
+            'Scheduling the IBM SP2 with Backfilling", IEEE TPDS 12(6), 2001',
+            "reservations name nodes and GPUs but ignore custom filters and constraints between pods, and "
+            f"{_NOT_KILLED}; both can delay other jobs",
+        ),
+    ),
+    BuiltInQueue(
         QueuePolicy(when_blocked="skip", name="optimus", allocate=Optimus(), every="10m"),
+        Paper(
+            'Peng et al., "Optimus: An Efficient Dynamic Resource Scheduler for Deep Learning Clusters", EuroSys 2018',
+            "the remaining work and the speeds are known instead of estimated, jobs have no parameter servers, and the "
+            "placement policy chooses the nodes",
+        ),
+    ),
+    BuiltInQueue(
         QueuePolicy(when_blocked="skip", name="gavel-las", allocate=GavelLas(), every="6m"),
+        Paper(
+            'Narayanan et al., "Heterogeneity-Aware Cluster Scheduling Policies for Deep Learning Workloads", OSDI '
+            "2020",
+            "jobs have equal weights and known speeds, there is no space sharing or water filling, and the time that "
+            "a job is owed accumulates over its life",
+        ),
+    ),
+    BuiltInQueue(
         QueuePolicy(when_blocked="skip", name="themis", allocate=Themis()),
-        QueuePolicy(wfp3),
-        QueuePolicy(f1),
-    )
-}
+        Paper(
+            'Mahajan et al., "Themis: Fair and Efficient GPU Cluster Scheduling", NSDI 2020',
+            "there is no auction: leases go to the jobs in order of unfairness, which is estimated from their true run "
+            "times, elastic jobs take turns at the remaining GPUs, and the first job without a lease reserves nodes",
+        ),
+    ),
+    BuiltInQueue(QueuePolicy(wfp3), Paper(_LEARNED, _WIDTH)),
+    BuiltInQueue(QueuePolicy(f1), Paper(_LEARNED, _WIDTH)),
+)
+QUEUES: Final = {row.policy.name: row.policy for row in _BUILT_IN}
+PAPERS: Final = {row.policy.name: row.paper for row in _BUILT_IN if row.paper is not None}
 QueueLike = str | QueuePolicy | Order
+
+
+def queue_names_text() -> str:
+    """List the names of the built-in queues by kind, for help texts."""
+    allocating = [name for name, queue in QUEUES.items() if queue.allocate is not None]
+    preemptive = [name for name, queue in QUEUES.items() if queue.preemption and name not in allocating]
+    others = [name for name in QUEUES if name not in allocating + preemptive]
+    return f"{', '.join(others)}; the preemptive {', '.join(preemptive)}; the allocating {', '.join(allocating)}"
 
 
 def as_queue(queue: QueueLike) -> QueuePolicy:

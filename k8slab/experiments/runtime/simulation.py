@@ -13,7 +13,7 @@ from k8slab._suggestions import SuggestsConstructors, SuggestsNames
 from k8slab.analysis.runtime.reporter import Reporter, check_reporter_inputs, checked_reporters
 from k8slab.analysis.runtime.time_steps import check_reporter_steps
 from k8slab.application.jobs.progress import Checkpoints
-from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue
+from k8slab.application.jobs.queue_policy import KUBERNETES, QueueLike, QueuePolicy, as_queue, queue_names_text
 from k8slab.application.jobs.speed import Speed, SpeedLike, as_speeds
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import emit_warnings, warn_of_input
@@ -93,9 +93,9 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
     gpu_model : {"devices", "pooled"}, default "devices"
         The GPU model of the scheduler and the node autoscalers, as in `schedule`.
     queue : str, QueuePolicy or callable, default "kubernetes"
-        The order in which waiting jobs start: "kubernetes", "fcfs", "sjf", "easy", "easy-sjbf", "drf", "wfp3", "f1",
-        the preemptive "srtf", "srsf", "tiresias" or "priority", a `QueuePolicy`, or its order function, such as
-        ``lambda job: job.estimate_s``. A job is a gang, or any other pod of a `Workload`, `PodStream` or `Job`.
+        The order in which waiting jobs start: a `QueuePolicy`, its order function such as
+        ``lambda job: job.estimate_s``, or a name: {queue names}.
+        A job is a gang, or any other pod of a `Workload`, `PodStream` or `Job`.
     tenant_weights : mapping of str to float, optional
         The weights that divide tenants' shares, as in weighted DRF. The default weight is 1.
     load_factor : float, default 1.0
@@ -564,3 +564,7 @@ def _check_resources(parts: Sequence[Part], cluster: Cluster) -> None:
                 known = {CPU, MEMORY, EPHEMERAL_STORAGE, *available}
                 hint = f'Check the requests of {part.name!r}. Extended resources have names like "nvidia.com/gpu".'
                 raise UnknownName("resource", name, known, hint, likely=likely_resource(name, available))
+
+
+if Simulation.__doc__:  # python -OO removes docstrings
+    Simulation.__doc__ = Simulation.__doc__.replace("{queue names}", queue_names_text())

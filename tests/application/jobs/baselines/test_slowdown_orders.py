@@ -6,7 +6,7 @@ import pytest
 
 import k8slab
 from k8slab import QueuePolicy
-from k8slab.application.jobs.baselines.papers import paper_sentences
+from k8slab.application.jobs.papers import paper_sentences
 from k8slab.experiments.sweeps.grid import queue_parameter
 from k8slab.simulation import f1, wfp3
 from tests.support.simulation.jobs import job, nodes, run, run_stepwise, starts, trace

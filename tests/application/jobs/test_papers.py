@@ -4,8 +4,8 @@ import pytest
 
 import k8slab
 from k8slab import QueuePolicy
-from k8slab.application.jobs.baselines.papers import PAPERS, paper_sentences
-from k8slab.application.jobs.queue_policy import QUEUES, runtime_estimate
+from k8slab.application.jobs.papers import paper_sentences
+from k8slab.application.jobs.queue_policy import PAPERS, QUEUES, runtime_estimate
 from k8slab.simulation import Themis
 from tests.support.simulation.allocation_inputs import nodes_of, pods_of
 
