@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from k8slab.application.jobs.allowed_nodes import AllowedNodes
 from k8slab.application.jobs.table import JobTable
 from k8slab.application.jobs.tracker import JobTracker, WaitingJob
 from k8slab.domain.arrays import Floats, Ints, Mask
-from k8slab.domain.columns import Codes, Codes32, with_room
+from k8slab.domain.columns import Codes, PodColumns, with_room
 from k8slab.domain.devices import device_requests
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.extended_state import ExtendedStatePort
@@ -21,19 +21,17 @@ from k8slab.domain.resources import PODS
 from k8slab.domain.topology.placement import DomainTree
 from k8slab.errors import InputError
 from k8slab.policies import Policy
-from k8slab.policies.engine.compiled import group_equal_rows, unsupported_field
+from k8slab.policies.engine.compiled import unsupported_field
 from k8slab.policies.engine.node_plugins import node_plugins_of
 from k8slab.policies.feasibility import tracks_devices
 from k8slab.policies.gpu_allocation import free_devices
 from k8slab.policies.plugins.gpu_fit import model_codes
+from k8slab.policies.pod_class_index import KeyColumns, PodClassIndex
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.reservations import Room
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
     from k8slab.kernels.jobs.turns import WaitingJobs
-
-# For up to this many pods, lists are faster than arrays.
-_FEW_PODS: Final = 16
 
 
 class _Shape(NamedTuple):
@@ -77,10 +75,8 @@ class CapacityModel:
         self._table = table
         self._tracker = tracker
         self._has_devices = any(map(tracks_devices, policy.profiles))
-        self._node_class = self._gpu_request = np.zeros(0, dtype=np.int64)
-        self._classes: dict[tuple[int, ...], int] = {}
-        self._samples: list[int] = []
-        self._keys: list[tuple[int, ...]] = []
+        self._gpu_request = np.zeros(0, dtype=np.int64)
+        self._classes = PodClassIndex(_node_constraints)
         self._static = AllowedNodes(state, policy)
         self._largest_job = 1
         self._needs: PodNeeds | None = None
@@ -109,53 +105,19 @@ class CapacityModel:
             return
         state = self._state
         pods = state.pod_columns(rows)
-        self._node_class = with_room(self._node_class, state.pod_count)
+        self._classes.make_room(state.pod_count)
         self._gpu_request = with_room(self._gpu_request, state.pod_count)
-        known = len(self._samples)
-        earlier_classes = set(self._node_class[rows].tolist())
-        self._node_class[rows] = self._classes_of(rows, [pods.tolerations.codes, pods.specs.codes, model_codes(pods)])
-        self._replace_changed_samples(earlier_classes)
-        if len(self._samples) > known:
+        has_new_classes = bool(self._classes.classify(pods))
+        if has_new_classes:
             self._static.classes_added()
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
-        if self._needs is not None and len(self._samples) == known and self._largest_job == len(self._needs.trial_node):
+        if self._needs is not None and not has_new_classes and self._largest_job == len(self._needs.trial_node):
             self._needs = self._needs._replace(
-                request=state.pod_request, gpu_request=self._gpu_request, node_class=self._node_class
+                request=state.pod_request, gpu_request=self._gpu_request, node_class=self._classes.class_of
             )
         else:
             self._needs = None
-
-    def _classes_of(self, rows: Ints, keys: list[Codes32]) -> list[int] | Ints:
-        """Return the class of each pod, given the columns of its key."""
-        if len(rows) <= _FEW_PODS:
-            own_keys = zip(*(column.tolist() for column in keys), strict=True)
-            return [self._class_for(key, row) for key, row in zip(own_keys, rows.tolist(), strict=True)]
-        table = np.column_stack(keys).astype(np.int64)
-        inverse, first = group_equal_rows(table)
-        classes = [self._class_for(tuple(table[pod].tolist()), rows.item(pod)) for pod in first.tolist()]
-        return np.array(classes)[inverse]
-
-    def _class_for(self, key: tuple[int, ...], row: int) -> int:
-        """Return the class with this key. A new class gets the pod as its sample."""
-        if key not in self._classes:
-            self._classes[key] = len(self._samples)
-            self._samples.append(row)
-            self._keys.append(key)
-        return self._classes[key]
-
-    def _replace_changed_samples(self, classes: set[int]) -> None:
-        """Give each of these classes whose sample has left it another one, or forget the class if it has no pods."""
-        for number in classes:
-            key = self._keys[number]
-            if self._classes.get(key) != number or self._node_class.item(self._samples[number]) == number:
-                continue
-            rows = np.flatnonzero(self._node_class == number)
-            rows = rows[self._table.jobs_of(rows) >= 0]
-            if len(rows):
-                self._samples[number] = rows.item(-1)
-            else:
-                del self._classes[key]
 
     def nodes_changed(self, rows: Ints) -> None:
         """Discard everything that depends on the attributes of these nodes."""
@@ -183,7 +145,7 @@ class CapacityModel:
         waiting = self._tracker.waiting[job]
         shape = _Shape(
             requests=self._state.pod_request.take(waiting.pods, axis=0).tobytes(),
-            node_classes=self._node_class[waiting.pods].tobytes(),
+            node_classes=self._classes.class_of[waiting.pods].tobytes(),
             needed=waiting.needed,
             peer_node=waiting.peer_node,
             topology=self._table.topology.item(job),
@@ -236,8 +198,8 @@ class CapacityModel:
         return kernels.capacity.PodNeeds(
             request=state.pod_request,
             gpu_request=self._gpu_request,
-            node_class=self._node_class,
-            allowed=self._static.table(nodes, self._samples),
+            node_class=self._classes.class_of,
+            allowed=self._static.table(nodes, self._classes.samples),
             gpu_size=self._devices.size,
             trial_node=np.zeros(self._largest_job, dtype=np.int64),
             trial_units=np.zeros((self._largest_job, self.device_count), dtype=np.int64),
@@ -397,7 +359,8 @@ class CapacityModel:
         """Return whether `fits` is exact for a job, apart from inter-pod constraints."""
         if len(waiting.pods) == 1:
             return True
-        key = self._state.pod_request.take(waiting.pods, axis=0).tobytes() + self._node_class[waiting.pods].tobytes()
+        requests = self._state.pod_request.take(waiting.pods, axis=0)
+        key = requests.tobytes() + self._classes.class_of[waiting.pods].tobytes()
         if key not in self._is_exact:
             self._is_exact[key] = not self.irregular_pods(waiting.pods, np.array([0])).any()
         return self._is_exact[key]
@@ -410,7 +373,7 @@ class CapacityModel:
         if len(members) == len(first):
             return np.zeros(len(members), dtype=np.bool_)
         requests = self._state.pod_request[members]
-        classes = self._node_class[members]
+        classes = self._classes.class_of[members]
         step = requests[1:] - requests[:-1]
         is_last = np.zeros(len(members), dtype=np.bool_)
         is_last[first - 1] = True
@@ -418,6 +381,11 @@ class CapacityModel:
         irregular[1:] = (classes[1:] != classes[:-1]) | np.where(is_last[1:], (step > 0).any(axis=1), step.any(axis=1))
         irregular[first] = False
         return irregular
+
+
+def _node_constraints(pods: PodColumns) -> KeyColumns:
+    """Return all that the static filters read of a pod."""
+    return [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
 
 
 def share_capacity(state: ClusterStatePort) -> Floats:
