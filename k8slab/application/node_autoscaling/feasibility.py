@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import Codes32, NodeColumns, PodColumns, with_room
+from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
 from k8slab.domain.devices import device_requests
 from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
@@ -23,18 +23,17 @@ from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
 from k8slab.policies.claims.filters import ClaimFilter
-from k8slab.policies.engine.compiled import group_equal_rows, is_static, unsupported_field
+from k8slab.policies.engine.compiled import is_static, unsupported_field
 from k8slab.policies.engine.static_tables import allowed_nodes_of_all
 from k8slab.policies.feasibility import gpu_feasible, tracks_devices
 from k8slab.policies.incremental.node_classes import ignores_hostnames, ignores_node_labels, node_key
 from k8slab.policies.plugins import GpuDeviceFit, InterPodAffinity, NodePorts, NodeResourcesFit, PodTopologySpread
 from k8slab.policies.plugins.gpu_fit import model_codes
+from k8slab.policies.pod_class_index import KeyColumns, PodClassIndex
 from k8slab.policies.policy import Policy
 
 _READY = NODE_STATES.index(NodeState.READY)
 _NODE_UPDATED, _POD_UPDATED = map(EVENT_TYPES.index, ("NODE_UPDATED", "POD_UPDATED"))
-# Looking up so many pods one by one is faster than grouping them first.
-_FEW_PODS = 16
 
 
 class FeasibilityCache:
@@ -65,12 +64,8 @@ class FeasibilityCache:
         self._group_of = group_of
         self.relaxation = relaxation
         self._columns = template_columns(templates, state.schema)
-        self._class_of: Codes32 = np.zeros(0, dtype=np.int32)
+        self._classes = PodClassIndex(self._key_columns)
         self._pod_count = 0
-        self._class_by_key: dict[tuple[int, ...], int] = {}
-        # By class: its key, and one of its pods, on which the filters run.
-        self._keys: list[tuple[int, ...]] = []
-        self._sample: list[int] = []
         nodes = state.node_columns()
         self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
         # All PreferNoSchedule taints seen so far.
@@ -91,7 +86,7 @@ class FeasibilityCache:
     def class_of(self, pod_rows: Ints) -> Codes32:
         """Return the class of each of these pods, int32[n]."""
         self.sync()
-        return np.asarray(self._class_of[pod_rows])
+        return self._classes.class_of[pod_rows].astype(np.int32)
 
     def any_relational(self, classes: Codes32) -> bool:
         """Return whether any of these classes is `relational`."""
@@ -99,7 +94,7 @@ class FeasibilityCache:
 
     def has_claims(self, pod_class: int) -> bool:
         """Return whether the pods of a class have volumes or resource claims."""
-        return self._state.pod_columns(np.array([self._sample[pod_class]])).spec(0).claims is not None
+        return self._state.pod_columns(np.array([self._classes.samples[pod_class]])).spec(0).claims is not None
 
     def needs_devices(self, requests: Ints) -> Mask:
         """Return which of these requests, int64[n, R], must be checked against single GPU devices."""
@@ -123,20 +118,7 @@ class FeasibilityCache:
             self._stale.difference_update(closed)
         if _POD_UPDATED in event_types:
             rows = record.pod[(record.event_type == _POD_UPDATED) & (record.pod < self._pod_count)]
-            earlier_classes = set(self._class_of[rows].tolist())
             self._classify(rows)
-            for number in earlier_classes:
-                self._replace_changed_sample(number)
-
-    def _replace_changed_sample(self, number: int) -> None:
-        """Give a class whose sample has left it another one. If it has no pods, later ones start a new class."""
-        if self._class_of.item(self._sample[number]) == number:
-            return
-        (members,) = (self._class_of[: self._pod_count] == number).nonzero()
-        if len(members):
-            self._sample[number] = members.item(-1)
-        else:
-            del self._class_by_key[self._keys[number]]
 
     @property
     def updated_nodes(self) -> Collection[int]:
@@ -165,14 +147,14 @@ class FeasibilityCache:
         """Classify new pods and evaluate new nodes."""
         count = self._state.pod_count
         if count > self._pod_count:
-            self._class_of = with_room(self._class_of, count)
+            self._classes.make_room(count)
             rows, self._pod_count = np.arange(self._pod_count, count), count
             self._classify(rows)
         nodes = self._state.node_count
         if nodes > self._node_count:
             new = range(self._node_count, nodes)
             if nodes > self._on_node.shape[1]:
-                more = np.zeros((len(self._sample), max(nodes, 64)), dtype=np.bool_)
+                more = np.zeros((len(self._classes.samples), max(nodes, 64)), dtype=np.bool_)
                 self._on_node = np.concatenate([self._on_node, more], axis=1)
             self._node_count = nodes
             self._evaluate_nodes(new)
@@ -180,30 +162,13 @@ class FeasibilityCache:
     def _classify(self, rows: Ints) -> None:
         if not len(rows):
             return
-        pods = self._state.pod_columns(rows)
-        codes = np.array(
-            [pods.tolerations.codes, pods.specs.codes, self._policy.profile_indices(pods), model_codes(pods)]
-        )
-        keys = np.concatenate([pods.requests, codes.T], axis=1)
-        known = len(self._sample)
-        if len(rows) <= _FEW_PODS:
-            self._class_of[rows] = self._find_classes(keys, rows)
-        else:
-            inverse, first = group_equal_rows(keys)
-            self._class_of[rows] = np.array(self._find_classes(keys[first], rows[first]), dtype=np.int32)[inverse]
-        if new := self._sample[known:]:
-            self._add_classes(np.array(new, dtype=np.int64))
+        new_samples = self._classes.classify(self._state.pod_columns(rows))
+        if new_samples:
+            self._add_classes(np.array(new_samples, dtype=np.int64))
 
-    def _find_classes(self, keys: Ints, rows: Ints) -> list[int]:
-        """Return the class of each of these pods, given their keys, int64[n, .]. A new class gets one as its sample."""
-        numbers = []
-        for key, row in zip(map(tuple, keys.tolist()), rows.tolist(), strict=True):
-            if key not in self._class_by_key:
-                self._class_by_key[key] = len(self._sample)
-                self._keys.append(key)
-                self._sample.append(row)
-            numbers.append(self._class_by_key[key])
-        return numbers
+    def _key_columns(self, pods: PodColumns) -> KeyColumns:
+        profiles = self._policy.profile_indices(pods)
+        return [*pods.requests.T, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)]
 
     def _add_classes(self, sample: Ints) -> None:
         pods = self._state.pod_columns(sample)
@@ -278,13 +243,13 @@ class FeasibilityCache:
             return
         columns = self._state.node_columns()
         self._update_soft_taints(columns)
-        if not self._sample:
+        if not self._classes.samples:
             return
         descriptions = {row: node_key(columns, row, self._ignores_labels, self._ignores_hostnames) for row in others}
         new = {key: row for row, key in descriptions.items() if key not in self._by_description}
         if new:
             results = self._run_static_filters(
-                columns.take(np.array([*new.values()])), np.array(self._sample, dtype=np.int64)
+                columns.take(np.array([*new.values()])), np.array(self._classes.samples, dtype=np.int64)
             )
             self._by_description.update(zip(new, results.T, strict=True))
         for row, key in descriptions.items():
@@ -295,7 +260,7 @@ class FeasibilityCache:
         new = soft_taints(nodes.taints.values) - self._soft_taints if self.relaxation is not None else None
         if new:
             self._soft_taints |= new
-            self.relational |= self._can_relax(self._state.pod_columns(np.array(self._sample, dtype=np.int64)))
+            self.relational |= self._can_relax(self._state.pod_columns(np.array(self._classes.samples, dtype=np.int64)))
 
 
 def _is_supported_filter(item: object) -> bool:
