@@ -15,7 +15,7 @@ from k8slab.experiments.runtime.scenario import build_scenario
 from k8slab.kernels.scheduling import gpu_fit
 from k8slab.policies import gpu_policy_names
 from k8slab.policies.feasibility import effective_policy, gpu_model_matters, suits_fgd, tracks_devices, with_pooled_gpus
-from k8slab.policies.incremental import indexed_placer, victims
+from k8slab.policies.incremental import index_state, victims
 from k8slab.policies.plugins import GpuDevices
 from k8slab.policies.preemption import DefaultPreemption
 from k8slab.policies.routing import RoutedPolicy
@@ -225,7 +225,7 @@ def simulate_churn(policy, seed):
 @pytest.mark.parametrize("seed", range(3))
 def test_compiled_simulation_matches_numpy(seed, monkeypatch):
     compiled = simulate_churn("kube-default", seed)
-    monkeypatch.setattr(indexed_placer, "is_node_local", lambda *_: False)
+    monkeypatch.setattr(index_state, "is_node_local", lambda *_: False)
     monkeypatch.setattr(victims, "kernel_supports", lambda _: False)
     assert compiled.equals(simulate_churn("kube-default", seed))
     assert compiled["evictions"].any()

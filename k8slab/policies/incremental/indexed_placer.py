@@ -4,23 +4,24 @@ The index (`kernels.scheduling.score_index`) holds every node's score for every 
 nodes that the state's journal mentions are read and rescored, so the index reflects the state. A decision costs O(log
 N) and a changed node O(C log N). The index is rebuilt, in O(N * C), when a new pod class appears, when its spare
 capacity for nodes runs out, or when a change invalidates its units or static scores.
+
+`index_classes` groups the pods, `index_building` fills a new index, and `index_state` updates its nodes.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import numpy as np
-import numpy.typing as npt
 
 from k8slab import kernels
+from k8slab._lazy import lazy_getattr
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.columns import NodeColumns, PodColumns
-from k8slab.domain.devices import device_requests, request_limits
-from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
+from k8slab.domain.devices import device_requests
+from k8slab.domain.node_autoscaling.node_template import NodeTemplate
 from k8slab.domain.ports import OF_CONTAINERS, ClusterStatePort
 from k8slab.domain.ports.extended_state import is_extended
 from k8slab.kernels.runtime.fast_forward_columns import (
@@ -31,37 +32,25 @@ from k8slab.kernels.runtime.fast_forward_columns import (
     IntervalPods,
     NodeJoins,
 )
-from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, group_equal_rows
-from k8slab.policies.engine.dispatch import INDEXED, cannot_index, is_node_local
-from k8slab.policies.engine.index import allocate_index
+from k8slab.policies.engine.dispatch import INDEXED
 from k8slab.policies.engine.node_plugins import follows_bindings, prepares, without_node_plugins
-from k8slab.policies.gpu_allocation import free_devices
-from k8slab.policies.incremental.node_classes import (
-    depends_on_other_pods,
-    ignores_hostnames,
-    ignores_node_labels,
-    node_key,
-    selector_label_keys,
-    static_results,
-)
+from k8slab.policies.incremental.index_building import build_index
+from k8slab.policies.incremental.index_classes import IndexClasses
+from k8slab.policies.incremental.index_state import IndexState
 from k8slab.policies.incremental.placer import Placer
 from k8slab.policies.incremental.plugin_inputs import PluginInputs
-from k8slab.policies.plugins.gpu_fit import model_codes
+from k8slab.policies.pod_class_index import NO_SAMPLE
 from k8slab.policies.policy import Policy
-from k8slab.policies.snapshot import PodSet, SchedulingSnapshot
+from k8slab.policies.snapshot import PodSet
 from k8slab.policies.user import UserScore
 
 if TYPE_CHECKING:
-    from k8slab.domain.arrays import Floats
     from k8slab.kernels.scheduling.gpu_fit import Gpus
     from k8slab.kernels.scheduling.score_index import NominatedPods, ScoreIndex
 
+__getattr__ = lazy_getattr(__name__)  # names in earlier pickles
+
 _NODE_EVENTS: Final = {"NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"}
-# The sample of a class whose pods have all been updated. The class stays in the index until the next build.
-_NO_SAMPLE: Final = -1
-_NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
-# The minimum number of nodes that can be added before the index is rebuilt.
-_RESERVE: Final = 64
 _CROSS_NODE: Final = "The pods depend on other pods, or have scores that are normalized across nodes."
 _DEFERRED: Final = "The pods have so many selectors that building the score index would take longer than it saves."
 # With selectors, a build takes time for each class, and memory for each pair of classes. Up to _FEW_CLASSES, the index
@@ -69,7 +58,6 @@ _DEFERRED: Final = "The pods have so many selectors that building the score inde
 _FEW_CLASSES, _MAX_CLASSES = 128, 4096
 # The time that the fallback takes for a batch and for a pod, in units of the time that a build takes for a class.
 _BATCH_COST, _POD_COST = 16, 2
-ClassKey = tuple[int, ...]
 
 
 class IndexView(NamedTuple):
@@ -79,103 +67,6 @@ class IndexView(NamedTuple):
     node_rows: Ints
     columns: Ints
     tie_break: tuple[bool, np.uint64]
-
-
-@dataclass(eq=False)
-class _IndexState:
-    """A filled score index with spare capacity, and its inputs. Removed nodes stay in it until a rebuild.
-
-    K pod classes share C index columns.
-
-    store    : the index at full capacity
-    index    : a view of `store` with the nodes that are in use
-    rows     : int64[n]     the state's row of each index node, ascending
-    position : int64[>= N]  the index node of each state row, or -1
-    max_removed : float64[R]  the largest allocatable amounts among the removed nodes that are not in the index
-    pods     : one pod of each class, as of the build
-    constraint_class : int64[C]  of each column
-    samples  : int64[S]     one of `pods` for each constraint class
-    units    : int64[R, 1]
-    ignore_labels : whether state and taints are the only static node attributes that matter
-    ignore_hostname : whether the names of nodes do not matter
-    column   : int64[K]     the column of each class
-    fallback_columns : bool[C]  the columns of fallback classes, which allow no node
-    needs_fallback   : bool[K]  the classes that cannot be evaluated node by node, and are left to a `Placer`
-    score_offset : added to every score, so that negative static scores stay at or above 0
-    extras   : int64[K, 2, R]  what a pod of each class adds to Requested and NonZeroRequested beyond its request
-    by_node_key : cached static results, (bool[C], int64[C]), by node attributes, which new nodes usually repeat
-    templates   : the same, by the template of a node that will join
-    """
-
-    store: ScoreIndex
-    index: ScoreIndex
-    rows: Ints
-    position: Ints
-    max_removed: Floats
-    pods: PodColumns
-    constraint_class: npt.NDArray[Any]
-    samples: Ints
-    units: Ints
-    ignore_labels: bool
-    column: Ints
-    fallback_columns: Mask
-    needs_fallback: Mask
-    score_offset: int
-    extras: Ints
-    by_node_key: dict[Any, tuple[Mask, Ints]] = field(default_factory=dict)
-    templates: dict[NodeTemplate, tuple[Mask, Ints]] = field(default_factory=dict)
-    ignore_hostname: bool = False
-
-    @cached_property
-    def index_only(self) -> Mask | None:
-        """bool[K]: the classes that the index alone can place, or None if it can place all of them."""
-        return ~self.needs_fallback if self.needs_fallback.any() else None
-
-    def fits_any(self, classes: Ints) -> bool:
-        """Return whether one of these classes fits some node, by the top level of the index."""
-        top = self.index.encoded[:, self.index.levels.item(-2) : self.index.levels.item(-1)]
-        return bool(np.count_nonzero(top.max(axis=1, initial=0).take(self.column[classes])))
-
-    def put(self, positions: Ints, amounts: Ints, column: Floats) -> int:
-        """Write int64[n, R] amounts to an array of the index. See `kernels.scheduling.score_index.put_amounts`."""
-        changed: int = kernels.score_index.put_amounts(positions, np.ascontiguousarray(amounts), self.units, column)
-        return changed
-
-    def add(self, rows: Ints, allocatable: Ints) -> bool:
-        """Append nodes (ascending rows) with only their allocatable, int64[n, R]. Return False to ask for a rebuild."""
-        first, stop, node_allocatable = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
-        positions = np.arange(first, stop)
-        if stop > len(node_allocatable) or self.put(positions, allocatable, node_allocatable) < 0:
-            return False
-        if np.count_nonzero(node_allocatable[first:stop] > self.index.largest):
-            return False
-        self.rows = np.concatenate([self.rows, rows])
-        missing = rows.item(-1) + 1 - len(self.position)
-        if missing > 0:
-            # Grow geometrically, because nodes are added one at a time.
-            self.position = np.concatenate([self.position, np.full(max(missing, len(self.position)), -1)])
-        self.position[rows] = positions
-        self.index = _index_view(self.store, stop)
-        return True
-
-    def truncate(self, count: int) -> None:
-        """Keep the first `count` nodes. The others never joined, so no class is allowed on them."""
-        self.position[self.rows[count:]] = -1
-        self.store.allocatable[count : len(self.rows)] = 0.0
-        self.rows = self.rows[:count]
-        self.index = _index_view(self.store, count)
-
-
-def _index_view(store: ScoreIndex, nodes: int) -> ScoreIndex:
-    """Return a view of the index with only its first `nodes` nodes."""
-    return store._replace(
-        allocatable=store.allocatable[:nodes],
-        requested=store.requested[:nodes],
-        nonzero=store.nonzero[:nodes],
-        allowed=store.allowed[:nodes],
-        bonus=store.bonus[:nodes],
-        class_bonus=store.class_bonus[:nodes],
-    )
 
 
 class IndexedPlacer:
@@ -200,17 +91,8 @@ class IndexedPlacer:
         self._state = state
         self._fallback = Placer(policy, state, seed=seed)
         self._tie_break = policy.ties == "random", np.uint64(seed)
-        self._classes: dict[ClassKey, int] = {}
-        self._class_of = np.full(0, -1, dtype=np.int64)
-        self._classified = 0
-        self._spec_count = -1
-        self._labels: tuple[str, ...] | None = None
-        self._sample: list[int] = []
-        self._may_have_new_specs = False
-        # By class: whether its pods depend on other pods. This holds for the known specs and these API objects.
-        self._depends_on_others: dict[ClassKey, bool] = {}
-        self._objects: object = None
-        self._table: _IndexState | None = None
+        self._classes = self._new_classes()
+        self._table: IndexState | None = None
         self._supported = policy.checks_fit
         self._unsupported_reason = "it has no NodeResourcesFit filter"
         if follows_bindings(policy) or prepares(policy):
@@ -220,6 +102,17 @@ class IndexedPlacer:
         self._synced_version = state.version
         # Nodes to read from the state again, even if the journal does not mention them.
         self._stale: set[int] = set()
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
+        vars(self).update(attributes)
+        # An earlier release kept the classes in another form. They and the index can be derived from the state.
+        if not isinstance(attributes["_classes"], IndexClasses):
+            self._classes = self._new_classes()
+            self._table = None
+
+    def _new_classes(self) -> IndexClasses:
+        reads_priority = self._plugins is not None and self._plugins.reads_priority
+        return IndexClasses(self._policy, self._state, reads_priority=reads_priority)
 
     @property
     def path(self) -> str:
@@ -241,11 +134,9 @@ class IndexedPlacer:
         """Return a node row for each pending pod, decided in order; -1 where no node fits."""
         rows = np.asarray(pod_rows, dtype=np.int64)
         classes = self._prepare(rows, may_defer=True)
-        chosen = (
-            None
-            if classes is None or np.count_nonzero(self._built.needs_fallback[classes])
-            else self._place(rows, classes)
-        )
+        chosen = None
+        if classes is not None and not np.count_nonzero(self._built.needs_fallback[classes]):
+            chosen = self._place(rows, classes)
         if chosen is None:
             self._stale.clear()
             return self._fallback.place(rows)
@@ -318,7 +209,7 @@ class IndexedPlacer:
         position = table.position[state.pod_nominated[pods]]
         if -1 in position.tolist():
             pods, position = pods[position >= 0], position[position >= 0]
-        requests, classes = state.pod_request.take(pods, axis=0), self._class_of[pods]
+        requests, classes = state.pod_request.take(pods, axis=0), self._classes.class_of[pods]
         if -1 in classes.tolist():
             held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         else:
@@ -413,7 +304,8 @@ class IndexedPlacer:
     def _add_joining_nodes(self, joins: NodeJoins, templates: Sequence[NodeTemplate]) -> NodeJoins | None:
         """Add joining nodes to the index and fill in `joins`. Return None, and change nothing, if that fails."""
         table = self._built
-        results = [result for result in map(self._template_results, templates) if result is not None]
+        evaluated = [table.template_results(self._policy, template) for template in templates]
+        results = [result for result in evaluated if result is not None]
         node_allocatable = np.array([template.allocatable for template in templates])
         if len(results) < len(templates) or not self._add(joins.row, node_allocatable):
             return None
@@ -422,38 +314,12 @@ class IndexedPlacer:
             table.index.class_bonus[positions] = [class_bonus for _, class_bonus in results]
         return NodeJoins(joins.at_ns, joins.row, positions, np.array([allowed for allowed, _ in results]))
 
-    def _template_results(self, template: NodeTemplate) -> tuple[Mask, Ints] | None:
-        """Return the static results, (bool[C], int64[C]), for an empty node of a template; None if unsupported."""
-        table = self._built
-        if template not in table.templates:
-            results = self._evaluate_nodes(template_columns([template], self._state.schema))
-            if results is None:
-                return None
-            allowed, class_bonus = results
-            table.templates[template] = allowed[0], class_bonus[0]
-        return table.templates[template]
-
-    def _evaluate_nodes(self, nodes: NodeColumns) -> tuple[Mask, Ints] | None:
-        """Return the static results, (bool[n, C], int64[n, C]), for new nodes; None if a rebuild is needed."""
-        table, snapshot = self._built, SchedulingSnapshot(nodes, self._built.pods)
-        if not is_node_local(self._policy, snapshot):
-            return None
-        allowed, class_bonus, cross_node = static_results(self._policy, snapshot, table.samples)
-        fits = (
-            not class_bonus.any()
-            if not len(table.index.class_bonus)
-            else class_bonus.min(initial=0) + table.score_offset >= 0
-        )
-        if not (fits and table.fallback_columns[cross_node[table.constraint_class]].all()):
-            return None
-        return allowed[:, table.constraint_class] & ~table.fallback_columns, class_bonus[:, table.constraint_class]
-
     def mark_synced(self) -> None:
         """Mark the index as current, after the caller has applied the fast-forward events to the state."""
         self._synced_version = self._state.version
 
     @property
-    def _built(self) -> _IndexState:
+    def _built(self) -> IndexState:
         assert self._table is not None, "the score index has not been built"
         return self._table
 
@@ -465,21 +331,23 @@ class IndexedPlacer:
             return None
         if self._stale or self._synced_version != self._state.version:
             self._sync()
-        classes = self._pod_classes(rows)
+        version = self._classes.version
+        classes = self._classes.of(rows)
+        if self._classes.version != version:
+            self._table = None
         if self._table is None:
             if may_defer and self._defers_build(rows):
                 return None
-            self._deferred_cost, self._was_built = 0, True
-            if _NO_SAMPLE in self._sample:
-                self._drop_empty_classes()
-                classes = self._class_of[rows]
+            if NO_SAMPLE in self._classes.samples:
+                self._classes.drop_empty()
+                classes = self._classes.class_of[rows]
             self._build()
         return classes if self._supported else None
 
     def _defers_build(self, rows: Ints) -> bool:
         """Return whether to leave a batch to the fallback, which happens until that has cost as much as a build."""
-        classes = len(self._sample)
-        if self._labels is None or (classes <= _FEW_CLASSES and not self._was_built):
+        classes = len(self._classes)
+        if not self._classes.has_selectors or (classes <= _FEW_CLASSES and not self._was_built):
             return False
         specs = self._state.pod_columns(rows).specs
         distinct = [specs.values[code] for code in set(specs.codes.tolist()) if code >= 0]
@@ -509,19 +377,15 @@ class IndexedPlacer:
         if self._table is None:
             return
         in_sync = not changed_nodes or self._sync_nodes(_as_rows(changed_nodes), added)
-        if not in_sync or (touched and not self._sync_usage(_as_rows(touched))):
+        if in_sync and touched:
+            in_sync = self._table.read_usage(self._state, _as_rows(touched), self._classes.class_of)
+        if not in_sync:
             self._table = None
 
     def _invalidate_pods(self, rows: Ints) -> None:
         """Invalidate the classes of updated pods, and their nodes, which the journal entry does not name."""
         self._stale.update(self._state.pod_node[rows].tolist())
-        self._class_of[rows[rows < len(self._class_of)]] = -1
-        self._may_have_new_specs = True
-        for row in set(rows.tolist()).intersection(self._sample):
-            number = self._sample.index(row)
-            (others,) = (self._class_of == number).nonzero()
-            # Pods tend to be updated in the order of their rows, so the last one lasts longest.
-            self._sample[number] = others.item(-1) if len(others) else _NO_SAMPLE
+        self._classes.forget(rows)
 
     def _sync_nodes(self, changed: Ints, added: list[int]) -> bool:
         """Apply node additions, removals and updates. Return False if a rebuild is needed."""
@@ -529,7 +393,10 @@ class IndexedPlacer:
             return False
         if self._plugins is not None:
             self._plugins.read_nodes(self._built.index, self._built.position[changed], changed)
-        return self._sync_static(changed) and self._sync_allocatable(changed)
+        table = self._built
+        if not table.read_static(self._policy, self._state.node_columns(), changed):
+            return False
+        return table.read_allocatable(changed, self._state.allocatable.T[changed])
 
     def _add(self, rows: Ints, allocatable: Ints) -> bool:
         """Append new nodes to the index. Return False if a rebuild is needed."""
@@ -539,270 +406,20 @@ class IndexedPlacer:
     def _has_user_scores(self) -> bool:
         return any(isinstance(score, UserScore) for score, _ in self._policy.scores)
 
-    def _reset_classes(self) -> None:
-        """Discard all pod classes and the index, because the class key has changed."""
-        self._classes.clear()
-        self._depends_on_others.clear()
-        self._sample.clear()
-        self._class_of[:] = -1
-        self._classified = 0
-        self._table = None
-
-    def _sync_usage(self, nodes: Ints) -> bool:
-        """Read these nodes' usage from the state, and rescore them. Return False if a rebuild is needed."""
-        table = self._built
-        index, positions = table.index, table.position[nodes]
-        for amounts, column in zip(self._read_usage(nodes), (index.requested, index.nonzero), strict=True):
-            if len(column) and table.put(positions, amounts.T, column) < 0:
-                return False
-        if index.gpus is not None and not _read_devices(index.gpus, positions, self._state.node_columns(), nodes):
-            return False
-        kernels.score_index.rescore(positions, index)
-        return True
-
-    def _read_usage(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """Return the nodes' requested and NonZeroRequested, int64[R, n] each, as a `SchedulingSnapshot` computes them.
-
-        Both are the same array if no pod makes them differ.
-        """
-        requested = self._state.requested.take(nodes, axis=1)
-        if not len(self._built.index.nonzero):
-            return requested, requested
-        usage = np.array([requested, requested])
-        for column, node in enumerate(nodes.tolist()):
-            if len(rows := self._state.pods_on(node)):
-                usage[:, :, column] += self._extras(rows)
-        return usage[0], usage[1]
-
-    def _extras(self, rows: Ints) -> Ints:
-        """Return the sum of `_IndexState.extras` over these pods (ascending rows), int64[2, R]."""
-        if rows.item(-1) < len(self._class_of):
-            classes = self._class_of[rows]
-            if -1 not in classes.tolist():
-                return np.asarray(self._built.extras.take(classes, axis=0).sum(axis=0))
-        # A pod has no class if it was never seen pending, or was updated since.
-        pods = self._state.pod_columns(rows)
-        return np.array([extra.sum(axis=0) for extra in PodSet(pods, pods.schema).extras()])
-
-    def _sync_allocatable(self, nodes: Ints) -> bool:
-        """Read these nodes' allocatable amounts from the state. Return False if a rebuild is needed."""
-        table, index = self._built, self._built.index
-        changes = table.put(table.position[nodes], self._state.allocatable.T[nodes], index.allocatable)
-        if changes < 0:
-            return False
-        if changes and (index.allocatable.max(axis=0, initial=0.0) != index.largest).any():
-            # Some scores are normalized by the largest node, so its size must not change.
-            largest = np.maximum(index.allocatable.max(axis=0, initial=0.0), table.max_removed)
-            return not (largest != index.largest).any()
-        return True
-
-    def _sync_static(self, rows: Ints) -> bool:
-        """Update these nodes' static results. Return False if they need a score that the index lacks."""
-        table, columns = self._built, self._state.node_columns()
-        # No class may use a removed node, so all of these share one key.
-        keys = {
-            row: node_key(columns, row, table.ignore_labels, table.ignore_hostname) if columns.alive[row] else None
-            for row in rows.tolist()
-        }
-        new = {row: key for row, key in keys.items() if key not in table.by_node_key}
-        if new:
-            results = self._evaluate_nodes(columns.take(np.array([*new])))
-            if results is None:
-                return False
-            table.by_node_key.update(zip(new.values(), zip(*results, strict=True), strict=True))
-        for row, key in keys.items():
-            table.index.allowed[table.position[row]], class_bonus = table.by_node_key[key]
-            if len(table.index.class_bonus):
-                table.index.class_bonus[table.position[row]] = class_bonus
-        return True
-
-    def _sync_specs(self, pods: PodColumns) -> bool:
-        """Invalidate the index if these columns list new specs. Return whether that has discarded the classes too."""
-        self._may_have_new_specs = False
-        if len(pods.specs.values) == self._spec_count:
-            return False
-        self._spec_count, self._table = len(pods.specs.values), None
-        self._depends_on_others.clear()
-        labels = selector_label_keys(self._policy, self._state.node_columns(), pods.take(_NO_ROWS))
-        if labels == self._labels:
-            return False
-        self._labels = labels
-        self._reset_classes()
-        return True
-
-    def _pod_classes(self, rows: Ints) -> Ints:
-        """Return the classes of these pods, int64[n]. A new class invalidates the index."""
-        pod_count = self._state.pod_count
-        if pod_count > len(self._class_of):
-            self._class_of = np.concatenate([self._class_of, np.full(max(pod_count, 64), -1)])
-        if pod_count > self._classified:
-            # Classify future arrivals too, so that the index is rebuilt once instead of in every interval.
-            pods = self._unclassified_pods()
-            self._classify(self._unclassified_pods() if self._sync_specs(pods) else pods)
-            self._classified = pod_count
-        classes = self._class_of[rows]
-        if self._may_have_new_specs or np.count_nonzero(classes < 0):
-            pods = self._state.pod_columns(rows[classes < 0])
-            if self._sync_specs(pods):
-                return self._pod_classes(rows)
-            self._classify(pods)
-            classes = self._class_of[rows]
-        return classes
-
-    def _unclassified_pods(self) -> PodColumns:
-        """Return the pods added since the last classification, except bound ones, which are rarely scheduled again."""
-        (unbound,) = (self._state.pod_node[self._classified :] < 0).nonzero()
-        return self._state.pod_columns(unbound + self._classified)
-
-    def _classify(self, pods: PodColumns) -> None:
-        rows = pods.rows
-        if not len(rows):
-            return
-        codes = [pods.tolerations.codes, pods.specs.codes, model_codes(pods)]
-        if self._plugins is not None and self._plugins.reads_priority:
-            codes.append(pods.priority)
-        if self._labels is not None:
-            codes += [pods.namespaces.codes, *(pods.labels[key].codes for key in self._labels if key in pods.labels)]
-        if len(rows) == 1:  # controllers create most pods one at a time
-            key = (*pods.requests[0].tolist(), *[column.item(0) for column in codes])
-            self._class_of[rows] = self._class_for(key, rows.item(0))
-            return
-        keys = np.column_stack([pods.requests, *codes])
-        inverse, first = group_equal_rows(keys)
-        numbers = [*map(self._class_for, map(tuple, keys[first].tolist()), rows[first].tolist())]
-        self._class_of[rows] = np.array(numbers, dtype=np.int64)[inverse]
-
-    def _class_for(self, key: ClassKey, row: int) -> int:
-        """Return the class with this key. A new class gets the pod as its sample, and invalidates the index."""
-        if key not in self._classes:
-            self._classes[key] = len(self._sample)
-            self._sample.append(row)
-            self._table = None
-        number = self._classes[key]
-        if self._sample[number] == _NO_SAMPLE:
-            self._sample[number] = row
-        return number
-
-    def _drop_empty_classes(self) -> None:
-        """Renumber the classes that still have a sample."""
-        kept = [number for number, row in enumerate(self._sample) if row != _NO_SAMPLE]
-        # The last entry is for the pods without a class.
-        renumbered = np.full(len(self._sample) + 1, -1)
-        renumbered[kept] = np.arange(len(kept))
-        self._class_of = renumbered[self._class_of]
-        keys = list(self._classes)
-        self._classes = {keys[old]: new for new, old in enumerate(kept)}
-        self._sample = [self._sample[number] for number in kept]
-
-    def _dependent_classes(self, snapshot: SchedulingSnapshot) -> Mask:
-        """Return bool[K]: the classes whose placement can depend on other pods, given a snapshot of the samples."""
-        known = self._depends_on_others
-        if snapshot.nodes.objects is not self._objects:
-            self._objects = snapshot.nodes.objects
-            known.clear()
-        new = {key: number for key, number in self._classes.items() if key not in known}
-        known.update(zip(new, depends_on_other_pods(self._policy, snapshot, [*new.values()]), strict=True))
-        return np.array([known[key] for key in self._classes], dtype=np.bool_)
-
     def _build(self) -> None:
         """Build the index for all live nodes and all known classes."""
-        sample = np.array(self._sample, dtype=np.int64)
-        nodes = replace(self._state.node_columns(), nominated=None)
-        snapshot = self._policy.snapshot(nodes, self._state.pod_columns(sample))
-        reason = cannot_index(self._policy, snapshot)
-        problem = None if reason else EncodedProblem.from_snapshot(self._policy, snapshot)
-        # Static scores can be negative, so the score range can be twice the maximum.
-        if problem is None or 2 * problem.max_score >= 2**31 - 1:
+        self._deferred_cost = 0
+        self._was_built = True
+        built = build_index(self._policy, self._state, self._classes, self._plugins, random_ties=self._tie_break[0])
+        if isinstance(built, str):
             self._supported = False
-            self._unsupported_reason = reason or "its scores or amounts are not exact in the index"
-            return
-        constraint_class, samples = constraint_classes(snapshot.pods, problem.first)
-        live_nodes = np.flatnonzero(snapshot.nodes.alive)
-        allowed, class_bonus, cross_node = static_results(self._policy, snapshot, samples)
-        class_constraints = constraint_class[problem.pod_class]
-        needs_fallback = self._dependent_classes(snapshot) | cross_node[class_constraints]
-        priority = snapshot.pods.priority * (self._plugins is not None and self._plugins.reads_priority)
-        # Classes that differ only in labels share a column.
-        amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])[
-            :, problem.pod_class
-        ]
-        column, first = group_equal_rows(
-            np.column_stack([*amounts, class_constraints, needs_fallback, priority]).astype(np.int64)
-        )
-        fallback_columns, class_constraints = needs_fallback[first], class_constraints[first]
-        score_offset = -int(class_bonus.min(initial=0))
-        capacity, column_classes = len(live_nodes) + max(_RESERVE, len(live_nodes) // 2), problem.pod_class[first]
-        plugins = None
-        if self._plugins is not None:
-            plugins = self._plugins.encode(snapshot, problem, first, live_nodes, capacity)
-            plugins = plugins._replace(offset=plugins.offset - score_offset)
-        store = allocate_index(
-            problem,
-            column_classes,
-            capacity,
-            self._tie_break[0],
-            has_class_bonus=bool(class_bonus.any()),
-            plugins=plugins,
-        )
-        store.bonus[:] = score_offset
-        if problem.gpu_request is not None:
-            store = store._replace(
-                gpus=_index_devices(nodes, live_nodes, capacity, problem.gpu_request[column_classes])
-            )
-        index = _index_view(store, len(live_nodes))
-        index.allocatable[:], index.requested[:] = problem.allocatable.T[live_nodes], problem.requested.T[live_nodes]
-        if problem.adjusted:
-            index.nonzero[:] = problem.nonzero.T[live_nodes]
-        index.allowed[:] = allowed[live_nodes][:, class_constraints] & ~fallback_columns
-        index.bonus[:] += problem.bonus[live_nodes]
-        if len(index.class_bonus):
-            index.class_bonus[:] = class_bonus[live_nodes][:, class_constraints]
-        kernels.score_index.rescore(np.arange(len(live_nodes)), index)
-        position = np.full(problem.nodes, -1, dtype=np.int64)
-        position[live_nodes] = np.arange(len(live_nodes))
-        max_removed = np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0)
-        self._table = _IndexState(
-            store,
-            index,
-            live_nodes,
-            position,
-            max_removed,
-            snapshot.pods.take(np.arange(len(sample))),  # a copy, because the state may update these pods
-            class_constraints,
-            samples,
-            problem.units,
-            ignores_node_labels(self._policy, snapshot.pods),
-            column.astype(np.int64),
-            fallback_columns,
-            needs_fallback,
-            score_offset,
-            np.stack(snapshot.incoming.extras(), axis=1),
-            ignore_hostname=ignores_hostnames(self._policy, snapshot.pods.specs.compact().values),
-        )
-        self._stale.clear()
+            self._unsupported_reason = built
+        else:
+            self._table = built
+            self._stale.clear()
 
     def __repr__(self) -> str:
-        return f"<IndexedPlacer {self._policy.name}: path {self.path}, {len(self._sample):,} classes>"
-
-
-def _index_devices(nodes: NodeColumns, rows: Ints, capacity: int, gpu_request: Ints) -> Gpus:
-    """Return the GPU devices of an index for `capacity` nodes, of which `rows` come first."""
-    from k8slab.kernels.scheduling.gpu_fit import Gpus
-
-    width = free_devices(nodes, rows[:0])[0].shape[1]
-    free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (capacity, 2))
-    gpus = Gpus(free, np.full(capacity, -1), np.full(capacity, np.inf), gpu_request.astype(np.float64), scratch)
-    _read_devices(gpus, np.arange(len(rows)), nodes, rows)
-    return gpus
-
-
-def _read_devices(gpus: Gpus, positions: Ints, nodes: NodeColumns, rows: Ints) -> bool:
-    """Copy the devices of node `rows` to the index; return False if a node has more devices than it can hold."""
-    free, size = free_devices(nodes, rows)
-    if free.shape[1] != gpus.free.shape[1]:
-        return False
-    gpus.free[positions], gpus.size[positions], gpus.limit[positions] = free, size, request_limits(free, size)
-    return True
+        return f"<IndexedPlacer {self._policy.name}: path {self.path}, {len(self._classes):,} classes>"
 
 
 def _as_rows(nodes: set[int]) -> Ints:

@@ -1,0 +1,140 @@
+"""Fill a new score index for all live nodes and all known pod classes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+
+from k8slab import kernels
+from k8slab.domain.arrays import Ints
+from k8slab.domain.columns import NodeColumns
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.policies.engine.compiled import EncodedProblem, constraint_classes, group_equal_rows
+from k8slab.policies.engine.dispatch import cannot_index
+from k8slab.policies.engine.index import allocate_index
+from k8slab.policies.gpu_allocation import free_devices
+from k8slab.policies.incremental.index_classes import IndexClasses
+from k8slab.policies.incremental.index_state import IndexState, index_view, read_devices
+from k8slab.policies.incremental.node_classes import (
+    ignores_hostnames,
+    ignores_node_labels,
+    static_results,
+)
+from k8slab.policies.incremental.plugin_inputs import PluginInputs
+from k8slab.policies.policy import Policy
+
+if TYPE_CHECKING:
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
+    from k8slab.kernels.scheduling.score_index import ScoreIndex
+
+# The minimum number of nodes that can be added before the index is rebuilt.
+_RESERVE: Final = 64
+
+
+class _Columns(NamedTuple):
+    """The C columns of the index. Of the K pod classes, those that differ only in labels share a column.
+
+    of_class : int64[K]  the column of each class
+    first    : int64[C]  the first class of each column
+    """
+
+    of_class: Ints
+    first: Ints
+
+
+def build_index(
+    policy: Policy, state: ClusterStatePort, classes: IndexClasses, plugins: PluginInputs | None, *, random_ties: bool
+) -> IndexState | str:
+    """Return a new index, or the reason why the policy cannot use one. Every class must have a sample."""
+    nodes = replace(state.node_columns(), nominated=None)
+    snapshot = policy.snapshot(nodes, state.pod_columns(np.array(classes.samples, dtype=np.int64)))
+    reason = cannot_index(policy, snapshot)
+    if reason:
+        return reason
+    problem = EncodedProblem.from_snapshot(policy, snapshot)
+    # Static scores can be negative, so the score range can be twice the maximum.
+    if problem is None or 2 * problem.max_score >= 2**31 - 1:
+        return "its scores or amounts are not exact in the index"
+
+    constraint_class, samples = constraint_classes(snapshot.pods, problem.first)
+    allowed, class_bonus, cross_node = static_results(policy, snapshot, samples)
+    class_constraints = constraint_class[problem.pod_class]
+    needs_fallback = classes.dependent(snapshot) | cross_node[class_constraints]
+    priority = snapshot.pods.priority * classes.reads_priority
+    columns = _shared_columns(problem, [class_constraints, needs_fallback, priority])
+    fallback_columns = needs_fallback[columns.first]
+    column_constraints = class_constraints[columns.first]
+    column_classes = problem.pod_class[columns.first]
+
+    live_nodes = np.flatnonzero(snapshot.nodes.alive)
+    capacity = len(live_nodes) + max(_RESERVE, len(live_nodes) // 2)
+    score_offset = -int(class_bonus.min(initial=0))
+    encoded = None
+    if plugins is not None:
+        encoded = plugins.encode(snapshot, problem, columns.first, live_nodes, capacity)
+        encoded = encoded._replace(offset=encoded.offset - score_offset)
+    store = allocate_index(
+        problem, column_classes, capacity, random_ties, has_class_bonus=bool(class_bonus.any()), plugins=encoded
+    )
+    store.bonus[:] = score_offset
+    if problem.gpu_request is not None:
+        store = store._replace(gpus=_index_devices(nodes, live_nodes, capacity, problem.gpu_request[column_classes]))
+
+    index = index_view(store, len(live_nodes))
+    _fill_amounts(index, problem, live_nodes)
+    index.allowed[:] = allowed[live_nodes][:, column_constraints] & ~fallback_columns
+    if len(index.class_bonus):
+        index.class_bonus[:] = class_bonus[live_nodes][:, column_constraints]
+    kernels.score_index.rescore(np.arange(len(live_nodes)), index)
+
+    position = np.full(problem.nodes, -1, dtype=np.int64)
+    position[live_nodes] = np.arange(len(live_nodes))
+    return IndexState(
+        store=store,
+        index=index,
+        rows=live_nodes,
+        position=position,
+        max_removed=np.where(snapshot.nodes.alive, 0.0, problem.allocatable).max(axis=1, initial=0.0),
+        pods=snapshot.pods.take(np.arange(len(classes))),  # a copy, because the state may update these pods
+        constraint_class=column_constraints,
+        samples=samples,
+        units=problem.units,
+        ignore_labels=ignores_node_labels(policy, snapshot.pods),
+        column=columns.of_class,
+        fallback_columns=fallback_columns,
+        needs_fallback=needs_fallback,
+        score_offset=score_offset,
+        extras=np.stack(snapshot.incoming.extras(), axis=1),
+        ignore_hostname=ignores_hostnames(policy, snapshot.pods.specs.compact().values),
+    )
+
+
+def _shared_columns(problem: EncodedProblem, attributes: list[npt.NDArray[Any]]) -> _Columns:
+    """Group the classes that have equal amounts and equal attributes, each of shape [K]."""
+    amounts = np.concatenate([problem.request, problem.held, problem.scored, problem.nonzero_request])
+    keys = np.column_stack([*amounts[:, problem.pod_class], *attributes]).astype(np.int64)
+    of_class, first = group_equal_rows(keys)
+    return _Columns(of_class.astype(np.int64), first)
+
+
+def _fill_amounts(index: ScoreIndex, problem: EncodedProblem, rows: Ints) -> None:
+    """Write what is the same for all classes: these nodes' amounts, and their static scores."""
+    index.allocatable[:] = problem.allocatable.T[rows]
+    index.requested[:] = problem.requested.T[rows]
+    if problem.adjusted:
+        index.nonzero[:] = problem.nonzero.T[rows]
+    index.bonus[:] += problem.bonus[rows]
+
+
+def _index_devices(nodes: NodeColumns, rows: Ints, capacity: int, gpu_request: Ints) -> Gpus:
+    """Return the GPU devices of an index for `capacity` nodes, of which `rows` come first."""
+    from k8slab.kernels.scheduling.gpu_fit import Gpus
+
+    width = free_devices(nodes, rows[:0])[0].shape[1]
+    free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (capacity, 2))
+    gpus = Gpus(free, np.full(capacity, -1), np.full(capacity, np.inf), gpu_request.astype(np.float64), scratch)
+    read_devices(gpus, np.arange(len(rows)), nodes, rows)
+    return gpus
