@@ -4,6 +4,12 @@ A checkpoint records the contents of every mutable object that the run can reach
 keep their identity, so callbacks, views of arrays and keys by `id` stay valid, and no controller needs code for this.
 Random generators get their positions back. Objects that the run creates later become unreachable.
 
+So every controller must keep this contract, which tests/simulation/runtime/test_checkpoint_contract.py checks:
+
+- It keeps all its state in objects that the run reaches, and none in a class or a module.
+- It holds no iterator, and no object of another package except containers, NumPy arrays and random generators.
+- It does not modify the inputs of the run.
+
 A class with large contents can make the restore cheaper in three ways:
 
 - `_append_only` names attributes whose dicts or lists only get new entries at their ends. Their lengths are recorded.
