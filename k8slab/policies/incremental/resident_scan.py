@@ -5,6 +5,9 @@ the pods that the journal mentions are counted on their current nodes, and the u
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
 or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it,
 and so does a node that is tainted, cordoned or removed.
+
+Without this scan, these callers would decide in NumPy. On 1,000 nodes, `schedule_pod` then takes twice as long, and FGD
+on a state without an estimate of the workload nine times.
 """
 
 from __future__ import annotations
