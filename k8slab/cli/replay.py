@@ -13,6 +13,7 @@ import typer
 from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.loading import importing
 from k8slab.cli.options import (
+    QUEUE_NAMES,
     ExploreOption,
     JsonOption,
     NoReportOption,
@@ -101,8 +102,7 @@ def replay_command(
             "--queue",
             "-q",
             metavar="NAME",
-            help="kubernetes, fcfs, sjf, easy, easy-sjbf, drf, wfp3, f1; the preemptive srtf, srsf, priority and "
-            "tiresias, or tiresias:1h,10h with thresholds; conservative, optimus, gavel-las and themis; or "
+            help=f"{QUEUE_NAMES}. Also tiresias:1h,10h with thresholds, or "
             "FILE.py:NAME for your own. Can be repeated. Default: fcfs and easy.",
         ),
     ] = None,
