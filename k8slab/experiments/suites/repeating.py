@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from k8slab.application.jobs.queue_policy import QueuePolicy, as_queue
+from k8slab.application.jobs.queue_policy import FUNCTIONS, QueuePolicy, as_queue
 from k8slab.datasets.suites.catalog import SuiteLike, load_suite
 from k8slab.datasets.suites.directions import HIGHER, LOWER
 from k8slab.datasets.suites.suite import Suite
 from k8slab.errors import InputError
+from k8slab.experiments.manifest import versions
 
 
 def recorded_suite(manifest: Mapping[str, Any], moved: SuiteLike | None) -> Suite:
@@ -44,9 +45,20 @@ def recorded_queues(manifest: Mapping[str, Any], custom: Iterable[Any]) -> list[
         if name not in given and name not in manifest["built_in"]:
             raise InputError(f"the queue {name!r} is not built in: pass it, as in rerun(..., policies=[...])")
         queue = given.get(name) or as_queue(name)
-        if queue.describe() != entry:
+        if not _matches(queue, entry, manifest["versions"]["k8slab"]):
             raise InputError(
                 f"the queue {name!r} does not match the manifest: got {queue.describe()}, expected {entry}"
             )
         queues.append(queue)
     return queues
+
+
+def _matches(queue: QueuePolicy, recorded: Mapping[str, str], release: str) -> bool:
+    """Return whether a queue has the description that a release of k8slab has recorded."""
+    described = queue.describe()
+    if "follows" in described and release != versions()["k8slab"]:
+        # The code of a built-in baseline, and so its hash, can change between releases. `rerun` compares the results.
+        for key in FUNCTIONS:
+            if key in recorded and getattr(getattr(queue, key), "__module__", "").startswith("k8slab."):
+                described[key] = recorded[key]
+    return described == recorded
