@@ -10,7 +10,7 @@ import numpy as np
 from k8slab.application.custom_controllers.node_manager import REMOVAL_TAINT
 from k8slab.application.health.node_changes import DELETED_TAINT
 from k8slab.application.node_autoscaling import node_deletion
-from k8slab.application.node_autoscaling.karpenter import termination
+from k8slab.application.node_autoscaling.karpenter.pods import TAINT as DISRUPTED_TAINT
 from k8slab.domain.api_objects import NOTHING
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, NodeColumns, PodColumns
@@ -29,7 +29,7 @@ from k8slab.policies.selection.specs import spec_table
 from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.state.past import PastState
 
-_REMOVAL_TAINTS: Final = (REMOVAL_TAINT, DELETED_TAINT, node_deletion.TAINT, termination.TAINT)
+_REMOVAL_TAINTS: Final = (REMOVAL_TAINT, DELETED_TAINT, node_deletion.TAINT, DISRUPTED_TAINT)
 # The taints of nodes that are down, cordoned or being removed.
 _UNAVAILABLE: Final = frozenset((NOT_READY, UNREACHABLE, UNSCHEDULABLE, *(taint.key for taint in _REMOVAL_TAINTS)))
 DEVICE_FILTERS: Final = (plugins.GpuDeviceFit, plugins.GpuDevices)

@@ -161,7 +161,8 @@ class NodePool:
     expire_after : str or float, default "Never"
         The age at which a node is drained, regardless of `budgets`. Upstream's default is 720h.
     termination_grace_period : str or float, optional
-        How long a drain may take before the remaining pods are force-deleted. The default is no limit.
+        How long a drain may take. A pod that is still running is deleted its own grace period before this deadline,
+        regardless of disruption budgets and do-not-disrupt. The default is no limit.
     initial : mapping of str to int, optional
         The number of nodes that `cluster_of` creates, by instance type, such as ``{"general-4": 2}``. The default is
         none.
@@ -440,6 +441,11 @@ class Karpenter:
     -----
     A node is not disrupted if it or one of its pods has the label ``karpenter.sh/do-not-disrupt=true``. On a
     pod, the value may also be a duration such as "30m", which counts from the pod's start. Other values have no effect.
+    A node that expires or gets a spot warning is drained nevertheless: its other pods are evicted, and it waits for the
+    protected pod.
+
+    A drain evicts system-critical pods after the others are gone. It does not evict the pods that tolerate the taint
+    ``karpenter.sh/disrupted``: they end with their node, and their disruption budgets have no effect.
 
     In both provisioning and consolidation, a pod's preferences start as requirements, and only the first of several
     required node affinity terms applies. If the pod does not fit, constraints are relaxed one at a time: required node

@@ -430,8 +430,8 @@ def test_do_not_disrupt_protects_pods_and_nodes():
     assert bare.metrics["pods_evicted"][0] == 0
     agent = DaemonSet("agent", {"cpu": "100m", "memory": "1Mi"}, labels={DO_NOT_DISRUPT: "true"})
     assert decisions(simulate(pool, [agent], until="5m"), "node") == []
-    # Expiration ignores the label.
-    expired = simulate({**pool, "expire_after": "2m"}, [agent], until="5m")
+    # Expiration ignores the label, but the drain waits for the pod until the pool's grace period ends.
+    expired = simulate({**pool, "expire_after": "2m", "termination_grace_period": "1m"}, [agent], until="5m")
     assert expired.frames.node_intervals["end"].tolist() == ["removed"] * 2
 
 

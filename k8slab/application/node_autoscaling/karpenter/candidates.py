@@ -241,7 +241,7 @@ class CandidateFinder:
     def _blocking_budgets(self, nodes: Ints, now_ns: int) -> Iterator[tuple[Ints, str]]:
         """Yield those of these nodes on which disruption budgets prevent an eviction, with each reason."""
         rows, node_index = self._pods.pods_on(nodes)
-        evicted = self._pods.statuses(rows) == MOVES
+        evicted = (self._pods.statuses(rows) == MOVES) & ~self._pods.is_exempt_from_drains(rows)
         rows, nodes = rows[evicted], nodes[node_index[evicted]]
         state, pods_by_budget = self._state, self._budgets.group_by_budget(rows)
         for number, indices in pods_by_budget.items():

@@ -323,7 +323,8 @@ class Karpenter:
             return self._unschedulable(), marked
         rows, _ = self._pods.reschedulable_pods(marked)
         if self._budgets.budgets:
-            rows = rows[~self._budgets.never_evictable(rows, now_ns)]
+            # A pod that tolerates the taint ends with its node, whatever its budget allows.
+            rows = rows[~self._budgets.never_evictable(rows, now_ns) | self._pods.is_exempt_from_drains(rows)]
         return self._unschedulable(), rows
 
     # -- node replacement and termination ------------------------------------------------------

@@ -19,8 +19,8 @@ from k8slab.application.node_autoscaling.running_pods import (
     _has_controller,
     is_node_bound,
 )
-from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, PodColumns, with_room
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import NEVER, PodColumns, Taint, with_room
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.disruption_cost import eviction_cost
 from k8slab.domain.node_autoscaling.karpenter.do_not_disrupt import protection_ns
@@ -28,6 +28,7 @@ from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.policies.engine.compiled import group_equal_rows
 
+TAINT: Final = Taint("karpenter.sh/disrupted")
 # Why a pod blocks its node, worded like Karpenter's events.
 BLOCKED_BY: Final = {
     UNSAFE: f"pod has {DO_NOT_DISRUPT}",
@@ -55,6 +56,7 @@ class DisruptionClassifier(DrainClassifier):
     """
 
     _cost: npt.NDArray[np.float64] = np.zeros(0)
+    _exempt: Mask = np.zeros(0, dtype=np.bool_)
     # Pods that are recreated only after they terminate, and node-bound pods that have do-not-disrupt.
     _recreated_later = _node_bound_blockers = np.zeros(0, dtype=np.bool_)
 
@@ -148,10 +150,17 @@ class DisruptionClassifier(DrainClassifier):
         statuses[self._node_bound_blockers[rows] & ~is_terminating(self._state, rows)] = UNSAFE
         return statuses
 
+    def is_exempt_from_drains(self, rows: Ints) -> Mask:
+        """Return bool[n]: the pods that a drain neither evicts nor waits for. They are static or tolerate TAINT."""
+        self.all_statuses()  # This classifies new pods.
+        return self._exempt[rows]
+
     def _classify(self, rows: Ints) -> DrainStatuses:
         pods = self._state.pod_columns(rows)
         self._cost = with_room(self._cost, self._state.pod_count)
         self._cost[rows] = np.maximum(self._eviction_costs(pods), 0.0)
+        self._exempt = with_room(self._exempt, self._state.pod_count)
+        self._exempt[rows] = _tolerates_taint(pods) | _has_controller(pods.specs, "Node")
         recreated_later = (self._state.pod_owner[rows] < 0) | self._is_stateful(rows)
         self._recreated_later = np.concatenate([self._recreated_later, recreated_later])
         status: DrainStatuses = np.zeros(len(rows), dtype=np.int8)
@@ -175,6 +184,13 @@ class DisruptionClassifier(DrainClassifier):
         inverse, first = group_equal_rows(keys.astype(np.int64))
         unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]
         return np.array(unique_costs, dtype=np.float64)[inverse]
+
+
+def _tolerates_taint(pods: PodColumns) -> Mask:
+    """Return which pods, bool[n], tolerate the taint of the nodes that Karpenter disrupts."""
+    column = pods.tolerations.compact()
+    tolerates = [any(toleration.tolerates(TAINT) for toleration in tolerations) for tolerations in column.values]
+    return np.array([*tolerates, False], dtype=np.bool_)[column.codes]
 
 
 def _protections_ns(pods: PodColumns) -> Ints:

@@ -1,32 +1,40 @@
 """Node termination by Karpenter: taint the node, drain it through the eviction API, then terminate it.
 
-A drain has no timeout unless the pool has a termination grace period.
+The rules follow pkg/controllers/node/termination/terminator, and apply whatever the reason for the termination:
+
+- A pod that tolerates the taint is neither evicted nor waited for. It ends with its node.
+- A pod with do-not-disrupt is not evicted, but the node waits for it.
+- System-critical pods are evicted after the other pods are gone.
+- A drain has no timeout unless the pool has a termination grace period. Each pod is then deleted so that its own grace
+  period ends by the deadline, regardless of disruption budgets and do-not-disrupt.
+
+Upstream also evicts the DaemonSet pods that do not tolerate the taint. Here they end with their node.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
 import numpy.typing as npt
 
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.node_autoscaling.karpenter.pods import DisruptionClassifier
+from k8slab.application.node_autoscaling.karpenter.pods import TAINT, DisruptionClassifier
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.application.node_autoscaling.running_pods import MOVES, STAYS
 from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import NEVER, Taint
+from k8slab.domain.columns import NEVER
+from k8slab.domain.disruption.descheduler_policy import SYSTEM_CRITICAL
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import PODS
 
-TAINT: Final = Taint("karpenter.sh/disrupted")
 _CORDON_OWNER: Final = "karpenter"
 POLL_NS: Final = 5 * SECOND_NS
-# If pods remain this long after their grace period, the kubelet is presumed dead and the node is removed.
+# If a pod remains this long after its grace period, the kubelet is presumed dead and the drain stops waiting for it.
 STUCK_NS: Final = 60 * SECOND_NS
 
 
@@ -34,14 +42,34 @@ STUCK_NS: Final = 60 * SECOND_NS
 class _TerminatingNode:
     node: int
     reason: str
-    since_ns: int
-    force_ns: int
+    # The end of the pool's termination grace period, or NEVER.
+    deadline_ns: int
     next_ns: int
-    # Since when the node has had only terminating and node-bound pods.
-    evicted_ns: int = NEVER
+    # By pod row: the first poll that found the pod terminating, and the last rejection of its eviction.
+    terminating_since_ns: dict[int, int] = field(default_factory=dict)
+    rejections: dict[int, str] = field(default_factory=dict)
     # While polls are skipped: the next of them, and the node's condition at the last poll.
     skipped_ns: int = NEVER
     condition: tuple[int, ...] = ()
+
+
+@dataclass
+class _AwaitedPods:
+    """The rows of the pods that delay a node's removal.
+
+    evictable   : running pods that Karpenter may evict
+    protected   : running pods that only the deadline removes, such as those with do-not-disrupt
+    terminating : pods in their grace period, or less than STUCK_NS past it
+    """
+
+    evictable: list[int] = field(default_factory=list)
+    protected: list[int] = field(default_factory=list)
+    terminating: list[int] = field(default_factory=list)
+
+    @property
+    def running(self) -> list[int]:
+        """The pods that are not terminating yet."""
+        return self.evictable + self.protected
 
 
 class NodeTerminator:
@@ -93,10 +121,10 @@ class NodeTerminator:
         return node in self._terminating
 
     def begin(self, node: int, reason: str, now_ns: int, grace_ns: int = NEVER) -> None:
-        """Start to drain and terminate a node. After `grace_ns`, its remaining pods are force-deleted."""
+        """Start to drain and terminate a node. Its pods must be gone after `grace_ns`."""
         self.mark(node)
-        force_ns = NEVER if grace_ns == NEVER else now_ns + grace_ns
-        self._terminating.setdefault(node, _TerminatingNode(node, reason, now_ns, force_ns, now_ns))
+        deadline_ns = NEVER if grace_ns == NEVER else now_ns + grace_ns
+        self._terminating.setdefault(node, _TerminatingNode(node, reason, deadline_ns, next_ns=now_ns))
         self._next_ns = now_ns
 
     @property
@@ -134,43 +162,93 @@ class NodeTerminator:
         return [(entry.node, entry.reason) for entry in removed]
 
     def _advance(self, entry: _TerminatingNode, now_ns: int) -> bool:
-        state = self._state
-        if not state.node_alive[entry.node]:
+        """Poll a node once, and return whether it is gone."""
+        if not self._state.node_alive[entry.node]:
             return True
-        remaining, to_evict = self._remaining_pods(entry.node)
-        entry.evicted_ns = NEVER if to_evict else min(entry.evicted_ns, now_ns)
-        overdue_ns = now_ns - entry.evicted_ns - STUCK_NS
-        if not len(remaining) or (overdue_ns > 0 and overdue_ns > self._evictor.grace_periods_ns(remaining).max()):
-            self._evictor.forget(entry.node)
-            self._provider.terminate(entry.node, now_ns)
+        next_deletion_ns = self._enforce_deadline(entry, now_ns)
+        pods = self._awaited_pods(entry, now_ns)
+        if not pods.running and not pods.terminating:
+            self._remove(entry.node, now_ns)
             return True
-        if now_ns >= entry.force_ns:
-            self._evictor.delete(remaining, entry.reason, now_ns, grace_ns=0)
-        elif _CORDON_OWNER not in self._evictor.cordon_of(entry.node).draining and to_evict <= {MOVES}:
-            # The drain starts only when no blocking pod remains, and again if an operator has uncordoned the node.
-            self._evictor.drain(entry.node, entry.reason, now_ns, owner=_CORDON_OWNER)
-        self._plan_next_poll(entry, now_ns)
+        self._evict(entry, pods, now_ns)
+        self._plan_next_poll(entry, pods, now_ns)
+        entry.next_ns = min(entry.next_ns, next_deletion_ns)
         return False
 
-    def _remaining_pods(self, node: int) -> tuple[Ints, set[int]]:
-        """Return the pods that delay a node's removal, and the statuses of those that are not yet terminating."""
-        remaining, to_evict = [], set()
-        statuses = self._pods.all_statuses()
-        for row in self._state.pods_on(node).tolist():
-            if is_terminating(self._state, row):
-                remaining.append(row)
-            elif (status := statuses.item(row)) != STAYS:  # DaemonSet pods are deleted with the node.
-                remaining.append(row)
-                to_evict.add(status)
-        return np.array(remaining, dtype=np.int64), to_evict
+    def _awaited_pods(self, entry: _TerminatingNode, now_ns: int) -> _AwaitedPods:
+        pods = _AwaitedPods()
+        rows = self._state.pods_on(entry.node)
+        rows = rows[~self._pods.is_exempt_from_drains(rows)]
+        # DaemonSet pods have the status STAYS and are not awaited, unless they have do-not-disrupt.
+        for row, status in zip(rows.tolist(), self._pods.blocking_statuses(rows).tolist(), strict=True):
+            if status == MOVES:
+                pods.evictable.append(row)
+            elif status != STAYS:
+                pods.protected.append(row)
+            elif is_terminating(self._state, row):
+                since_ns = entry.terminating_since_ns.setdefault(row, now_ns)
+                if not self._is_stuck(row, since_ns, entry.deadline_ns, now_ns):
+                    pods.terminating.append(row)
+        return pods
 
-    def _plan_next_poll(self, entry: _TerminatingNode, now_ns: int) -> None:
+    def _is_stuck(self, row: int, since_ns: int, deadline_ns: int, now_ns: int) -> bool:
+        """Return whether a pod that has been terminating since `since_ns` should have ended over STUCK_NS ago."""
+        if now_ns <= since_ns + STUCK_NS:
+            return False
+        grace_ns = int(self._evictor.grace_periods_ns(_as_rows([row]))[0])
+        return now_ns > min(since_ns + grace_ns, deadline_ns) + STUCK_NS
+
+    def _enforce_deadline(self, entry: _TerminatingNode, now_ns: int) -> int:
+        """Delete the pods whose grace period would end after the deadline. Return when to do so next, or NEVER."""
+        if entry.deadline_ns == NEVER:
+            return NEVER
+        left_ns = max(entry.deadline_ns - now_ns, 0)
+        rows = _as_rows(self._awaited_pods(entry, now_ns).running)
+        grace_ns = self._evictor.grace_periods_ns(rows)
+        is_due = grace_ns >= left_ns
+        self._evictor.delete(rows[is_due], entry.reason, now_ns, grace_ns=left_ns)
+        if left_ns:
+            return entry.deadline_ns - int(grace_ns[~is_due].max(initial=0))
+        # The deadline also cuts short the pods that another controller had begun to terminate.
+        self._evictor.end_early(_as_rows(self._awaited_pods(entry, now_ns).terminating))
+        return NEVER
+
+    def _evict(self, entry: _TerminatingNode, pods: _AwaitedPods, now_ns: int) -> None:
+        # An operator who uncordons the node cancels the evictor's drain, which then starts again.
+        if _CORDON_OWNER in self._evictor.cordon_of(entry.node).draining:
+            return
+        priority = self._state.pod_priority
+        due = pods.evictable
+        if any(priority.item(row) < SYSTEM_CRITICAL for row in pods.running + pods.terminating):
+            # The other pods may need the system-critical ones, such as DNS, until they have shut down.
+            due = [row for row in due if priority.item(row) < SYSTEM_CRITICAL]
+        if len(due) == len(pods.running):
+            rows = self._state.pods_on(entry.node)
+            exempt = rows[self._pods.is_exempt_from_drains(rows)]
+            self._evictor.drain(entry.node, entry.reason, now_ns, spared=exempt, owner=_CORDON_OWNER)
+        elif due:
+            # The evictor's drain would report the node as drained while the pods that must wait still run on it.
+            self._evictor.evict(_as_rows(due), entry.reason, now_ns, entry.rejections)
+
+    def _remove(self, node: int, now_ns: int) -> None:
+        """Terminate a drained node. The pods that tolerate the taint end with it, without an eviction."""
+        rows = self._state.pods_on(node)
+        self._evictor.terminate(rows[self._pods.statuses(rows) != STAYS], now_ns)
+        self._evictor.forget(node)
+        self._provider.terminate(node, now_ns)
+
+    def _plan_next_poll(self, entry: _TerminatingNode, pods: _AwaitedPods, now_ns: int) -> None:
         entry.next_ns = now_ns + POLL_NS
         entry.skipped_ns = NEVER
-        if entry.evicted_ns == now_ns:
-            # Each poll would end a fast-forward interval, and until STUCK_NS none can act unless the node changes.
+        if pods.running:
+            return
+        # Each poll would end a fast-forward interval, and until a pod can be stuck, none acts unless the node changes.
+        earliest_stuck_ns = min(entry.terminating_since_ns[row] for row in pods.terminating) + STUCK_NS
+        if earliest_stuck_ns > entry.next_ns:
             entry.skipped_ns = entry.next_ns
             entry.condition = self._condition(entry.node)
-            entry.next_ns = now_ns + STUCK_NS
-        if entry.force_ns > now_ns:
-            entry.next_ns = min(entry.next_ns, entry.force_ns)
+            entry.next_ns = earliest_stuck_ns
+
+
+def _as_rows(rows: list[int]) -> Ints:
+    return np.array(rows, dtype=np.int64)
