@@ -186,12 +186,18 @@ class Cloud:
 
     def launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
         """Request nodes. Each one either boots or fails at once; cluster-autoscaler sees failures at its next scan."""
-        failed, leases = 0, []
+        leases = self.try_launch(group, count, now_ns)
+        if len(leases) < count:
+            self._failures.append(LaunchFailure(group, count - len(leases), OUT_OF_CAPACITY))
+        return leases
+
+    def try_launch(self, group: int, count: int, now_ns: int) -> list[Lease]:
+        """Request nodes like `launch`, but do not report failures to the node autoscaler."""
+        leases = []
         is_rejected = any(now_ns in period for period in self._rejections_ns[group])
         for _ in range(count):
             boot_ns, fails = self._samplers[group].take()
             if fails or is_rejected:
-                failed += 1
                 continue
             lease = Lease(group, now_ns)
             leases.append(lease)
@@ -199,8 +205,6 @@ class Cloud:
             self._order += 1
             heapq.heappush(self._booting, (now_ns + boot_ns, self._order, lease))
             self._upcoming[group] += 1
-        if failed:
-            self._failures.append(LaunchFailure(group, failed, OUT_OF_CAPACITY))
         return leases
 
     def lose_zones(self, zones: Collection[str]) -> None:
@@ -252,21 +256,6 @@ class Cloud:
         """Stop billing for a node whose machine the provider has terminated. Its Node object remains."""
         if node_row in self._lease_by_node:
             self._end_lease(node_row, now_ns, "interrupted")
-
-    def replace_node(self, group: int, now_ns: int) -> None:
-        """Launch a node in place of a reclaimed one, as a group does to keep its target size."""
-        self.launch(group, 1, now_ns)
-        self._world.sink.emit(
-            "node_scaling",
-            time_ns=now_ns,
-            autoscaler=self.name,
-            action="scale-up",
-            group=self.groups[group].name,
-            nodes=1,
-            pods=0,
-            node_row=-1,
-            reason="replaces an interrupted node",
-        )
 
     def update_prices(self, now_ns: int) -> None:
         """Give the groups their current prices from `price_steps`."""

@@ -17,7 +17,6 @@ import numpy as np
 from k8slab.application.custom_controllers.node_manager import NodeManager
 from k8slab.application.health.node_changes import is_deleted
 from k8slab.application.node_autoscaling.karpenter.controller import Karpenter
-from k8slab.application.node_autoscaling.node_deletion import TAINT as SCALE_DOWN_TAINT
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
@@ -30,6 +29,7 @@ from k8slab.simulation.health.cloud_faults import SPOT_WARNING, SpotInterruption
 from k8slab.simulation.health.fault_base import Fault, has_labels
 from k8slab.simulation.health.fault_times import DOWN, PERMANENT_NS, draw_poisson_times, fault_times
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
+from k8slab.simulation.node_autoscaling.replacements import GroupReplacements, is_being_removed
 from k8slab.simulation.runtime.world import JoinWatcher, World
 
 _HOUR_NS: Final = 3600 * SECOND_NS
@@ -65,6 +65,19 @@ def build_cloud_faults(world: World, faults: Sequence[Fault], autoscalers: Seque
             interrupter.add_nodes(np.flatnonzero(world.state.node_alive), 0)
             world.on_join.append(JoinWatcher(interrupter.add_nodes, interrupter.warning_ns))
             world.calendar.add(interrupter)
+
+
+def _ensure_replacements(world: World, nodes: NodeManager) -> GroupReplacements | None:
+    """Return the controller that all faults share, or None if the run has no node groups that replace nodes."""
+    cloud = world.parts.cloud
+    # Karpenter launches nodes for pods, and not to keep a size.
+    if cloud is None or world.find_controller(Karpenter) is not None:
+        return None
+    replacements = world.find_controller(GroupReplacements)
+    if replacements is None:
+        replacements = GroupReplacements(world, cloud, nodes)
+        world.calendar.add(replacements)
+    return replacements
 
 
 def _reject_launches(world: World, fault: UnavailableOfferings) -> None:
@@ -107,6 +120,7 @@ class SpotInterrupter:
         self._fault = fault
         self._nodes = nodes
         self._karpenter = world.find_controller(Karpenter)
+        self._replacements = _ensure_replacements(world, nodes)
         self._steps: list[_Step] = []
         self._sequence = count()
         self._events_ns: dict[_Offering, Ints] = {}
@@ -197,12 +211,11 @@ class SpotInterrupter:
         self._schedule(now_ns + _MONITOR_NS, node_row, self._delete_once_unready)
 
     def _delete_once_unready(self, node_row: int, now_ns: int) -> None:
-        state, cloud = self._world.state, self._world.parts.cloud
-        if state.node_state[node_row] not in _UNREADY:
+        if self._world.state.node_state[node_row] not in _UNREADY:
             self._schedule(now_ns + _MONITOR_NS, node_row, self._delete_once_unready)
             return
-        was_wanted = SCALE_DOWN_TAINT not in state.node_taints(node_row) and not self._nodes.is_removing(node_row)
+        was_wanted = not is_being_removed(self._world, self._nodes, node_row)
         self._nodes.delete(node_row, now_ns, "cloud", SPOT_WARNING)
         group = int(self._nodes.group_of()[node_row])
-        if cloud is not None and self._karpenter is None and group >= 0 and was_wanted:
-            cloud.replace_node(group, now_ns)
+        if self._replacements is not None and group >= 0 and was_wanted:
+            self._replacements.replace(group, now_ns)

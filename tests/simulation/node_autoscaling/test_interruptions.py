@@ -91,6 +91,47 @@ class TestOneInterruption:
         assert leases(run)[0] == ["box-spot", 0, 720, "interrupted"]
         assert metrics(run, "spot_pods_lost", "spot_pods_killed", "nodes_removed") == [1, 1, 1]
 
+    def test_karpenter_evicts_the_other_pods_beside_one_with_do_not_disrupt(self):
+        runner = sim.Deployment("runner", {"cpu": 1}, labels={"karpenter.sh/do-not-disrupt": "true"})
+        run = simulate(
+            karpenter(consolidate_after="Never"), sim.SpotInterruptions(), workload=[WEB, runner], until="13m"
+        )
+        assert run.frames.pod_intervals.query("pod.str.startswith('web')")["end_s"].iloc[0] == WARNED_S + 30
+        assert metrics(run, "spot_pods_lost", "spot_pods_killed") == [2, 1]
+
+    @pytest.mark.mostly_long
+    @pytest.mark.parametrize(("min_size", "launches"), [(2, 1), (1, 0)])
+    def test_group_keeps_trying_only_for_its_minimum_under_cluster_autoscaler(self, min_size, launches):
+        autoscaler = sim.ClusterAutoscaler(groups=groups(spot=2, min_size=min_size), scale_down=False)
+        run = simulate(autoscaler, sim.SpotInterruptions(unavailable="5m"), workload=sim.DaemonSet("agent", {"cpu": 1}))
+        launched_s = [row[1] for row in leases(run)[2:]]
+        assert launched_s == [pytest.approx(WARNED_S + 330, abs=30)] * launches
+        assert metrics(run, "nodes_launched", "launches_failed") == [1 + launches, 1]
+
+    @pytest.mark.mostly_long
+    @pytest.mark.parametrize("refills", [False, True])
+    def test_group_without_cluster_autoscaler_returns_to_its_size_once(self, refills):
+        class Sizer:
+            period = "15s"
+            node_groups = groups(spot=2)
+
+            def reconcile(self, cluster, actions):
+                if refills and cluster.node_group("spot").size < 2:
+                    actions.add_node("spot")
+
+        faults = [sim.SpotInterruptions(unavailable="5m")]
+        simulation = k8slab.Simulation(sim.cluster_of(Sizer.node_groups), WEB, controllers=[Sizer()], faults=faults)
+        run = simulation.run("20m", progress=False)
+        assert [row[1] for row in leases(run)[2:]] == [pytest.approx(WARNED_S + 330, abs=30)]
+
+    @pytest.mark.long
+    def test_group_does_not_exceed_the_limit_of_its_type_to_reach_its_minimum(self):
+        limited = replace(SPOT, limit=1)
+        first = sim.NodeGroup(name="a", instance_type=limited, zone="a", min_size=1)
+        autoscaler = sim.ClusterAutoscaler(groups=[first, sim.NodeGroup(name="b", instance_type=limited, zone="b")])
+        run = simulate(autoscaler, sim.SpotInterruptions(unavailable="10m"))
+        assert run.frames.node_intervals["group"].tolist() == ["a", "b"]
+
     def test_without_a_handler_the_pod_waits_for_detection_and_garbage_collection(self):
         run = simulate(cluster_autoscaler(), sim.SpotInterruptions())
         first, second = leases(run)
@@ -151,6 +192,18 @@ class TestOneInterruption:
         run = simulate(autoscaler(), sim.SpotInterruptions())
         for name in (run.frames.pods["pod"][0], run.frames.node_intervals["node"][0]):
             assert "spot interruption" in run.explain(name).text.lower(), name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("launch_failure", "unavailable"), [(0, "5m"), (0.5, 0)])
+def test_group_stays_near_its_minimum_despite_failed_launches(launch_failure, unavailable):
+    group = sim.NodeGroup(
+        name="spot", instance_type=replace(SPOT, launch_failure=launch_failure), min_size=6, max_size=6
+    )
+    fault = sim.SpotInterruptions(per_hour=0.3, unavailable=unavailable, termination_handler=True)
+    run = simulate(sim.ClusterAutoscaler(groups=[group]), fault, until="12h")
+    assert run.metrics["launches_failed"][0] > 5
+    assert 5.5 < run.metrics["nodes_ready_mean"][0] < 6
 
 
 def warnings_h(fault, *, nodes=400, hours=1000):
