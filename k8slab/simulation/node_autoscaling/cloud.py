@@ -243,6 +243,7 @@ class Cloud:
 
     def _end_lease(self, node_row: int, now_ns: int, end: str) -> None:
         lease = self._lease_by_node[node_row]
+        # The billing of an interrupted node has ended before its Node object is removed.
         if lease.ended_ns == NEVER:
             lease.ended_ns, lease.end = now_ns, end
 

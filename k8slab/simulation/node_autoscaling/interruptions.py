@@ -147,6 +147,7 @@ class SpotInterrupter:
         if not fault.together:
             at_ns = joined_ns + rng.exponential(1 / per_ns)
             return int(at_ns) if at_ns < world.until_ns else NEVER
+        # An event takes each node with the probability `together`, so events must be that much more frequent.
         if offering not in self._events_ns:
             shared = world.streams.generator(f"faults/{fault.name}/{offering.instance_type}/{offering.zone}")
             self._events_ns[offering] = draw_poisson_times(per_ns / fault.together, world.until_ns, shared)
@@ -162,6 +163,7 @@ class SpotInterrupter:
         state = self._world.state
         while self._steps and self._steps[0].at_ns <= now_ns:
             step = heapq.heappop(self._steps)
+            # An autoscaler or a controller may have removed the node since the step was scheduled.
             if state.node_alive[step.node_row] and not is_deleted(state, step.node_row):
                 step.action(step.node_row, now_ns)
 
@@ -185,6 +187,7 @@ class SpotInterrupter:
         if world.parts.cloud is not None and (unavailable_ns := fault.ns("unavailable", least_ns=0)):
             for group in groups:
                 world.parts.cloud.reject_launches(group, now_ns, now_ns + unavailable_ns)
+        # Karpenter handles the warnings of only its own nodes.
         if self._karpenter is not None and self._nodes.group_of()[node_row] >= 0:
             self._karpenter.interrupt(node_row, groups, now_ns)
         elif fault.termination_handler:
@@ -214,6 +217,7 @@ class SpotInterrupter:
         if self._world.state.node_state[node_row] not in _UNREADY:
             self._schedule(now_ns + _MONITOR_NS, node_row, self._delete_once_unready)
             return
+        # A group does not replace a node that was about to be scaled down.
         was_wanted = not is_being_removed(self._world, self._nodes, node_row)
         self._nodes.delete(node_row, now_ns, "cloud", SPOT_WARNING)
         group = int(self._nodes.group_of()[node_row])

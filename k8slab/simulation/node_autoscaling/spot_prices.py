@@ -99,6 +99,7 @@ class SpotPrices:
         for number, group in enumerate(groups):
             labels = group.node_labels()
             instance_type = group.instance_type.labels.get(TYPE_LABEL, labels[TYPE_LABEL])
+            # Rows without a zone apply to the zones that have no rows of their own.
             rows = by_offering.get((instance_type, labels.get(ZONE, "")), by_offering.get((instance_type, "")))
             if rows is not None and is_spot(labels):
                 at_ns = np.rint(rows["time_s"].to_numpy() * SECOND_NS).astype(np.int64)

@@ -248,9 +248,11 @@ class CandidateFinder:
             if self._budgets.status(number, now_ns).disruptions_allowed > 0:
                 continue
             budget, covered = self._budgets.budgets[number], np.array(indices)
+            # With this policy, the eviction API admits unready pods even if the budget is used up.
             if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
                 covered = covered[state.pod_ready_ns[rows[covered]] <= now_ns]
             if len(covered):
+                # A pod that becomes ready can raise the budget without an event.
                 self._expect_change(state.pod_ready_ns[self._budgets.members(number)], now_ns)
                 yield np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions"
         budget_counts = np.bincount(np.fromiter(chain.from_iterable(pods_by_budget.values()), dtype=np.int64))

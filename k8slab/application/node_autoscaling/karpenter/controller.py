@@ -281,6 +281,7 @@ class Karpenter:
         self._pods.end_protections(now_ns)
         if self._interrupted:
             interrupted, self._interrupted = self._interrupted, []
+            # A node that is already being drained keeps its reason and its deadline.
             nodes = [node for node in interrupted if not self._termination.is_terminating(node)]
             self._recorder.interrupted(self._pods.reschedulable_pods(np.array(nodes, dtype=np.int64))[0])
             self._force_removal(self._finder.among(nodes), "interruption", "SpotInterrupted", now_ns)
@@ -304,6 +305,7 @@ class Karpenter:
         if self._groups is not self._provider.groups:
             self._groups = self._provider.groups
             self._offerings.price[:] = [group.price_per_hour for group in self._groups]
+            # New prices can make a consolidation pay, so the last scan's result no longer holds.
             self._loop.until_ns = 0
 
     def _read_pending(self, rows: Ints) -> None:
@@ -395,6 +397,7 @@ class Karpenter:
             loop.method = METHODS.index(command.method)
             return command
         self._recorder.kept(candidates, now_ns)
+        # Only a scan that tried every method shows that nothing can be done.
         if not first:
             loop.no_op_key = key
             loop.until_ns = min(self._finder.next_change_ns, self._launcher.next_change_ns(now_ns), fruitless.repeat_ns)
@@ -470,4 +473,5 @@ class Karpenter:
         for node, pool in zip(nodes.rows.tolist(), nodes.pool.tolist(), strict=True):
             self._termination.begin(node, reason, now_ns, self._pools[pool].grace_ns)
         self._recorder.forced(self._loop.command_count, method, reason, nodes, now_ns)
+        # No replacement was launched in advance, so the next batch must find nodes for the pods.
         self._trigger(now_ns)

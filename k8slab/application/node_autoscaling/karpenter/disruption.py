@@ -217,6 +217,7 @@ class DisruptionPlanner:
             return None
         allowed = self._finder.allowed(command.reason, now_ns)
         pools = nodes.pool.tolist()
+        # Other disruptions or unready nodes may have used up a budget during the validation delay.
         if any(pools.count(pool) > limit for pool, limit in allowed.items()):
             return None
         inputs, _ = self._consolidation_input(nodes, usable)

@@ -168,9 +168,11 @@ class DisruptionClassifier(DrainClassifier):
             status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
         duration_ns, stays = _protections_ns(pods), self._is_daemon(rows) | is_node_bound(pods.specs)
         unsafe = duration_ns > 0
+        # A protection with a duration ends during the run, so the pod's later status is kept for `end_protections`.
         if (timed := unsafe & (duration_ns < NEVER)).any():
             entries = np.stack([rows, duration_ns, np.where(stays, STAYS, status)])
             self._timed = np.concatenate([self._timed, entries[:, timed]], axis=1)
+        # A DaemonSet or static pod needs no other node, but its do-not-disrupt still protects its node.
         self._node_bound_blockers = np.concatenate([self._node_bound_blockers, unsafe & stays])
         status[unsafe] = UNSAFE
         status[stays] = STAYS
