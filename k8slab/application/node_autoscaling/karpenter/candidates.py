@@ -241,16 +241,18 @@ class CandidateFinder:
     def _blocking_budgets(self, nodes: Ints, now_ns: int) -> Iterator[tuple[Ints, str]]:
         """Yield those of these nodes on which disruption budgets prevent an eviction, with each reason."""
         rows, node_index = self._pods.pods_on(nodes)
-        evicted = self._pods.statuses(rows) == MOVES
+        evicted = (self._pods.statuses(rows) == MOVES) & ~self._pods.is_exempt_from_drains(rows)
         rows, nodes = rows[evicted], nodes[node_index[evicted]]
         state, pods_by_budget = self._state, self._budgets.group_by_budget(rows)
         for number, indices in pods_by_budget.items():
             if self._budgets.status(number, now_ns).disruptions_allowed > 0:
                 continue
             budget, covered = self._budgets.budgets[number], np.array(indices)
+            # With this policy, the eviction API admits unready pods even if the budget is used up.
             if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
                 covered = covered[state.pod_ready_ns[rows[covered]] <= now_ns]
             if len(covered):
+                # A pod that becomes ready can raise the budget without an event.
                 self._expect_change(state.pod_ready_ns[self._budgets.members(number)], now_ns)
                 yield np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions"
         budget_counts = np.bincount(np.fromiter(chain.from_iterable(pods_by_budget.values()), dtype=np.int64))
