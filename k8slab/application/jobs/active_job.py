@@ -49,7 +49,7 @@ class ActiveJob(QueuedJob):
     job : int
         The job's number.
     trial : tuple of two int64[n], optional
-        Pods and their nodes. The job then appears as if it ran these.
+        Pods and their nodes. The job then appears as if it ran these pods on these nodes.
     """
 
     _inputs: JobInputs
@@ -156,8 +156,8 @@ class ActiveJob(QueuedJob):
     @property
     def gpu_neighbors(self) -> list[ActiveJob]:
         """The other jobs that have a share of one of this job's GPUs."""
-        own = self._gpus()
-        return [other for other in self.neighbors if own & other._gpus()]
+        own_gpus = self._gpus()
+        return [other for other in self.neighbors if own_gpus & other._gpus()]
 
     def _gpus(self) -> set[tuple[int, int]]:
         pods = zip(self.node_rows.tolist(), self.gpu_indexes, strict=True)
@@ -233,7 +233,7 @@ class ActiveJob(QueuedJob):
         return self._load(state.schema.index(CPU), used[nodes], usage)
 
     def _load(self, resource: int, used: Floats | Ints, amounts: Callable[[Ints], Ints]) -> Floats:
-        """Add the amounts of a trial's unbound pods to those used on each pod's node, and divide by its capacity."""
+        """Return the amount used on each pod's node, with a trial's unbound pods, divided by the node's capacity."""
         self._inputs.read_neighbors = True
         state = self._inputs.state
         pods = self.pod_rows

@@ -36,10 +36,13 @@ _FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
 class _Wanted(NamedTuple):
-    """One job's part of an answer: its size, and the row of each pod's node or a mask of the allowed nodes.
+    """One job's part of an answer.
 
+    size    : the number of pods, or 0 if the job is to wait
+    nodes   : the row of each pod's node, if the answer names the nodes
+    allowed : bool[N]  the nodes that the job may use, if the answer gives labels
     gpus    : the indexes of each pod's GPUs on its node, if the answer names them
-    profile : the reservations that the start must keep, if the job has one of them
+    profile : the reservations that the start must keep, if the job has a reservation
     """
 
     size: int
@@ -50,9 +53,9 @@ class _Wanted(NamedTuple):
 
 
 class Allocator:
-    """Runs a queue's `allocate` after each event or in rounds, and tells its hooks of arrivals and completions.
+    """Runs a queue's `allocate` after each event or in rounds, and calls its hooks for arrivals and completions.
 
-    notices     : the doubts about the copy of the user's object
+    notices     : the notices about the copy of the user's object
     sets_speeds : whether a speed function reads the state of the user's object, so that any call can change a speed
     function    : the run's copy of `allocate`
     rejected    : the jobs that the function has rejected
@@ -76,7 +79,7 @@ class Allocator:
         # The jobs of the last call by number, in its order.
         self._views: dict[int, ActiveJob] = {}
         self._capacity: Capacity | None = None
-        # The jobs of which the hooks have heard the arrival, but not the end.
+        # The jobs whose arrival has been reported to the hooks, and whose completion has not.
         self._announced: set[int] = set()
         self._period_ns = 0 if parts.queue.every is None else duration_ns(parts.queue.every)
         # The times of the next round, of the call that the function has asked for, and of the last call.
@@ -152,7 +155,8 @@ class Allocator:
 
     def _call_hook(self, name: str, job: int, now_ns: int) -> None:
         queue = self._parts.queue
-        if (hook := getattr(queue, name)) is None:
+        hook = getattr(queue, name)
+        if hook is None:
             return
         try:
             hook(ActiveJob(self._inputs, job), now_ns / SECOND_NS)
@@ -207,7 +211,7 @@ class Allocator:
             self.rejected.append(job.number)
 
     def _changes(self, answer: Mapping[Any, Any], capacity: Capacity, *, is_whole: bool) -> dict[int, _Wanted]:
-        """Return the jobs whose size or nodes the answer changes. Those that a whole answer omits must wait."""
+        """Return the jobs whose size or nodes the answer changes. A job that a whole answer omits must wait."""
         profile = capacity._profile
         reserved = {} if profile is None else profile.reserved
         sizes = capacity._sizes
@@ -362,8 +366,8 @@ class _Placing(SchedulingPass):
     def _start_reserved(self, job: int, wanted: _Wanted, profile: Profile) -> None:
         """Bind pods where the policy prefers if that breaks no reservation, and else on the reserved nodes.
 
-        Reservations do not know all filters. If one rejects those nodes, the job may take any others, because it would
-        otherwise be given the same nodes for good.
+        Reservations do not know all filters. If a filter rejects the reserved nodes, the job may take any other nodes,
+        because it would otherwise be given the same nodes forever.
         """
         parts = self._parts
         needs = parts.model.needs
@@ -395,14 +399,14 @@ class _Placing(SchedulingPass):
         return None if placed is None else Room(*placed, self._units(placed))
 
     def _bind_room(self, job: int, room: Room) -> bool:
-        """Bind a job's pods to given nodes and devices. If one cannot run there, bind none and return False."""
+        """Bind a job's pods to given nodes and devices. If a pod cannot run there, bind none and return False."""
         parts = self._parts
         if not kernels.reservations.has_room(self._free, parts.model.needs, *room):
             return False
-        for at in range(len(room.pods)):
-            pod, node, units = (column[at : at + 1] for column in room)
+        for position in range(len(room.pods)):
+            pod, node, units = (column[position : position + 1] for column in room)
             if parts.placer.place_within(pod, np.arange(parts.state.node_count) == node).item(0) < 0:
-                if at:
+                if position:  # Earlier pods have been bound.
                     self._stopper.unbind_job(job)
                 return False
             parts.placer.forget(pod)
@@ -424,6 +428,7 @@ class _Placing(SchedulingPass):
         for pod, indexes in enumerate(gpus):
             if not requests[pod] or indexes[0] < 0 or indexes[-1] >= units.shape[1]:
                 raise InputError(f"{where} was given the GPUs {list(indexes)}, which it cannot use")
+            # `-(-a // b)` divides and rounds up.
             if len(indexes) != -(-requests[pod] // MILLI_PER_GPU) and GPU_MEMORY not in state.schema.names:
                 needed = f"{requests[pod] / MILLI_PER_GPU:g}"
                 raise InputError(f"{where} was given {counted(len(indexes), 'GPU')} for a pod that requests {needed}")
@@ -453,7 +458,7 @@ class _Placing(SchedulingPass):
         needed = needs.request[pods].sum(axis=0)
         free = np.maximum(self._free.resources[usable], 0).sum(axis=0)
         if (needed > free).any():
-            at = int(np.argmax(needed > free))
-            resource = self._parts.state.schema.columns[at]
-            return f"they need {needed[at]:,} {resource}, and the other jobs leave {free[at]:,}"
+            lacking = int(np.argmax(needed > free))
+            resource = self._parts.state.schema.columns[lacking]
+            return f"they need {needed[lacking]:,} {resource}, and the other jobs leave {free[lacking]:,}"
         return "the free capacity is fragmented, or a filter rejects them. Name the nodes to control the placement"

@@ -34,10 +34,13 @@ class NodeCapacity(NamedTuple):
     Attributes
     ----------
     name : str
+        The node's name.
     labels : dict of str to str
+        The node's labels.
     cpu : float
         In cores.
     memory_bytes : int
+        In bytes.
     gpus : float
         In devices.
     """
@@ -99,7 +102,7 @@ class Supply:
 class Capacity:
     """The second argument of an allocation function: the resources that it can divide among the jobs.
 
-    That is what the schedulable nodes would have free if none of these jobs ran. For planning by node, see
+    The resources are what the schedulable nodes would have free if none of the jobs ran. For planning by node, see
     `k8slab.application.jobs.planning`.
 
     Parameters
@@ -111,7 +114,7 @@ class Capacity:
     now_ns : int
         The time.
     previous : Capacity, optional
-        That of the previous call, whose values are reused if they still hold.
+        The capacity of the previous call, whose values are reused if they still hold.
 
     Attributes
     ----------
@@ -122,7 +125,7 @@ class Capacity:
     cpu, gpus : float
         The cores and the GPUs of all nodes together.
     memory_bytes : int
-        Their memory.
+        The memory of all nodes together.
     """
 
     def __init__(self, parts: QueueParts, pod_rows: Ints, now_ns: int, previous: Capacity | None = None) -> None:
@@ -159,8 +162,8 @@ class Capacity:
         memory_bytes = supply.node_memory_bytes.tolist()
         gpus = (supply.node_milli_gpus / MILLI_PER_GPU).tolist()
         return [
-            NodeCapacity(state.node_name(row), state.node_labels(row), cpu[at], memory_bytes[at], gpus[at])
-            for at, row in enumerate(supply.rows.tolist())
+            NodeCapacity(state.node_name(row), state.node_labels(row), cpu[index], memory_bytes[index], gpus[index])
+            for index, row in enumerate(supply.rows.tolist())
         ]
 
     @property
@@ -192,7 +195,7 @@ class Capacity:
         queued = self._parts.tracker.waiting.get(job.number)
         is_whole = queued is not None and len(queued.pods) == len(pods) and queued.needed == job.min_size
         if is_whole and not labels and model.is_drained(self._free):
-            return model.fits_drained(job.number)  # which is kept for each shape of job
+            return model.fits_drained(job.number)  # This result is cached for each shape of job.
         waiting = WaitingJob(pods, job.min_size, is_extra=False, peer_node=-1)
         if labels and not model.fits_on(self._free, waiting, self.nodes_with_labels(labels)):
             return False
@@ -230,7 +233,8 @@ class Capacity:
         Parameters
         ----------
         at_ns : int
-            The time in nanoseconds. `NEVER` asks for no call, and a time up to `now_ns` for one in a nanosecond.
+            The time in nanoseconds. `NEVER` asks for no call. A time up to `now_ns` asks for a call one nanosecond
+            from now.
         """
         if not isinstance(at_ns, Integral):
             raise InputError(f"call_at_ns({at_ns!r}): expected an integer number of nanoseconds")
@@ -274,7 +278,7 @@ class Capacity:
         return bid
 
     def _drop_old_bids(self) -> None:
-        """Drop the bids of the jobs that have ended, once these are more than half of all bids."""
+        """Drop the bids of the jobs that have ended, once they are more than half of all bids."""
         waiting = self._parts.tracker.waiting
         bids = self._supply.bids
         if len(bids) > 2 * (len(waiting) + len(self._sizes)):

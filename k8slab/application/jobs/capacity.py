@@ -35,7 +35,14 @@ if TYPE_CHECKING:
 
 
 class _Shape(NamedTuple):
-    """All that the capacity test reads of a waiting job. The first two fields are arrays with one row per pod."""
+    """All that the capacity test reads of a waiting job.
+
+    requests     : the bytes of the pods' requests
+    node_classes : the bytes of the pods' classes of node constraints
+    needed       : the number of pods that must fit
+    peer_node    : a node whose topology domain the pods must share, or -1
+    topology     : the index of the job's topology key, or -1
+    """
 
     requests: bytes
     node_classes: bytes
@@ -45,7 +52,12 @@ class _Shape(NamedTuple):
 
 
 class _NodeDevices(NamedTuple):
-    """The units of each tracked GPU, int64[N, D], and `PodNeeds.gpu_size`, given these allocatable amounts."""
+    """The GPU devices of the nodes.
+
+    capacity    : int64[N, D]  the units of each tracked GPU
+    size        : see `PodNeeds.gpu_size`
+    allocatable : the bytes of the allocatable amounts from which both were computed
+    """
 
     capacity: Ints
     size: Ints
@@ -58,7 +70,7 @@ class CapacityModel:
     The caller reports changes with `add_pods`, `nodes_changed` and `other_pods_changed`. Nodes are numbered by their
     rows in the state.
 
-    levels         : those of the queue's topology, if it has one
+    levels         : the levels of the queue's topology, if the queue has a topology
     changed_jobs   : the jobs whose pods were added or changed since the caller last cleared this set
     allows_batches : whether the policy places a batch of pods as it would if each were bound before the next
     passing_taint  : the key of a taint that keeps no job off a node, because it will be gone soon
@@ -174,7 +186,7 @@ class CapacityModel:
         return len(self._shapes)
 
     def waiting_jobs(self, jobs: Ints) -> WaitingJobs:
-        """Return the needs of waiting jobs, with valid rows for these."""
+        """Return the needs of waiting jobs. The rows of `jobs` are valid."""
         tracker = self._tracker
         for job in jobs[tracker.shape[jobs] < 0].tolist():
             self._read_shape(job)
@@ -193,7 +205,9 @@ class CapacityModel:
         state = self._state
         nodes = state.node_columns()
         if self.passing_taint:
-            kept = [tuple(taint for taint in own if taint.key != self.passing_taint) for own in nodes.taints.values]
+            kept = [
+                tuple(taint for taint in taints if taint.key != self.passing_taint) for taints in nodes.taints.values
+            ]
             nodes = replace(nodes, taints=Codes(nodes.taints.codes, tuple(kept)))
         return kernels.capacity.PodNeeds(
             request=state.pod_request,
@@ -277,7 +291,8 @@ class CapacityModel:
         """Return the node, int64[n], and the device units, int64[n, D], of bound pods."""
         state = self._state
         nodes = state.pod_node[pods].astype(np.int64)
-        if not (devices := self.device_count):
+        devices = self.device_count
+        if not devices:
             return nodes, np.empty((len(pods), 0), dtype=np.int64)
         return nodes, np.ascontiguousarray(state.pod_devices.amounts.take(pods, axis=0)[:, :devices], dtype=np.int64)
 
@@ -295,7 +310,7 @@ class CapacityModel:
         return self._tree
 
     def domains(self, job: int, waiting: WaitingJob) -> Domains:
-        """Return the topology domains that a job may use: only that of its running pods, if it has any."""
+        """Return the topology domains that a job may use: only the domain of its running pods, if it has any."""
         domains, domain_of = self.domains_by(self._table.topology.item(job))
         if waiting.peer_node < 0:
             return domains
@@ -376,6 +391,7 @@ class CapacityModel:
         classes = self._classes.class_of[members]
         step = requests[1:] - requests[:-1]
         is_last = np.zeros(len(members), dtype=np.bool_)
+        # A job ends just before the next begins. For the first job, the index -1 marks the last job's last pod.
         is_last[first - 1] = True
         irregular = np.zeros(len(members), dtype=np.bool_)
         irregular[1:] = (classes[1:] != classes[:-1]) | np.where(is_last[1:], (step > 0).any(axis=1), step.any(axis=1))

@@ -17,7 +17,12 @@ if TYPE_CHECKING:
 
 
 class _Restriction(NamedTuple):
-    """Allowed and avoided nodes, and the needs of pods that may use only the former and none of the latter."""
+    """The needs of pods that are restricted to some nodes.
+
+    allowed : bool[N]  the nodes that the pods may use, or None for all nodes
+    avoided : bool[N]  the nodes that the pods must not use, or None
+    needs   : the pods' needs under both restrictions
+    """
 
     allowed: Mask | None
     avoided: Mask | None
@@ -28,7 +33,7 @@ class Division:
     """Grants jobs room on the nodes, one after the other.
 
     A running job stays on its nodes unless an earlier grant has taken them. Another job gets idle room if there is any,
-    and otherwise that of the running jobs that come last.
+    and otherwise the room of the running jobs that come last.
 
     Parameters
     ----------
@@ -55,7 +60,7 @@ class Division:
         self._undecided = dict(self._held)
         # The jobs whose room is not where they run.
         self._moved: set[int] = set()
-        # What no job has been granted, and the part of that on which no undecided job runs.
+        # `_ungranted` is the room that no job has been granted. `_idle` is the part on which no undecided job runs.
         self._ungranted = Staying.until(kept, capacity).free if kept else capacity._free.copy()
         self._idle = self._ungranted.copy()
         for room in self._undecided.values():
@@ -94,7 +99,8 @@ class Division:
             False if there is no room. The job then keeps its earlier grant.
         """
         number = job.number
-        if (held := self._undecided.pop(number, None)) is not None:
+        held = self._undecided.pop(number, None)
+        if held is not None:
             if accepts is None and self._may_stay(held, size, allowed, avoided):  # as most jobs do
                 self._add(self._ungranted, held, -1)
                 self.rooms[number] = held
@@ -103,12 +109,12 @@ class Division:
         earlier = self.rooms.get(number) or (self._held_room(job) if number in self._kept else None)
         if earlier is not None:
             self._add_grant(earlier, 1)
-        own = self._own_room(job, size, allowed)
-        room = own
-        if own is None or (avoided is not None and any(avoided[own.nodes].tolist())):
+        current = self._own_room(job, size, allowed)
+        room = current
+        if current is None or (avoided is not None and any(avoided[current.nodes].tolist())):
             demand = demand or self._capacity.demand(job, size)
             if avoided is not None:
-                room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or own
+                room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or current
             room = room or self._take_room(demand, self._needs_within(allowed, None))
         if room is None or (accepts is not None and not accepts(room)):
             if earlier is not None:
@@ -116,7 +122,7 @@ class Division:
             return False
         self._add_grant(room, -1)
         self.rooms[number] = room
-        if room is own:
+        if room is current:
             self._moved.discard(number)
         else:
             self._moved.add(number)
@@ -153,7 +159,7 @@ class Division:
         return is_allowed and bool(kernels.reservations.has_room(self._ungranted, self._needs, *held))
 
     def _own_room(self, job: ActiveJob, size: int, allowed: Mask | None) -> Room | None:
-        """Return the room of a running job's first pods, if it has that many and no other job has been granted it."""
+        """Return the room of a job's first `size` running pods, or None if the job cannot keep that much room."""
         if size > job.size:
             return None
         room = self._held_room(job).first(size)
@@ -162,7 +168,7 @@ class Division:
         return room if kernels.reservations.has_room(self._ungranted, self._needs, *room) else None
 
     def _needs_within(self, allowed: Mask | None, avoided: Mask | None) -> PodNeeds:
-        """Return the needs of pods that are restricted to some nodes. Consecutive grants mostly have the same ones."""
+        """Return the needs of pods that are restricted to some nodes. Consecutive grants mostly share the result."""
         if allowed is None and avoided is None:
             return self._needs
         if self._restriction.allowed is not allowed or self._restriction.avoided is not avoided:

@@ -40,11 +40,12 @@ class Checkpoints:
     ----------
     interval : str or float, optional
         The run time between checkpoints. A job that is preempted, evicted or hit by a fault continues from its last
-        one, so with 0 it loses nothing. Without an interval it starts from zero, unless its queue suspended it.
+        checkpoint, so with 0 it loses nothing. Without an interval it starts from zero, unless its queue suspended
+        it.
     restart_cost : str or float, default 0
         How long a job holds its nodes without progress after each restart, resize or move.
     start_cost : str or float, default 0
-        The same for its first start.
+        How long a job holds its nodes without progress after its first start.
     on_preemption : bool, default False
         Whether a job also takes a checkpoint when its queue preempts it.
 
@@ -134,13 +135,13 @@ class Loss(NamedTuple):
 class JobProgress:
     """Follows the journal to track the work of each job, and finishes its pods when their work is done.
 
-    Work is measured in nanoseconds at speed 1. Each pod has its own, except that the pods of an elastic job share it.
+    Work is measured in nanoseconds at speed 1. Each pod has its own work, but the pods of an elastic job share theirs.
     The columns, of shape [J], hold the values at `since_ns`:
 
     done_ns     : the work that is done
     attained_ns, attained_gpu_s : the time for which the job has held nodes, and that time multiplied by its GPUs
     resume_ns   : the time from which the job advances, which follows a delay of `cost_ns`; NEVER if it does not
-    speed, gpus : those of a running job, and else 0
+    speed, gpus : the speed and the GPUs of a running job; 0 for any other job
     overhead_ns, lost_ns, requeues, preemptions, resizes : the totals for the frame of jobs
     position, last_key : see `QueuedJob`
     running     : job -> its bound pods, int64[n]
@@ -172,7 +173,7 @@ class JobProgress:
         self.position = self._pod_done = self._pod_saved = self._pod_end = ints
         self.running: dict[int, Ints] = {}
         self._pod_runs = np.zeros(0, dtype=np.bool_)
-        # The parts of `lost_ns`, apart from those of preemptions in a compiled loop.
+        # The parts of `lost_ns`, apart from the losses to preemptions in a compiled loop.
         self.losses: list[Loss] = []
         # A heap of (end, job). An entry is stale if the job's first pod to end no longer ends then.
         self._timers: list[tuple[int, int]] = []
@@ -391,7 +392,8 @@ class JobProgress:
             for name in _JOB_COLUMNS:
                 fill = NEVER if name in ("since_ns", "resume_ns") else 0
                 setattr(self, name, with_room(getattr(self, name), self._table.count, fill))
-        if len(self._pod_end) < (pods := self._state.pod_count):
+        pods = self._state.pod_count
+        if len(self._pod_end) < pods:
             self._pod_done = with_room(self._pod_done, pods)
             self._pod_saved = with_room(self._pod_saved, pods)
             self._pod_runs = with_room(self._pod_runs, pods)
@@ -406,7 +408,7 @@ class JobProgress:
     def import_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
         """Continue after a compiled loop that has updated the columns.
 
-        jobs : those that it has changed, except for any that both arrived and ended in it
+        jobs : the jobs that the loop has changed, except for jobs that both arrived and ended during the loop
         """
         self._seen = self._state.version
         self.grow()
@@ -426,7 +428,7 @@ class JobProgress:
                     heapq.heappush(self._timers, (end_ns.item(job), job))
 
     def _working(self, job: int) -> Ints:
-        """Return the pods whose work advances. All pods of an elastic job share it, even those that wait."""
+        """Return the pods whose work advances. All pods of an elastic job share the work, even pods that wait."""
         return self._table.pods_of(job) if self._table.nominal.item(job) else self.running[job]
 
     def _apply(self, change: Change, now_ns: int) -> None:
@@ -455,7 +457,8 @@ class JobProgress:
         pods = self._working(job)
         if saves:
             self._pod_saved[pods] = self._pod_done[pods]
-        if lost_ns := int((self._pod_done[pods] - self._pod_saved[pods]).max()):
+        lost_ns = int((self._pod_done[pods] - self._pod_saved[pods]).max())
+        if lost_ns:
             self.lost_ns[job] += lost_ns
             self.losses.append(Loss(job, now_ns, lost_ns))
         self._pod_done[pods] = self._pod_saved[pods]
@@ -507,7 +510,9 @@ class JobProgress:
                 self._forget(job)
         if not len(pods):
             return
-        if orphaned := self._orphaned.get(state.pod_owner.item(pods[0])):
+        # New pods of a workload continue from the saved work of its lost pods.
+        orphaned = self._orphaned.get(state.pod_owner.item(pods[0]))
+        if orphaned:
             for pod in pods[self._pod_done[pods] == 0].tolist():
                 if orphaned and (before is None or pod not in before):
                     self._pod_done[pod] = self._pod_saved[pod] = min(orphaned.pop(0), self._table.duration_ns[job])
@@ -518,7 +523,7 @@ class JobProgress:
         self.gpus[job] = sum(state.pod_request.take(pods, axis=0).dot(self._table.milli_gpus).tolist()) / MILLI_PER_GPU
 
     def _resume(self, job: int, all_running_ns: int) -> None:
-        """Let a job that does not advance do so, once all its containers run and it has paid its cost."""
+        """Let a stopped job advance again, once all its containers run and it has paid its cost."""
         if self.resume_ns.item(job) == NEVER:
             has_run = self.attained_ns[job] or self.done_ns[job]
             cost_ns = self._restart_cost_ns if has_run else self._start_cost_ns
@@ -560,10 +565,12 @@ class JobProgress:
 
 
 def _work_in(span_ns: int, speed: float) -> int:
+    """Return the work that a pod does in this time at this speed."""
     return span_ns if speed == 1 else round(min(span_ns * speed, NEVER // 2))
 
 
 def _time_for(total_ns: int, done_ns: int, speed: float) -> int:
+    """Return the time that a pod needs for the rest of its work at this speed, or NEVER."""
     if total_ns == NEVER or (speed == 0 and done_ns < total_ns):
         return NEVER
     if speed == 1:  # exact, unlike a division

@@ -38,7 +38,7 @@ class Room(NamedTuple):
     units: Ints
 
     def first(self, count: int) -> Room:
-        """Return the part of the first pods."""
+        """Return the room of the first `count` pods."""
         return self if count >= len(self.pods) else Room(self.pods[:count], self.nodes[:count], self.units[:count])
 
 
@@ -48,7 +48,9 @@ class Reservation(NamedTuple):
     Attributes
     ----------
     start_ns, end_ns : int
+        The start of the reservation, and its exclusive end.
     room : Room
+        The reserved room.
     """
 
     start_ns: int
@@ -83,14 +85,18 @@ class Demand(NamedTuple):
 
 
 class Staying(NamedTuple):
-    """What the jobs that stay on their nodes leave free, and the events at which they return their room."""
+    """The effect of the jobs that stay on their nodes.
+
+    free    : the capacity that these jobs leave free
+    returns : the events at which these jobs return their room
+    """
 
     free: FreeCapacity
     returns: Ints
 
     @classmethod
     def until(cls, end_ns: Mapping[int, int], capacity: Capacity) -> Staying:
-        """Return that for the running jobs that have an end, by their numbers."""
+        """Build the result for the running jobs in `end_ns`, which maps a job's number to its end."""
         room, holders, holder_list, _ = capacity._holdings
         pod_end_ns = np.fromiter(map(end_ns.get, holder_list, repeat(_PAST_NS)), np.int64, len(holders))
         free = capacity._free.copy()
@@ -109,7 +115,7 @@ class _Timeline(NamedTuple):
 class Profile:
     """The reservations of all jobs in one call of an allocation function. Jobs are given by their numbers.
 
-    Pass it to `Capacity.follow`, so that the starts of the answer keep to it.
+    Pass it to `Capacity.follow`, so that the jobs start in their reserved room.
 
     Parameters
     ----------
@@ -206,7 +212,7 @@ class Profile:
             self.reserve(job, earlier)
 
     def is_overbooked(self, *, only_later: bool = False) -> bool:
-        """Return whether any reservation has lost its room, as to a job that overruns or with a node that has gone.
+        """Return whether any reservation has lost its room, for example because a job overruns or a node is gone.
 
         Parameters
         ----------
@@ -222,6 +228,7 @@ class Profile:
         devices = self._capacity._parts.model.device_count
         if any(item.room.units.shape[1] != devices for item in self.reserved.values()):
             return True
+        # With `only_later`, the check starts one nanosecond from now.
         from_ns = self._capacity.now_ns + only_later
         free, events = self._current()
         return bool(kernels.reservations.is_overbooked(free, self._needs, events, from_ns))

@@ -33,7 +33,11 @@ SCALE_UP_TIMEOUT_NS: Final = 900 * SECOND_NS
 
 
 class _Interval(NamedTuple):
-    """Fast-forwarded events that the tracker has yet to apply: the journal's version before them, and their rows."""
+    """Fast-forwarded events that the tracker has yet to apply.
+
+    since : the journal's version before the events
+    rows  : the number of journal rows that the events take
+    """
 
     since: int
     rows: int
@@ -45,7 +49,7 @@ _NO_INTERVAL: Final = _Interval(0, 0)
 class JobScheduler(SchedulingController):
     """Starts jobs, each all or nothing, in the order of a queue policy.
 
-    Pods that belong to no job, such as those of Deployments, stay in kube-scheduler's queue and are tried first. One
+    Pods that belong to no job, such as the pods of Deployments, stay in kube-scheduler's queue and are tried first. One
     pass over the jobs follows all events of a time step: a `SchedulingPass`, or `plan` if the queue stops running jobs.
     `preemptive_pass` explains how such a queue preempts.
 
@@ -62,7 +66,7 @@ class JobScheduler(SchedulingController):
     weights : mapping of str to float
         The weights of tenants; 1 by default.
     register : callable
-        Takes new pods that have no job, and the time. Adds those that are jobs to the table, and returns their rows.
+        Takes new pods that have no job, and the time. Adds the pods that are jobs to the table, and returns their rows.
 
     Attributes
     ----------
@@ -72,9 +76,9 @@ class JobScheduler(SchedulingController):
     progress : JobProgress or None
         The progress of the jobs, if the run tracks it.
     plan : callable or None
-        Replaces the pass for a queue that preempts or allocates. Takes the time, and returns that of its next call.
+        Replaces the pass for a queue that preempts or allocates. Takes the time, and returns the time of its next call.
     planned_ns : int
-        That time, or NEVER.
+        The time of the next call of `plan`, or NEVER.
     """
 
     has_autoscaler = False
@@ -326,7 +330,7 @@ class JobScheduler(SchedulingController):
             self.progress.sync(now_ns)
         if self.plan is not None:
             self.planned_ns = self.plan(now_ns)
-            # The jobs that the pass has stopped are no reason for another one.
+            # The jobs that the pass has stopped are no reason for another pass.
             self._needs_pass = False
             self._retry_ns = min(self._retry_ns or NEVER, self.planned_ns)
         elif tracker.waiting:

@@ -25,7 +25,8 @@ from k8slab.domain.selectors import selector_mask
 if TYPE_CHECKING:
     from k8slab.kernels.jobs.capacity import FreeCapacity
 
-# After this many starts in a row, a pass places the next jobs as one batch, of up to this many times as many jobs.
+# After this many starts in a row, a pass places the next jobs as one batch.
+# The batch has at most this many jobs for each start in the series.
 _BATCH_FACTOR: Final = 8
 
 
@@ -99,6 +100,8 @@ class _Reservation(NamedTuple):
 
     The head is the first job that does not fit. Its shadow time is when it will fit, judging by the runtime estimates.
 
+    shadow_ns : the shadow time
+    future    : the free capacity at the shadow time
     has_spare : whether jobs may run past the shadow time on capacity that the head does not need. That requires an
                 exact capacity test for the head.
     """
@@ -123,7 +126,7 @@ class SchedulingPass:
         return self._parts.free_now.capacity
 
     def run(self) -> Ints:
-        """Start jobs. Return those whose turn came but which did not fit, in order."""
+        """Start jobs. Return the jobs whose turn came but which did not fit, in order."""
         jobs = self._in_order(np.fromiter(self._waiting, dtype=np.int64))
         if self._parts.queue.when_blocked == "skip":
             self._start_each(self._fitting(jobs), by_share=self._inputs.read_share)
@@ -163,7 +166,7 @@ class SchedulingPass:
                 jobs = self._in_order(jobs)
 
     def _without_leading_failures(self, jobs: Ints) -> Ints:
-        """Attempt the leading single pods as one batch, and drop those before the first that gets a node.
+        """Attempt the leading single pods as one batch, and drop the pods before the first that gets a node.
 
         The capacity test does not see what nominated pods reserve, so a whole queue can pass it and then fail.
         """
@@ -223,7 +226,7 @@ class SchedulingPass:
         return placed is not None
 
     def _start_leading(self, jobs: Ints) -> int:
-        """Try to start the first job, and after a series of starts also the next ones. Return how many started."""
+        """Try to start the first job, and after a series of starts also the next jobs. Return how many started."""
         count = 0
         if self._in_a_row >= _BATCH_FACTOR:
             count = self._start_batch(jobs[: _BATCH_FACTOR * self._in_a_row])
@@ -257,7 +260,10 @@ class SchedulingPass:
         self._shapes_without_spare.clear()
 
     def _place(self, job: int, nodes: Mask | None = None) -> PlacedPods | None:
-        """Return the pods that the policy places on these nodes, by default any, and where; None if too few."""
+        """Return the pods that the policy places and their nodes, or None if too few pods fit.
+
+        nodes : bool[N]  the nodes that the job may use; by default all
+        """
         waiting = self._waiting[job]
         placer = self._parts.placer
         topology = self._parts.topology
@@ -298,7 +304,8 @@ class SchedulingPass:
             preferred = placer.place_within(waiting.pods[:1], remaining).item(0)
             placer.forget(waiting.pods[:1])
             in_domain = domain_of == domain_of[preferred if preferred >= 0 else remaining.argmax()]
-            if (placed := self._accept(waiting, placer.place_within(waiting.pods, in_domain))) is not None:
+            placed = self._accept(waiting, placer.place_within(waiting.pods, in_domain))
+            if placed is not None:
                 return placed
             domain_of[in_domain] = -1
         return None

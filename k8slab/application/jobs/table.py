@@ -41,7 +41,7 @@ class JobTable:
     total_gpus  : int64[J]     the milli-GPU of `total`
     nominal     : int64[J]     the size of an elastic job in its trace, and 0 for any other job
 
-    A controller can add pods to its gang later. `members` then holds only the first ones, and `pods_of` all.
+    A controller can add pods to its gang later. `members` then holds only the initial pods, and `pods_of` returns all.
     """
 
     # The number of changes so far.
@@ -55,7 +55,7 @@ class JobTable:
         self.tenants: dict[str, int] = {}
         self.topology_keys: dict[str, int] = {}
         self._joined: dict[int, Ints] = {}
-        # Each batch of added pods, with the position in it of each job's first pod.
+        # Each batch of added pods, with the position of each job's first pod in the batch.
         self._batches: list[tuple[PodColumns, Ints]] = []
         self._columns: dict[str, npt.NDArray[Any]] = {}
         empty: Ints = np.zeros(0, dtype=np.int64)
@@ -68,6 +68,7 @@ class JobTable:
         """Return the number of pods of jobs; for an elastic job, as in its trace."""
         if isinstance(jobs, int):  # `np.where` is slow for one value
             return self.nominal[jobs] or self.size[jobs]  # type: ignore[no-any-return]
+        # `[()]` turns a 0-dimensional array into a scalar.
         return np.where(self.nominal[jobs] > 0, self.nominal[jobs], self.size[jobs])[()]
 
     def pods_of(self, job: int) -> Ints:
@@ -222,12 +223,14 @@ def job_numbers(pods: PodColumns) -> Ints:
     in_gang = np.flatnonzero(keys >= 0)
     _, first, inverse = np.unique(keys[in_gang], return_index=True, return_inverse=True)
     leader[in_gang] = in_gang[first][inverse]
+    # A pod that is its own leader starts a new job. Each pod gets the number of its leader's job.
     return np.asarray((np.cumsum(leader == np.arange(len(pods))) - 1)[leader])
 
 
 def _size_keys(pods: PodColumns) -> Ints:
     """Return the keys, int64[R, P], by which `lexsort` orders pods: extended resources, then CPU, then memory."""
     requests = pods.requests.T
+    # `lexsort` sorts by the last key first, so memory and CPU are swapped.
     return np.concatenate([requests[1::-1], requests[2:]])
 
 
@@ -271,6 +274,7 @@ def _renumber(column: Codes[str] | None, rows: Ints, numbers: dict[str, int]) ->
         return np.full(len(rows), -1)
     codes = column.codes[rows]
     translation = np.full(len(column.values) + 1, -1)
+    # Visit only the codes that occur. Adding 1 makes room for the code -1, whose count is then dropped.
     for code in np.flatnonzero(np.bincount(codes + 1)[1:]).tolist():
         translation[code] = numbers.setdefault(column.values[code], len(numbers))
     return translation[codes]

@@ -36,7 +36,8 @@ class Topology:
     required : str, optional
         For the jobs that state no level: they wait until all their pods fit in one domain of this level.
     preferred : str, optional
-        Likewise, but a job that does not fit in one domain takes one of a level above, or several, instead of waiting.
+        Like `required`, but a job that does not fit in one domain does not wait. It takes a domain of a higher level,
+        or several domains.
 
     Raises
     ------
@@ -64,7 +65,8 @@ class Topology:
         if self.required and self.preferred:
             raise InputError("Topology: expected either required or preferred")
         object.__setattr__(self, "levels", tuple(levels))
-        if (level := self.default_request.level) and level not in levels:
+        level = self.default_request.level
+        if level and level not in levels:
             raise UnknownName("topology level", level, levels)
 
     @property
@@ -76,7 +78,7 @@ class Topology:
 class TopologyPlacer:
     """Chooses the nodes of jobs. The placement policy can only refuse them, so its scores play no part.
 
-    requests : by job
+    requests : the topology request of each job
     declined : the jobs that are left to the placement policy, because counting pods cannot decide where they fit
     """
 
@@ -103,7 +105,7 @@ class TopologyPlacer:
                 table.topology[job] = table.topology_keys.setdefault(request.required, len(table.topology_keys))
 
     def accepts(self, job: int, waiting: WaitingJob) -> bool:
-        """Return whether the pods have no inter-pod constraints, and are equal but for a smaller last one."""
+        """Return whether the pods have no inter-pod constraints, and are equal except for a smaller last pod."""
         parts = self._parts
         is_countable = parts.state.plain(waiting.pods).all() and parts.model.is_exact(waiting) and not parts.force
         if is_countable and not (self.requests[job].slices and self._has_leader(waiting.pods)):
@@ -112,7 +114,10 @@ class TopologyPlacer:
         return False
 
     def choose(self, job: int, waiting: WaitingJob, free: FreeCapacity, nodes: Mask | None) -> Ints | None:
-        """Return the nodes of as many of the first pods as fit, or None if those are too few. `nodes` limits them."""
+        """Return the nodes of as many of the first pods as fit, or None if too few pods fit.
+
+        nodes : bool[N]  the nodes that the job may use, or None for all nodes
+        """
         parts = self._parts
         needs = parts.model.needs
         usable = np.zeros(len(free.resources), dtype=np.bool_)
@@ -120,7 +125,7 @@ class TopologyPlacer:
         if len(domains.bounds) > 1:
             usable[domains.nodes[domains.bounds[0] : domains.bounds[-1]]] = True
         usable &= needs.allowed[needs.node_class[waiting.pods[0]]] & (True if nodes is None else nodes)
-        # Only the policy's filters know that a GPU is partly used, for example. They lower these limits.
+        # Only the policy's filters know that a GPU is partly used, for example. A rejection lowers the node's limit.
         limits = usable * len(waiting.pods)
         while True:
             chosen = self._assign(job, waiting, free.resources, limits)
@@ -134,6 +139,7 @@ class TopologyPlacer:
                 limits[node] = np.count_nonzero((chosen == node) & ~is_refused)
 
     def _has_leader(self, pods: Ints) -> bool:
+        """Return whether the last pod is a leader, which requests other amounts than the first pod."""
         requests = self._parts.state.pod_request
         return bool((requests[pods[0]] != requests[pods[-1]]).any())
 
@@ -147,12 +153,14 @@ class TopologyPlacer:
         room = np.where(limits < len(waiting.pods), np.minimum(fitting, limits), fitting)[tree.nodes]
         count = len(waiting.pods)
         if self._has_leader(waiting.pods):
+            # The number of other pods that fit beside the leader, or -1 where the leader does not fit.
             beside = np.where(fitting_pods(free, last) > 0, fitting_pods(free - last, first), -1)
             beside = np.where(limits < count, np.minimum(beside, limits - 1), beside)[tree.nodes]
             leaves = place(tree, request, count - 1, room, beside)
             if not isinstance(leaves, str):
                 return tree.nodes[[*leaves.pods, leaves.leader]]
             count -= 1
+        # Try the sizes from the largest down, in whole slices.
         step = request.slices[0].size if request.slices else 1
         for size in range(min(count, room.sum()) // step * step, waiting.needed - 1, -step):
             leaves = place(tree, request, size, room)

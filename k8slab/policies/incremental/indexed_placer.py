@@ -55,13 +55,21 @@ _CROSS_NODE: Final = "The pods depend on other pods, or have scores that are nor
 _DEFERRED: Final = "The pods have so many selectors that building the score index would take longer than it saves."
 # With selectors, a build takes time for each class, and memory for each pair of classes. Up to _FEW_CLASSES, the index
 # is built at once. Beyond _MAX_CLASSES, it is built only for a compiled loop.
-_FEW_CLASSES, _MAX_CLASSES = 128, 4096
+_FEW_CLASSES = 128
+_MAX_CLASSES = 4096
 # The time that the fallback takes for a batch and for a pod, in units of the time that a build takes for a class.
-_BATCH_COST, _POD_COST = 16, 2
+_BATCH_COST = 16
+_POD_COST = 2
 
 
 class IndexView(NamedTuple):
-    """A score index for an external loop, the state's row of each of its nodes, and the column of each pod."""
+    """A score index that an external loop uses and keeps current.
+
+    scores    : the score index
+    node_rows : the state's row of each node in the index
+    columns   : the index column of each requested pod
+    tie_break : whether ties are broken at random, and the seed
+    """
 
     scores: ScoreIndex
     node_rows: Ints
@@ -105,7 +113,7 @@ class IndexedPlacer:
 
     def __setstate__(self, attributes: dict[str, Any]) -> None:
         vars(self).update(attributes)
-        # An earlier release kept the classes in another form. They and the index can be derived from the state.
+        # An earlier release kept the classes in another form. The classes and the index are rebuilt from the state.
         if not isinstance(attributes["_classes"], IndexClasses):
             self._classes = self._new_classes()
             self._table = None
@@ -166,7 +174,8 @@ class IndexedPlacer:
 
     def place_and_report(self, pod_rows: Ints) -> tuple[Ints, str, str]:
         """Return the result of `place`, the path that decided (the index or the fallback), and the reason."""
-        fallback, batches = self._fallback, self._fallback.batches
+        fallback = self._fallback
+        batches = self._fallback.batches
         chosen = self.place(pod_rows)
         if fallback.batches == batches:
             return chosen, self.path, self.path_reason
@@ -185,8 +194,10 @@ class IndexedPlacer:
 
     def _place(self, rows: Ints, classes: Ints) -> Ints | None:
         """Place pods with the index. Return None if the fallback must decide, or must report a plugin's failure."""
-        table, chosen = self._built, np.full(len(classes), -1, dtype=np.int64)
-        index, plugins = table.index, self._plugins
+        table = self._built
+        chosen = np.full(len(classes), -1, dtype=np.int64)
+        index = table.index
+        plugins = self._plugins
         if self._has_nominations and plugins is None and not table.fits_any(classes):
             return chosen
         nominations = self._nominations(rows)
@@ -195,6 +206,7 @@ class IndexedPlacer:
                 return None  # a filter must also pass with the nominated pods added
             index = plugins.for_pods(index, table.rows, rows)
         kernels.score_index.place_each(table.column[classes], rows, index, self._tie_break, nominations, chosen)
+        # A value below -1 marks a plugin's failure, which the fallback must report.
         if plugins is not None and chosen.min(initial=0) < -1:
             self._table = None
             return None
@@ -204,18 +216,24 @@ class IndexedPlacer:
         """Return the reservations of nominated pods during this batch, or None if there are none."""
         if not self._any_nominated():
             return None
-        state, table = self._state, self._built
+        state = self._state
+        table = self._built
         (pods,) = (state.pod_nominated >= 0).nonzero()
         position = table.position[state.pod_nominated[pods]]
+        # Skip the pods whose nominated node is not in the index.
         if -1 in position.tolist():
-            pods, position = pods[position >= 0], position[position >= 0]
-        requests, classes = state.pod_request.take(pods, axis=0), self._classes.class_of[pods]
+            pods = pods[position >= 0]
+            position = position[position >= 0]
+        requests = state.pod_request.take(pods, axis=0)
+        classes = self._classes.class_of[pods]
+        # A nominated pod has no class yet, so the held amounts are computed from the pods themselves.
         if -1 in classes.tolist():
             held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         else:
             held = requests + table.extras[:, 0].take(classes, axis=0)
         priority, batch_priority = (state.pod_priority[each].astype(np.int64) for each in (pods, rows))
-        reserved, masked = np.zeros(table.index.requested.shape), np.zeros(len(pods), dtype=table.index.encoded.dtype)
+        reserved = np.zeros(table.index.requested.shape)
+        masked = np.zeros(len(pods), dtype=table.index.encoded.dtype)
         gpu_requests = pods[:0] if table.index.gpus is None else device_requests(state.schema.names, requests)
         return kernels.score_index.NominatedPods(
             pods, position, priority, held / table.units.T, batch_priority, reserved, masked, gpu_requests
@@ -235,7 +253,8 @@ class IndexedPlacer:
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
         if classes is None or self._any_nominated():
             return None
-        table, node_count = self._built, len(self._built.rows)
+        table = self._built
+        node_count = len(self._built.rows)
         arrivals = len(interval.pods.row) - len(interval.queue)
         joins = self._add_joining_nodes(interval.joins, templates) if templates else interval.joins
         if joins is None:
@@ -248,7 +267,8 @@ class IndexedPlacer:
             _empty_ints(max_events),
             _empty_ints(max_events),
         )
-        failed_ns, failed = _empty_ints(arrivals), _empty_ints(arrivals)
+        failed_ns = _empty_ints(arrivals)
+        failed = _empty_ints(arrivals)
         queue = np.concatenate([interval.queue, failed])
         input_tuples = self._to_index_input(interval, classes, joins).as_tuples()
         index = table.index if plugins is None else plugins.for_pods(table.index, table.rows, interval.pods.row)
@@ -257,6 +277,7 @@ class IndexedPlacer:
         before_ns, rows, pending, sequence, attempts, failures, joined = kernels.fast_forward.fast_forward(
             input_tuples, index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
         )
+        # Remove the nodes that had not joined when the interval ended.
         if joined < len(templates):
             table.truncate(node_count + joined)
         events = EventBuffer(events.at_ns[:rows], events.event_type[:rows], events.pod[:rows], events.node[:rows])
@@ -283,15 +304,21 @@ class IndexedPlacer:
         return held
 
     def _to_index_input(self, interval: FastForwardInput, classes: Ints, joins: NodeJoins) -> FastForwardInput:
-        """Translate an input to index columns and nodes. classes : of its pods, then of its completions"""
-        pods, completions = interval.pods, interval.completions
-        table, pod_count = self._built, len(pods.row)
+        """Translate an input to index columns and nodes.
+
+        classes : the class of each of the interval's pods, followed by the class of each completion
+        """
+        pods = interval.pods
+        completions = interval.completions
+        table = self._built
+        pod_count = len(pods.row)
         columns = table.column[classes]
         row, _, lifetime_ns, priority, may_wait, may_bind, *queue_state = pods
         if table.index_only is not None:
             # The index cannot decide for the other classes, so an attempt on such a pod must end the interval.
             index_only = table.index_only[classes[:pod_count]]
-            may_wait, may_bind = may_wait & index_only, may_bind & index_only
+            may_wait = may_wait & index_only
+            may_bind = may_bind & index_only
         if self._plugins is not None and self._plugins.has_filters:
             # The loop retries a pod only on nodes that freed resources, but a filter may accept any other node later.
             may_wait = np.zeros_like(may_wait)
@@ -345,7 +372,7 @@ class IndexedPlacer:
         return classes if self._supported else None
 
     def _defers_build(self, rows: Ints) -> bool:
-        """Return whether to leave a batch to the fallback, which happens until that has cost as much as a build."""
+        """Return whether to leave a batch to the fallback, which is used until it has cost as much as a build."""
         classes = len(self._classes)
         if not self._classes.has_selectors or (classes <= _FEW_CLASSES and not self._was_built):
             return False
@@ -373,7 +400,8 @@ class IndexedPlacer:
             elif event_type not in OF_CONTAINERS:
                 self._stale.update(change.node_rows.tolist())
                 self._has_nominations |= event_type == "NOMINATED"
-        touched, self._stale = (self._stale | changed_nodes) - {-1}, set()
+        touched = (self._stale | changed_nodes) - {-1}
+        self._stale = set()
         if self._table is None:
             return
         in_sync = not changed_nodes or self._sync_nodes(_as_rows(changed_nodes), added)

@@ -39,7 +39,9 @@ def ignores_node_labels(policy: Policy, pods: PodColumns) -> bool:
 
 def ignores_hostnames(policy: Policy, specs: Iterable[PodSpec]) -> bool:
     """Return whether the static plugins give equal results to nodes that differ only in name and hostname."""
-    items = [item for one in policy.profiles for item in (*one.filters, *(score for score, _ in one.scores))]
+    items = [
+        item for profile in policy.profiles for item in (*profile.filters, *(score for score, _ in profile.scores))
+    ]
     adds_affinity = any(
         item.added_required is not None or item.added_preferred for item in items if type(item) is plugins.NodeAffinity
     )
@@ -93,7 +95,8 @@ def static_results(policy: Policy, snapshot: SchedulingSnapshot, pods: Ints) -> 
     bool[n]      whether the pod's scores cannot be normalized node by node; its scores are then 0
     """
     allowed = np.zeros((len(snapshot.nodes), len(pods)), dtype=np.bool_)
-    class_bonus, cross_node = np.zeros(allowed.shape, dtype=np.int64), np.zeros(len(pods), dtype=np.bool_)
+    class_bonus = np.zeros(allowed.shape, dtype=np.int64)
+    cross_node = np.zeros(len(pods), dtype=np.bool_)
     scores = [(score, weight) for score, weight in policy.scores if not is_idle(score, snapshot)]
     for column, pod in enumerate(pods.tolist()):
         allowed[:, column] = allowed_nodes(policy, snapshot, pod)
@@ -122,4 +125,6 @@ def selector_label_keys(policy: Policy, nodes: NodeColumns, pods: PodColumns) ->
     snapshot = SchedulingSnapshot(nodes, pods)
     items = (*policy.filters, *(score for score, _ in policy.scores))
     selecting = [item for item in items if hasattr(item, "label_keys") and not is_idle(item, snapshot)]
-    return tuple(sorted({key for item in selecting for key in item.label_keys(snapshot)})) if selecting else None
+    if selecting:
+        return tuple(sorted({key for item in selecting for key in item.label_keys(snapshot)}))
+    return None

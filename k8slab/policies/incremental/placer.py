@@ -29,7 +29,7 @@ _ASSUMED: Final = "Pods of an earlier batch are not bound yet, which the compile
 class Placer:
     """Places the pending pods of a changing cluster state, one batch at a time.
 
-    Each decision equals that of `Policy.place` on the current columns of the state. A placed pod is assumed to be on
+    Each decision is the same as with `Policy.place` on the state's current columns. A placed pod is assumed to be on
     its node until the state binds or removes it, or until `forget` is called. A policy that samples nodes starts each
     search where the previous one ended.
 
@@ -45,7 +45,7 @@ class Placer:
     seed : int, default 0
         The seed for random tie-breaking.
     ties : {"lowest", "random"}, optional
-        The tie-breaking rule. Defaults to that of the policy.
+        The tie-breaking rule. Defaults to the policy's rule.
     arrays : mapping of str to ndarray, optional
         The per-node arrays that user-defined plugins read, with one value per node row.
 
@@ -131,7 +131,7 @@ class Placer:
     def forget(self, pod_rows: npt.ArrayLike) -> None:
         """Withdraw the decisions for these pods, so that they are no longer assumed.
 
-        A policy that samples nodes resumes from where it started the search for the first of them.
+        A policy that samples nodes resumes from where it started the search for the first withdrawn pod.
         """
         withdrawn = [pod for pod in np.array(pod_rows, dtype=np.int64, ndmin=1).tolist() if pod in self._assumed]
         for pod in withdrawn:
@@ -143,7 +143,8 @@ class Placer:
     # -- Validation ------------------------------------------------------------------
 
     def _check_placeable(self, rows: Ints) -> None:
-        state, pods = self._state, rows.tolist()
+        state = self._state
+        pods = rows.tolist()
         assert len(set(pods)) == len(pods), "duplicate pod rows in one call"
         assert not pods or 0 <= min(pods) <= max(pods) < len(state.pod_node), f"pod rows out of range: {rows}"
         for pod in pods:
@@ -162,9 +163,13 @@ class Placer:
             decisions = self._place_after_assumed(nodes, rows)
         else:
             decisions = self._place_on_state(nodes, self._state.pod_columns(rows))
-        self.batches, self.path_reason = self.batches + 1, decisions.path_reason
-        self._path, self._search_start = decisions.path, decisions.next_start
-        if (devices := decisions.devices) is not None:
+        self.batches = self.batches + 1
+        self.path_reason = decisions.path_reason
+        self._path = decisions.path
+        self._search_start = decisions.next_start
+        # The decisions begin with any assumed pods, so the entries of this batch come last.
+        devices = decisions.devices
+        if devices is not None:
             self._devices = dict(zip(rows.tolist(), devices[len(devices) - len(rows) :], strict=True))
         if decisions.starts is not None:
             self._searches = rows, decisions.starts[len(decisions.starts) - len(rows) :]
@@ -185,7 +190,7 @@ class Placer:
         return self._scans
 
     def _build_tables(self, expected: PodColumns) -> bool:
-        """Build the tables of the compiled scan before the first batch. Return False if it would not use them."""
+        """Build the tables of the compiled scan before the first batch. Return False if they do not apply."""
         return self._scan_cache().build_tables(self._nodes(), expected)
 
     def _place_after_assumed(self, nodes: NodeColumns, rows: Ints) -> Decisions:

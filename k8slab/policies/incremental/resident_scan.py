@@ -3,11 +3,11 @@
 The tables are built from a snapshot whose pods to schedule are one sample of each pod class. Before each decision,
 the pods that the journal mentions are counted on their current nodes, and the usage of those nodes is read again. A
 decision then costs O(N), whatever the number of running pods. The tables expire when a node or an API object changes,
-or when a pod of an unknown class is bound. A renewed estimate of the workload replaces only what is derived from it,
-and so does a node that is tainted, cordoned or removed.
+or when a pod of an unknown class is bound. If the estimate of the workload is renewed, or a node is tainted, cordoned
+or removed, only the tables that depend on the change are replaced.
 
 Without this scan, these callers would decide in NumPy. On 1,000 nodes, `schedule_pod` then takes twice as long, and FGD
-on a state without an estimate of the workload nine times.
+on a state without an estimate of the workload takes nine times as long.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _NODE_REMOVED: Final = EVENT_TYPES.index("NODE_REMOVED")
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
 # Copying this many topology counts takes as long as undoing the placement of one pod.
 _COPIED_PER_POD: Final = 32_768
-# The limit on the topology counts. A selector can have one for each node.
+# The limit on the topology counts. A selector can have a count for each node.
 _MAX_COUNTS: Final = 2**25
 TOO_MANY_COUNTS: Final = "the counts for the pods' selectors exceed the memory limit"
 
@@ -63,7 +63,8 @@ class ResidentScan(DeviceScan):
         label_keys: Sequence[str],
         devices: ScoredDevices | None,
     ) -> None:
-        snapshot, node_plugins = run.snapshot, node_plugins_of(run.policy)
+        snapshot = run.snapshot
+        node_plugins = node_plugins_of(run.policy)
         self._plugin_encoder = PluginEncoder(run.policy, snapshot) if node_plugins else None
         self._rereads_nodes = any(reads_usage(item.source) or reads_other_pods(item.source) for item in node_plugins)
         self._follows_estimate = prepares(run.policy) or (devices is not None and devices.follows_estimate)
@@ -74,7 +75,7 @@ class ResidentScan(DeviceScan):
         self._table = PodClassTable(snapshot.pods, label_keys)
         self._class_of_sample = problem.pod_class
         self._objects = state.objects
-        # None if more than the static tables can depend on the taints and states of nodes.
+        # None if anything besides the static tables can depend on the taints and states of nodes.
         self._node_attributes: list[object] | None = None
         has_user_inputs = any(item.source.declared for item in node_plugins) or any(
             isinstance(score, UserScore) for score, _ in run.policy.scores
@@ -146,7 +147,7 @@ class ResidentScan(DeviceScan):
         if _NODE_ADDED in event_types or self._node_attributes != lasting_attributes(nodes):
             return False
         snapshot = SchedulingSnapshot(nodes, self._snapshot.pods)
-        # The first soft taint gives weight to a score that the tables lack, and the last one takes it away.
+        # The first soft taint gives weight to a score that the tables lack, and removing the last takes it away.
         if active_scores(self._run.policy, snapshot) != self._active_scores:
             return False
         self._problem = replace(self._problem, pod_class=self._class_of_sample)
@@ -156,7 +157,7 @@ class ResidentScan(DeviceScan):
         return True
 
     def _sync_estimate(self, nodes: NodeColumns) -> bool:
-        """Follow the estimate of the workload. Return False if the tables were built without one."""
+        """Follow the estimate of the workload. Return False if the tables were built without an estimate."""
         if not self._follows_estimate or (estimate := nodes.pods_seen()) is self._estimate:
             return True
         if self._estimate is None:
@@ -173,14 +174,19 @@ class ResidentScan(DeviceScan):
         self._node_plugins = self._plugin_encoder.encode(self._problem)
 
     def _recount(self, pod_rows: Ints, changed: set[int]) -> set[int] | None:
-        """Count these pods on their current nodes. Return the affected nodes, or None if a class is unknown."""
-        touched, added = set(), []
+        """Count these pods on their current nodes. Return the affected nodes, or None if a class is unknown.
+
+        changed : the pods whose class may have changed, which are counted again even on the same node
+        """
+        touched = set()
+        added = []
         for row, node in dict(zip(pod_rows.tolist(), self._state.pod_node[pod_rows].tolist(), strict=True)).items():
             previous_node, sample = self._counted.get(row, (-1, 0))
             if node == previous_node and row not in changed:
                 continue
             if previous_node >= 0:
                 del self._counted[row]
+                # A negative sample is the complement of an index among the snapshot's bound pods.
                 pod_set = self._snapshot.incoming if sample >= 0 else self._snapshot.bound
                 self._count(pod_set, sample if sample >= 0 else ~sample, previous_node, -1)
                 touched.add(previous_node)
@@ -206,7 +212,8 @@ class ResidentScan(DeviceScan):
 
     def _read_node(self, nodes: NodeColumns, node: int) -> bool:
         """Read the amounts, host ports and devices of a node. Return False if the tables cannot hold them."""
-        usage, amounts = self._usage, nodes.requested[:, node] + self._extra[:, :, node]
+        usage = self._usage
+        amounts = nodes.requested[:, node] + self._extra[:, :, node]
         (usage.requested[:, node], usage.nonzero[:, node]), remainder = np.divmod(amounts, self._problem.units[:, 0])
         if len(usage.ports):
             # Pods that were bound without a check can share a port, so one pod's departure need not free it.
@@ -216,12 +223,14 @@ class ResidentScan(DeviceScan):
                 usage.ports[self._snapshot.port_rows(specs.values[code]), node] = True
         if usage.gpus is not None:
             assert nodes.devices is not None, "the columns are not those of a state"
-            used, width = nodes.devices.used[node].tolist(), usage.gpus.free.shape[1]
+            used = nodes.devices.used[node].tolist()
+            width = usage.gpus.free.shape[1]
             capacity = self._device_capacity[node].tolist()
             free = [total - units for total, units in zip_longest(capacity, used, fillvalue=0)]
             if len(free) < width or any(free[width:]):
                 return False
             self._set_devices(node, free[:width])
+        # The tables can hold only whole multiples of their units.
         return not np.count_nonzero(remainder)
 
     @cached_property
@@ -240,11 +249,15 @@ class ResidentScan(DeviceScan):
         samples = self._table.find(pods)
         if samples is None or not self._read_plugin_inputs(nodes, pods):
             return None
-        run, count, usage = self._run, len(pods), self._usage
+        run = self._run
+        count = len(pods)
+        usage = self._usage
         self._problem = replace(self._problem, pod_class=self._class_of_sample[samples])
         self._tie_break = tie_break_args(pods, run.seed, run.ties)
-        self._stops, run.chosen = np.zeros(count, dtype=np.bool_), np.full(count, -1, dtype=np.int64)
-        run.snapshot.search_start, starts = search_start, None
+        self._stops = np.zeros(count, dtype=np.bool_)
+        run.chosen = np.full(count, -1, dtype=np.int64)
+        run.snapshot.search_start = search_start
+        starts = None
         if self._sample is not None:
             starts = np.zeros(count, dtype=np.int64)
             self._sample = self._sample._replace(next=np.array([search_start], dtype=np.int64), starts=starts)
@@ -252,13 +265,14 @@ class ResidentScan(DeviceScan):
         if gpus is not None:
             held = np.zeros((count, gpus.free.shape[1]), dtype=np.int64)
             gpus = gpus._replace(free=gpus.free.copy(), limit=gpus.limit.copy(), held=held)
-        undoes = len(usage.counts) > _COPIED_PER_POD * count
+        # With many topology counts, undoing the placements afterwards takes less time than copying the counts.
+        undoes_counts = len(usage.counts) > _COPIED_PER_POD * count
         # The kernel charges each pod to its node, but the caller may not bind it.
         self._usage = usage._replace(
             requested=usage.requested.copy(),
             nonzero=usage.nonzero.copy(),
             ports=usage.ports.copy(),
-            counts=usage.counts if undoes else usage.counts.copy(),
+            counts=usage.counts if undoes_counts else usage.counts.copy(),
             totals=usage.totals.copy(),
             gpus=gpus,
         )
@@ -268,10 +282,11 @@ class ResidentScan(DeviceScan):
             else:
                 self._place_with_device_scores(self._devices, samples, pods.rows)
         finally:
-            if undoes:
+            if undoes_counts:
                 for pod in np.flatnonzero(run.chosen >= 0).tolist():
                     self._count_pod(self._snapshot.incoming, samples.item(pod), run.chosen.item(pod), -1)
             self._usage = usage
+        # A value below -1 marks the failure of a per-node plugin.
         if self._node_plugins is not None and run.chosen.min() < -1:
             return None
         devices = None if gpus is None else gpus.held
@@ -279,7 +294,8 @@ class ResidentScan(DeviceScan):
 
     def _read_plugin_inputs(self, nodes: NodeColumns, pods: PodColumns) -> bool:
         """Give the per-node plugins the pods, the time and the usage. Return False if the pods lack an array."""
-        inputs, encoder = self._node_plugins, self._plugin_encoder
+        inputs = self._node_plugins
+        encoder = self._plugin_encoder
         if inputs is None or encoder is None:
             return True
         if not pods.arrays.keys() >= self._snapshot.pods.arrays.keys():
@@ -295,6 +311,7 @@ class ResidentScan(DeviceScan):
         nodes = devices.nodes
         devices.start_batch(samples)
         if len(samples) > 1:
+            # Earlier pods of the batch are charged for their devices, so work on a copy.
             devices.nodes = type(nodes)(*(array.copy() for array in nodes))
         try:
             for pod, sample in enumerate(samples.tolist()):

@@ -30,8 +30,10 @@ from k8slab.policies.ties import Ties
 
 # A run stays in NumPy until its pods and decisions together exceed this number.
 SHORT_RUN: Final = 256
-# Building the tables costs about as much as this many decisions in NumPy, and at least one per so many classes.
-_BREAK_EVEN, _CLASSES_PER_DECISION = 4, 32
+# Building the tables costs about as much as this many decisions in NumPy.
+_BREAK_EVEN = 4
+# With many pod classes, a build costs at least one decision in NumPy for each this many classes.
+_CLASSES_PER_DECISION = 32
 # A snapshot costs about as much as this many decisions on it.
 _DECISIONS_PER_SNAPSHOT: Final = 2
 # The maximum number of decisions between two attempts to build the tables.
@@ -138,7 +140,7 @@ class ScanCache:
         return None
 
     def build_tables(self, nodes: NodeColumns, expected: PodColumns) -> bool:
-        """Build the resident tables for such pods, and use them from now on. Return False if they do not apply."""
+        """Build the resident tables for pods like `expected`, and use them. Return False if they do not apply."""
         if self._tables is None or not len(nodes):
             return False
         with self._tables.current(nodes, expected) as tables:
@@ -168,7 +170,7 @@ class ScanCache:
             return None
 
     def _decide(self, nodes: NodeColumns, pods: PodColumns, search_start: int) -> Decisions | None:
-        """Place pods with the current tables. If these have expired, discard them and return None."""
+        """Place pods with the current tables. If the tables have expired, discard them and return None."""
         scan = self._scan
         if scan is None:
             return None
@@ -176,7 +178,9 @@ class ScanCache:
             decisions = scan.decide(nodes, pods, search_start) if scan.sync(nodes) else None
         if decisions is None:
             touched = self._state.record(scan.version).pod
-            self._scan, self._samples = None, np.concatenate([self._samples, touched[touched >= 0]])
+            self._scan = None
+            self._samples = np.concatenate([self._samples, touched[touched >= 0]])
+            # Back off if the tables expired before they had saved the cost of their build.
             if self._calls - self._built_at < max(self._break_even, self._classes // _CLASSES_PER_DECISION):
                 self._back_off(_UNSTABLE)
             else:
@@ -184,8 +188,10 @@ class ScanCache:
         return decisions
 
     def _back_off(self, reason: str) -> None:
+        """Double the number of calls before the next attempt to build the tables."""
         self._pause = min(2 * self._pause + 1, _MAX_PAUSE)
-        self._paused_until, self._pause_reason = self._calls + self._pause, reason
+        self._paused_until = self._calls + self._pause
+        self._pause_reason = reason
 
     def _build(self, nodes: NodeColumns) -> None:
         # Columns without rows still list every distinct spec of the state.
@@ -196,12 +202,15 @@ class ScanCache:
         if isinstance(scan, str):
             self._back_off(f"No compiled path supports the policy, because {scan}.")
         else:
-            self._scan, self._built_at = scan, self._calls
+            self._scan = scan
+            self._built_at = self._calls
 
     def _build_for_samples(self, nodes: NodeColumns, specs: PodColumns) -> ResidentScan | str:
         state = self._state
-        if (label_keys := class_label_keys(self._policy, nodes, specs)) != self._label_keys:
-            self._label_keys, self._known_pods = label_keys, 0
+        label_keys = class_label_keys(self._policy, nodes, specs)
+        if label_keys != self._label_keys:
+            self._label_keys = label_keys
+            self._known_pods = 0
         # Future arrivals are included, so that they cause no rebuild. Bound pods are rarely placed again, but the most
         # recent ones predict the pods that are placed before they are stored.
         new = np.arange(self._known_pods, len(state.pod_node))
@@ -209,6 +218,7 @@ class ScanCache:
         rows = np.concatenate([self._samples, state.pending_rows(), new[state.pod_node[new] < 0], recent])
         self._samples = rows[group_pods(state.pod_columns(rows), label_keys)[1]]
         self._known_pods = len(state.pod_node)
-        samples, self._classes = state.pod_columns(self._samples), len(self._samples)
+        samples = state.pod_columns(self._samples)
+        self._classes = len(self._samples)
         with self._running_kernels():
             return ResidentScan.build(self._policy, state, nodes, samples, label_keys, self._seed, self._ties)

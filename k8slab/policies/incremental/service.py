@@ -115,11 +115,11 @@ class PlacementService:
         self._attempts: Counter[tuple[str, str]] = Counter()
 
     def expect_assigned_nodes(self) -> None:
-        """Do without the score index, because most pods will select one node, and each such class would rebuild it."""
+        """Disable the score index, because most pods will select one node, and each such class would rebuild it."""
         self._index_obstacle = _ASSIGNED
 
     def _prepare_small_batches(self, expected: PodColumns) -> None:
-        """Build the tables of the scan for such pods, and do without the score index, which each would rebuild."""
+        """Build the scan's tables for pods like `expected`, and disable the score index, which would save no time."""
         general = self._general or Placer(self._policy, self._required_state, seed=self._seed)
         if general._build_tables(expected):
             self._general = general
@@ -145,16 +145,19 @@ class PlacementService:
         int64[n]
             The node row of each pod; -1 where no node fits.
         """
-        policy, state = self._policy, self._required_state
+        policy = self._policy
+        state = self._required_state
         # Profiles that sample nodes share a search position, which a single Placer must keep.
         if len(policy.profiles) > 1 and policy.sampling is None:
             policy = policy.for_pods(state.pod_columns(pod_rows))
-        if not (obstacle := self._cannot_index(policy)):
+        obstacle = self._cannot_index(policy)
+        if not obstacle:
             self._last = placer = self._placer_for(policy)
             chosen, path, reason = placer.place_and_report(pod_rows)
         else:
             self._last = self._general = self._general or Placer(self._policy, state, seed=self._seed)
-            chosen, path = self._general.place(pod_rows), self._general.path
+            chosen = self._general.place(pod_rows)
+            path = self._general.path
             reason = self._general.path_reason or obstacle
         self._attempts[path, reason] += len(chosen)
         return chosen
@@ -176,7 +179,8 @@ class PlacementService:
         """
         if not self._cannot_index(self._policy):
             self._last = indexed = self._placer_for(self._policy)
-            if (chosen := indexed.place_within(pod_rows, nodes)) is not None:
+            chosen = indexed.place_within(pod_rows, nodes)
+            if chosen is not None:
                 self._attempts[indexed.path, indexed.path_reason] += len(chosen)
                 return chosen
         placer = self._restricted or RestrictedPlacer(self._policy, self._required_state, seed=self._seed)
@@ -316,7 +320,7 @@ class PlacementService:
         Parameters
         ----------
         nodes : NodeColumns
-            The current nodes: those of the state, if there is one.
+            The current nodes. If the service has a state, they are the state's nodes.
         pods : PodColumns
             The pods, none of which is on a node. Their `rows` key the random choices.
         search_start : int, default 0
@@ -327,7 +331,8 @@ class PlacementService:
         Decisions
             The nodes, with the path that ran and the reason.
         """
-        profile, reason = self._policy.for_pods(pods), _NO_STATE
+        profile = self._policy.for_pods(pods)
+        reason = _NO_STATE
         if self._state is not None:
             if profile not in self._scans:
                 self._scans[profile] = ScanCache(

@@ -52,7 +52,11 @@ _RESERVE: Final = 64
 
 
 class VictimSet(NamedTuple):
-    """The result of a search: the node and the pod rows of the victims; -1 and an empty array if there is none."""
+    """The result of a search for victims.
+
+    node_row : the node on which the pod can preempt, or -1 if there is no such node
+    victims  : the pod rows of the victims; empty if there is no such node
+    """
 
     node_row: int
     victims: Ints
@@ -86,12 +90,12 @@ class VictimFinder:
         self._policy = policy
         self._state = state
         self._seed = seed
-        spreads = [item for item in policy.filters if isinstance(item, PodTopologySpread)]
+        spreads = [plugin for plugin in policy.filters if isinstance(plugin, PodTopologySpread)]
         self._supported = kernel_supports(policy) and not any(
-            constraint.hard for item in spreads for constraint in item.defaults or ()
+            constraint.hard for plugin in spreads for constraint in plugin.defaults or ()
         )
         self._ignores_requests = any(
-            item.ignored or item.ignored_groups for item in policy.filters if isinstance(item, NodeResourcesFit)
+            plugin.ignored or plugin.ignored_groups for plugin in policy.filters if isinstance(plugin, NodeResourcesFit)
         )
         self._tracks_devices = tracks_devices(policy)
         self._spec_count = 0
@@ -138,7 +142,10 @@ class VictimFinder:
 
     @cached_property
     def _tables(self) -> TableCache | None:
-        """None if a static filter follows another one, because the tables report all static filters as one."""
+        """The resident tables, or None if a static filter follows a filter that is not static.
+
+        The tables report all static filters as one, so the static filters must come first.
+        """
         if any(map(is_static, dropwhile(is_static, self._policy.filters))):
             return None
         return TableCache(filters_only(self._policy, scoring=False), self._state)
@@ -163,8 +170,10 @@ class VictimFinder:
             return None
         self._catch_up()
         self._sync_budgets(budgets)
-        state, priority = self._state, int(pod.priority[0])
+        state = self._state
+        priority = int(pod.priority[0])
         (nominees,) = (state.pod_nominated >= 0).nonzero()
+        # Other nominated pods of equal or higher priority count as running during the search.
         nominees = nominees[(state.pod_priority[nominees] >= priority) & (nominees != state.pod_row(pod.names[0]))]
         self._charge(nominees, 1)
         if self._tracks_devices:
@@ -176,7 +185,8 @@ class VictimFinder:
 
     def _device_search(self, pod: PodColumns, nominated_to: Codes32, requests: Ints) -> DeviceSearch:
         """Return the GPU state for one pod, which must leave room for these requests of nominated pods."""
-        nodes, names = self._state.node_columns(), self._state.schema.names
+        nodes = self._state.node_columns()
+        names = self._state.schema.names
         free, size = free_devices(nodes)
         held = np.zeros((self._state.pod_count, free.shape[1]), dtype=np.int64)
         if nodes.bound is not None and (placed := nodes.bound()).devices is not None:
@@ -188,7 +198,10 @@ class VictimFinder:
         self, pod: PodColumns, priority: int, nominated_row: int, filtered: FilteredPod | None
     ) -> VictimSet | None:
         preemption = kernels.preemption
-        state, searches, nodes, scratch = self._state, self._searches, self._nodes, self._scratch
+        state = self._state
+        searches = self._searches
+        nodes = self._nodes
+        scratch = self._scratch
         request = to_read(pod.requests[0])
         if filtered is None:
             key = request.tobytes(), pod.tolerations[0], pod.specs[0], priority, int(model_codes(pod)[0])
@@ -204,7 +217,7 @@ class VictimFinder:
         if filtered is None and any(
             gpus is None or preemption.has_devices(gpus, row, gpus.free[row]) for row in scratch.tied[:count].tolist()
         ):
-            return None
+            return None  # The pod fits without preemption.
         if nominated_row >= 0 and nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
             return None
         draw = draw01(self._seed, int(pod.rows[0])) if self._policy.ties == "random" else 0.0
@@ -214,12 +227,14 @@ class VictimFinder:
         return VictimSet(node, np.sort(scratch.victims[:count]).astype(np.int64))
 
     def _has_terminating_victims(self, node: int, priority: int) -> bool:
-        state, bound = self._state, self._state.pods_on(node)
+        state = self._state
+        bound = self._state.pods_on(node)
         return bool(((state.pod_priority[bound] < priority) & (state.pod_leaving[bound] == _PREEMPTED)).any())
 
     def _matches_anti_affinity(self, pod: PodColumns) -> bool:
         """Return whether the anti-affinity of any known pod spec, bound or not, selects this pod."""
-        labels, namespace = pod.labels_of(0), pod.namespaces[0] or ""
+        labels = pod.labels_of(0)
+        namespace = pod.namespaces[0] or ""
         namespace_labels = self._state.objects.namespaces.get(namespace, {})
         return any(
             selects(term.selector, labels) and (namespace in term.namespaces or selects(term.among, namespace_labels))
@@ -227,7 +242,8 @@ class VictimFinder:
         )
 
     def _charge(self, pods: Ints, sign: int) -> None:
-        state, nodes = self._state, self._nodes
+        state = self._state
+        nodes = self._nodes
         kernels.preemption.charge_nominated(
             pods, state.pod_nominated, state.pod_request, sign, nodes.requested, nodes.version
         )
@@ -236,9 +252,11 @@ class VictimFinder:
 
     def _sync_specs(self) -> None:
         """Collect the anti-affinity terms of new pod specs, and check that the kernel still applies."""
-        (version, pod_count), self._specs_seen = self._specs_seen, (self._state.version, self._state.pod_count)
+        version, pod_count = self._specs_seen
+        self._specs_seen = self._state.version, self._state.pod_count
         if self._specs_seen == (version, pod_count):
             return
+        # An event type is one byte, so the set of the bytes is the set of the event types.
         event_types = {*self._state.record(version).event_type.tobytes()}
         if pod_count == self._state.pod_count and _POD_UPDATED not in event_types and not event_types & _NODE_EVENTS:
             return
@@ -246,7 +264,7 @@ class VictimFinder:
         for spec in specs[self._spec_count :]:
             self._anti_affinity_terms += spec.anti_affinity
             # The state's requested amounts omit adjustments, so they would be wrong for such a pod's node.
-            self._supported &= not any(item.held for item in spec.adjustments)
+            self._supported &= not any(adjustment.held for adjustment in spec.adjustments)
         self._supported &= not PLACEMENT.unsupported(specs[self._spec_count :])
         self._spec_count = len(specs)
         if self._tracks_devices and self._state.node_label(SLICING_LABEL) is not None:
@@ -281,7 +299,8 @@ class VictimFinder:
         """Allocate empty arrays with spare capacity."""
         from k8slab.kernels.scheduling.preemption import HELD, PodRecords
 
-        state, resources = self._state, len(self._state.schema)
+        state = self._state
+        resources = len(self._state.schema)
         pods, nodes = (count + count // 4 + _RESERVE for count in (state.pod_count, state.node_count))
         zeros = np.zeros((resources, nodes), dtype=np.int64)
         self._linked_to = np.full(pods, -1, dtype=np.int32)
@@ -295,7 +314,8 @@ class VictimFinder:
         """Update the pods that each budget covers, and its allowed disruptions."""
         if not budgets and self._budget_selectors == []:
             return
-        state, selectors = self._state, [(budget.namespace, budget.selector) for budget in budgets]
+        state = self._state
+        selectors = [(budget.namespace, budget.selector) for budget in budgets]
         allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)
         if selectors != self._budget_selectors:
             self._budget_selectors = selectors
@@ -304,7 +324,8 @@ class VictimFinder:
                 allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed)
             )
             self._nodes.version[:] += 1
-        covered, budget_indices = len(self._records.budget_start) - 1, self._records.budgets
+        covered = len(self._records.budget_start) - 1
+        budget_indices = self._records.budgets
         if budgets and covered < state.pod_count:
             pods = state.pod_columns(np.arange(covered, state.pod_count))
             start, new_indices = budget_lists([budget_mask(budget, pods) for budget in budgets], len(pods))

@@ -1,4 +1,4 @@
-"""When a policy and a state can have `ResidentTables`, and when these must start again."""
+"""Decides whether `ResidentTables` support a policy and a state, and when the tables must be rebuilt."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def has_kernels(policy: Policy) -> bool:
 
 
 def _built_in_part(policy: Policy) -> Policy:
-    """Return a profile without the parts that `SchedulingTables` add. It is the same object if it has none."""
+    """Return a profile without the parts that `SchedulingTables` add, or the same object if it has no such part."""
     without_devices, _, device_scores = without_device_plugins(policy)
     policy = without_node_plugins(policy if lacks_gpu_kernel(device_scores) else without_devices)
     scores = tuple((score, weight) for score, weight in policy.scores if not _is_fixed(score, weight))
@@ -59,7 +59,7 @@ def _built_in_part(policy: Policy) -> Policy:
 
 
 def _is_fixed(score: object, weight: float) -> bool:
-    """Return whether a score is a user's that reads only static node attributes, and has an integer weight."""
+    """Return whether a score is a user plugin that reads only static node attributes, and has an integer weight."""
     return isinstance(score, UserScore) and score.plugin.static and score.normalizing is None and weight == int(weight)
 
 
@@ -76,7 +76,7 @@ class TableCache:
         self._is_supported = has_kernels(self._built_in) and not unsupported_field(policy)
         self._tables: ResidentTables | None = None
         self._label_keys: tuple[str, ...] = ()
-        # What the tables were last checked against, compared by identity.
+        # The objects that the tables were last checked against, compared by identity.
         self._journal: object = None
         self._specs: object = None
         self._objects: object = None

@@ -26,10 +26,12 @@ _T = TypeVar("_T")
 
 
 def _plugin(items: Iterable[Any], kind: type[_T]) -> _T | None:
+    """Return the first plugin whose type is exactly `kind`, or None."""
     return next((item for item in items if type(item) is kind), None)
 
 
 def _nodes_with(key: str) -> LayoutRule:
+    """Return the layout that groups the nodes that have a topology key by its value."""
     return LayoutRule(key, (key,))
 
 
@@ -77,8 +79,8 @@ class ClassConstraints:
     def _ports(self) -> list[Row]:
         """Return the conflicting host ports as anti-affinity within one node, marked in the column IS_PORT."""
         rule = LayoutRule(EACH_NODE)
-        own = self._spec.ports
-        taken = [port for port in self._groups.ports if any(map(port.conflicts, own))] if own else []
+        wanted = self._spec.ports
+        taken = [port for port in self._groups.ports if any(map(port.conflicts, wanted))] if wanted else []
         return [(self._counter(Carrying(port), rule), self._layout(rule), 1) for port in taken]
 
     # -- topology spread ---------------------------------------------------------------------
@@ -88,6 +90,7 @@ class ClassConstraints:
         rows: list[Row] = []
         for constraint in hard:
             counter = self._counter(self._spread_pods(constraint), self._spread_nodes(constraint, topology_keys(hard)))
+            # A pod that matches its own selector adds one to the skew.
             limit = constraint.max_skew - selects(constraint.selector, self._labels)
             rows.append((counter, self._layout(_nodes_with(constraint.topology_key)), limit, constraint.min_domains))
         return rows
@@ -135,7 +138,9 @@ class ClassConstraints:
         terms = self._spec.affinity
         selectors = [incoming_selector(term, self._objects) for term in terms]
         # Only a pod that matches all terms counts.
-        selector = None if None in selectors else tuple(rule for each in selectors for rule in each or ())
+        selector = (
+            None if None in selectors else tuple(rule for term_selector in selectors for rule in term_selector or ())
+        )
         keys = dict.fromkeys(term.topology_key for term in terms)
         return [(*self._count(Selected(selector), key), int(selects(selector, self._labels))) for key in keys]
 
@@ -160,9 +165,11 @@ class ClassConstraints:
         return [listed for listed in terms if reaches(listed[2], self._labels[NAMESPACE], self._objects)]
 
     def _existing(self, listed: ListedTerm) -> tuple[int, int]:
+        """Return the counter and the layout for the existing pods that carry a term."""
         return self._count(Carrying(listed), listed[2].topology_key)
 
     def _incoming(self, term: PodTerm) -> tuple[int, int]:
+        """Return the counter and the layout for the pods that a term of this class selects."""
         return self._count(Selected(incoming_selector(term, self._objects)), term.topology_key)
 
     def _count(self, group: PodGroup, key: str) -> tuple[int, int]:

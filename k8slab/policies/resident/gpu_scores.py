@@ -45,7 +45,7 @@ class GpuScores:
         self._scores: dict[Shape, kernels.ShapeScores] = {}
 
     def read_nodes(self, columns: NodeColumns, gpus: Gpus) -> bool:
-        """Read the GPUs of all nodes. Return False unless these are whole devices that are counted in milli-GPU."""
+        """Read the GPUs of all nodes. Return False unless the GPUs are whole devices, counted in milli-GPU."""
         names = columns.schema.names
         devices = count_whole_gpus(columns)
         if devices is None or GPU_MEMORY in names:
@@ -56,14 +56,17 @@ class GpuScores:
         # Nodes without a model label get the empty model name.
         self._model_names = (*models.values, "")
         width, max_devices = gpus.free.shape
-        if self._dimensions != (dimensions := (self._model_names, self._largest, width, max_devices)):
+        dimensions = (self._model_names, self._largest, width, max_devices)
+        if self._dimensions != dimensions:
             self._dimensions = dimensions
             cpu, memory, no_devices, no_model = np.zeros((4, width), dtype=np.int64)
             self._nodes = gpu.idle_nodes(cpu, memory, no_devices, no_model, max_devices)
             self._version = np.zeros(width, dtype=np.int64)
             self._scratch = gpu.scratch_for(self._nodes, to_kernel_shapes([], ()), 0)
             self._renew_target()
-        model, used = models.codes % len(self._model_names), slice(len(columns))
+        # The modulo maps the code -1 of a node without the label to the last name, which is empty.
+        model = models.codes % len(self._model_names)
+        used = slice(len(columns))
         self._version[used] += (self._nodes.devices[used] != devices) | (self._nodes.model[used] != model)
         self._nodes.devices[used] = devices
         self._nodes.model[used] = model
@@ -79,7 +82,8 @@ class GpuScores:
                 self._estimate = estimate
                 self._counts = count_seen(estimate)
                 self._renew_target()
-        if not self._shape_of_class.keys() >= set(numbers := classes.tolist()):
+        numbers = classes.tolist()
+        if not self._shape_of_class.keys() >= set(numbers):
             self._shape_of_class.update(zip(numbers, pod_shapes(pods), strict=True))
         return True
 
@@ -89,12 +93,15 @@ class GpuScores:
 
     def weighted_scores(self, tables: Tables, pod_class: int) -> Floats:
         """Return the scores, float64[W], for a pod of a prepared class. Do not write to them."""
-        nodes, version, cpu = self._nodes, self._version, self._cpu
+        nodes = self._nodes
+        version = self._version
+        cpu = self._cpu
         kernels.read_free(tables.allocatable[cpu], tables.requested[cpu], tables.gpus.free, nodes, version)
         if self._reads_tags:
             kernels.count_tags(tables, nodes)
             version += 1
         shape = self._shape_of_class[pod_class]
+        # Removing and inserting the entry marks it as the most recently used.
         scores = self._scores.pop(shape) if shape in self._scores else self._new_scores(shape)
         self._scores[shape] = scores
         kernels.rescore(

@@ -29,6 +29,7 @@ def with_spare(count: int) -> int:
 class LayoutRule(NamedTuple):
     """A topology key, and the nodes that have a domain. A node without the key is in the domain of the empty value.
 
+    key         : the topology key
     required    : the label keys that a node must have
     node_rules  : a spec whose node selector and required node affinity a node must match
     tolerations : these must cover a node's taints; None to ignore taints
@@ -103,7 +104,7 @@ class Layouts:
 
     @property
     def total_capacity(self) -> int:
-        """The sum of the capacities of all topology keys, which changes whenever one does."""
+        """The sum of the capacities of all topology keys, which changes whenever a capacity does."""
         return sum(domains.capacity for domains in self._domains.values())
 
     def number(self, rule: LayoutRule, nodes: NodeColumns) -> int:
@@ -130,7 +131,7 @@ class Layouts:
         """Give a node that is not counted now the labels of `nodes[index]`.
 
         included : bool[L]  see `included`
-        own_host : whether the node has a hostname of its own instead of that in `nodes`
+        own_host : whether the node has a hostname of its own instead of the hostname in `nodes`
         """
         self.clear_node(row)
         slots = {}
@@ -144,7 +145,7 @@ class Layouts:
         """Give rows without domains these labels, and hostnames of their own. `included` is bool[L, n]."""
         slots = {}
         for key, domains in self._domains.items():
-            values = rows if key in (EACH_NODE, HOSTNAME) else [each.get(key, "") for each in labels]
+            values = rows if key in (EACH_NODE, HOSTNAME) else [host_labels.get(key, "") for host_labels in labels]
             slots[key] = list(map(domains.join, rows, values))
         if self.rules:
             self.slots[:, rows.start : rows.stop] = included * [slots[rule.key] for rule in self.rules]
@@ -157,7 +158,7 @@ class Layouts:
             domains.leave(row)
 
     def _grow_members(self) -> None:
-        missing = 1 + max((each.capacity for each in self._domains.values()), default=0) - self.members.shape[1]
+        missing = 1 + max((domains.capacity for domains in self._domains.values()), default=0) - self.members.shape[1]
         if missing > 0:
             self.members = np.pad(self.members, ((0, 0), (0, missing)))
 

@@ -11,7 +11,7 @@ from k8slab.policies.results import Decisions
 
 
 def prepare_nominees(tables: ResidentTables, pods: PodColumns) -> Nominees | None:
-    """Prepare the tables for these pods and the nominated ones. Return None if they do not support them."""
+    """Prepare the tables for these pods and the nominated pods. Return None if the tables do not support the pods."""
     nominated = tables.nodes.nominated or PlacedPods.none(pods.schema)
     specs = [pods.spec(pod) for pod in range(len(pods))]
     # Unlike a bound pod, a nominated one counts for a spread constraint even if it is terminating or the selector is
@@ -49,9 +49,10 @@ def decide_with_nominees(tables: ResidentTables, pods: PodColumns, tie_break: Ti
     pod = next_feasible(tables.arrays(), nominees, 0, refusals)
     while pod < len(pods):
         feasible[: len(refusals)] = refusals == 0
-        if (own := nominees.own[pod]) >= 0:
-            nominees.is_pending[own] = False
-            node = nominees.first.searchsorted(own, side="right") - 1
+        nominee = nominees.own[pod]
+        if nominee >= 0:
+            nominees.is_pending[nominee] = False
+            node = nominees.first.searchsorted(nominee, side="right") - 1
             # A feasible nominated node is used even if other nodes would score higher.
             if feasible[node]:
                 feasible = np.arange(len(feasible)) == node

@@ -47,7 +47,7 @@ class PluginArrays:
         width, devices = gpus.free.shape
         # The nodes' arrays can change without an event.
         if self._rereads_nodes or not self._has_node_values or (self._has_declared_inputs and nodes.arrays):
-            # The plugins also run on the spare rows, so these repeat the last node.
+            # The plugins also run on the spare rows, so the spare rows repeat the last node.
             self._node_values: Floats = self._layout.node_values(nodes).take(np.arange(width), axis=1, mode="clip")
             self._gpus: Floats = np.zeros((width, devices if self._layout.reads_gpus else 0))
             self._has_node_values = True

@@ -25,9 +25,11 @@ from k8slab.policies.snapshot import PodSet
 class ResidentClasses:
     """The C known pod classes. They are keyed by values, so the pods need not be stored in the state.
 
-    arrays      : the classes as the kernels take them, with spare columns
-    gpu_request : float64[>= C]  0 if devices are not tracked
-    selector_class, constraint_class, shape : int64[>= C]
+    arrays           : the classes as the kernels take them, with spare columns
+    gpu_request      : float64[>= C]  0 if devices are not tracked
+    selector_class   : int64[>= C]  the class by which the inter-pod plugins tell pods apart
+    constraint_class : int64[>= C]  the class by which the static plugins tell pods apart
+    shape            : int64[>= C]  equal for classes with the same request, constraint class and first hard spread key
     """
 
     _append_only = ("_numbers", "_shapes")
@@ -54,7 +56,7 @@ class ResidentClasses:
         return len(self._numbers)
 
     def find(self, pods: PodColumns) -> Ints:
-        """Return the class of each pod, int64[n], and add the new ones."""
+        """Return the class of each pod, int64[n], and add the new classes."""
         group, first = pods_to_look_up(pods, self._label_keys)
         known = len(self)
         columns = [(key, pods.labels[key]) for key in self._label_keys if key in pods.labels]
@@ -65,6 +67,7 @@ class ResidentClasses:
             labels = tuple([(key, value) for key, column in columns if (value := column[pod]) is not None])
             selector_class = SelectorClass(pods.spec(pod), pods.tolerations[pod] or (), labels, bool(pods.leaving[pod]))
             numbers.append(self._numbers.setdefault((pods.requests[pod].tobytes(), selector_class), len(self)))
+            # The pod has just added a class.
             if numbers[-1] == known + len(new):
                 new[pod] = selector_class
         if new:
@@ -90,7 +93,7 @@ class ResidentClasses:
             self.selector_class[number] = self._topology.class_number(selector_class)
             self.arrays.key[SELECTOR_KEY, number] = list_key(self.selector_class.item(number))
             self.constraint_class[number] = self._static.constraint_class(pods, pod, bool(gpu_request[index]))
-            spread_keys = [item.topology_key for item in selector_class.spec.spread if item.hard]
+            spread_keys = [spread.topology_key for spread in selector_class.spec.spread if spread.hard]
             shape = request[index].tobytes(), self.constraint_class.item(number), *spread_keys[:1]
             self.shape[number] = self._shapes.setdefault(shape, len(self._shapes))
 

@@ -20,7 +20,13 @@ _Label = tuple[str, str]
 
 
 class SelectorClass(NamedTuple):
-    """What the inter-pod plugins read of a pod. `labels` has NAMESPACE, and the labels that some selector uses."""
+    """What the inter-pod plugins read of a pod.
+
+    spec           : the pod's spec
+    tolerations    : the pod's tolerations
+    labels         : NAMESPACE, and the labels that some selector uses
+    is_terminating : whether the pod is terminating
+    """
 
     spec: PodSpec
     tolerations: Tolerations

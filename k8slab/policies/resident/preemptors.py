@@ -24,7 +24,7 @@ from k8slab.policies.resident.nominees import prepare_nominees
 from k8slab.policies.resident.tables import ResidentTables
 from k8slab.policies.trials.compiled import REFUSAL_BITS
 
-# The refusals that no eviction resolves, and those that the dry run checks without the tables.
+# The refusals that no eviction resolves, and the refusals that the dry run checks without the tables.
 _UNRESOLVABLE: Final = placement.BY_MISSING_KEY | placement.BY_AFFINITY
 _WITHOUT_TABLES: Final = placement.BY_STATIC_FILTER | placement.BY_RESOURCES | placement.BY_DEVICES
 
@@ -32,8 +32,9 @@ _WITHOUT_TABLES: Final = placement.BY_STATIC_FILTER | placement.BY_RESOURCES | p
 class FilteredPod(NamedTuple):
     """The result of the filters for one pod.
 
-    fits      : whether a node is feasible
-    potential : int64[K]  the nodes on which preemption might help, ascending
+    fits        : whether a node is feasible
+    potential   : int64[K]  the nodes on which preemption might help, ascending
+    constraints : what the dry run needs to check the inter-pod constraints
     """
 
     fits: bool
@@ -54,14 +55,15 @@ def filter_pod(policy: Policy, state: ClusterStatePort, tables: ResidentTables, 
     # The first filter that rejects a node decides whether evictions can help there.
     undecided = (refusals & placement.BY_STATIC_FILTER) == 0
     potential = np.zeros_like(undecided)
-    for item in policy.filters:
-        if type(item) in REFUSAL_BITS:
-            own = refusals & REFUSAL_BITS[type(item)]
-            final = (
-                _exceeds_allocatable(item, state, pod) if type(item) is NodeResourcesFit else (own & _UNRESOLVABLE) > 0
-            )
-            potential |= undecided & (own > 0) & ~final
-            undecided &= own == 0
+    for plugin in policy.filters:
+        if type(plugin) in REFUSAL_BITS:
+            plugin_refusals = refusals & REFUSAL_BITS[type(plugin)]
+            if type(plugin) is NodeResourcesFit:
+                is_unresolvable = _exceeds_allocatable(plugin, state, pod)
+            else:
+                is_unresolvable = (plugin_refusals & _UNRESOLVABLE) > 0
+            potential |= undecided & (plugin_refusals > 0) & ~is_unresolvable
+            undecided &= plugin_refusals == 0
     ignored = _WITHOUT_TABLES | skipped_refusals(arrays, nominees, 0)
     return FilteredPod(fits, np.flatnonzero(potential), ConstraintSearch(arrays, nominees, ignored))
 
@@ -77,7 +79,7 @@ def _spreads_over_terminating_pods(state: ClusterStatePort, pod: PodColumns) -> 
 
     Such a pod does not count, but kube-scheduler's dry run subtracts it all the same. The tables do not.
     """
-    selectors = [item.selector for item in pod.spec(0).spread if item.hard]
+    selectors = [spread.selector for spread in pod.spec(0).spread if spread.hard]
     if not selectors:
         return False
     lower = np.flatnonzero((state.pod_node >= 0) & (state.pod_priority < pod.priority[0]))

@@ -77,7 +77,8 @@ class SchedulingTables(ResidentTables):
         return True
 
     def _derive_from_nodes(self, pods: PodColumns) -> bool:
-        nodes, sampling = self.nodes, self._whole_policy.sampling
+        nodes = self.nodes
+        sampling = self._whole_policy.sampling
         if sampling is not None:
             live = np.count_nonzero(nodes.alive)
             target = sampling.nodes_to_find(int(live))
@@ -92,11 +93,15 @@ class SchedulingTables(ResidentTables):
         return self._gpu_scores is None or self._gpu_scores.read_nodes(nodes, self._gpus)
 
     def _allows_nominees(self, nominated: PodColumns) -> bool:
-        """Return whether their kernel applies. It filters all nodes, calls no plugin, and takes the fullest device."""
+        """Return whether the kernel for nominated pods applies.
+
+        The kernel filters all nodes, calls no plugin, and takes the fullest device.
+        """
         if self._has_plugin_filters or self._sample is not None:
             return False
         if self._gpu_scores is None or self._gpu_scores.rule == gpu.BEST_FIT:
             return True
+        # With another device rule, the kernel applies only if no nominated pod requests a share of a GPU.
         return not np.count_nonzero(device_requests(nominated.schema.names, nominated.requests) % MILLI_PER_GPU)
 
     def judges_nodes_alone(self, classes: Ints, pods: PodColumns) -> bool:
@@ -131,7 +136,8 @@ class SchedulingTables(ResidentTables):
 
     def _scan(self, classes: Ints, tie_break: TieBreak, part: slice, among: Mask | None, bonus: Floats | None) -> Ints:
         random_ties, seed, pod_rows = tie_break
-        plugins, sample = self._encoded, self._sample
+        plugins = self._encoded
+        sample = self._sample
         if plugins is not None and part.start:
             plugins = plugins._replace(pods=plugins.pods[:, part].copy())
         if sample is not None:

@@ -19,7 +19,7 @@ from k8slab.policies.incremental.node_classes import ignores_hostnames, node_key
 from k8slab.policies.policy import Policy
 from k8slab.policies.snapshot import SchedulingSnapshot
 
-# Beyond this many changed nodes, the plugins take less time than the nodes' keys.
+# Beyond this many changed nodes, running the plugins takes less time than computing the nodes' keys.
 _MAX_KEYS: Final = 16
 # The limit on the remembered results, which grow without end if each node has a label value of its own.
 _MAX_RESULTS: Final = 4096
@@ -33,7 +33,7 @@ def bare_snapshot(nodes: NodeColumns, pods: PodColumns) -> SchedulingSnapshot:
 class StaticRows:
     """A row of each static table for each constraint class in use. Without scores, only `allowed` has rows.
 
-    A row is updated when it is next needed. The plugins run again unless each changed node is like an earlier one.
+    A row is updated when it is next needed. The plugins run again unless the key of each changed node is known.
     """
 
     _append_only = ("_numbers",)
@@ -79,9 +79,11 @@ class StaticRows:
         """Return the row of each pod, int64[n], and make these rows current. This can drop the rows of other pods."""
         numbers = constraint_classes.tolist()
         samples = dict(zip(numbers, range(len(numbers)), strict=True))
+        # If a new row is needed and the tables exceed their memory limit, start again.
         if not self._rows.keys() >= samples.keys() and sum(table.nbytes for table in self.tables) > STATIC_TABLE_BYTES:
             self._clear()
-        if outdated := {number: pod for number, pod in samples.items() if self._included.get(number) != self._changes}:
+        outdated = {number: pod for number, pod in samples.items() if self._included.get(number) != self._changes}
+        if outdated:
             self._update(outdated, pods, nodes)
         return np.fromiter(map(self._rows.__getitem__, numbers), dtype=np.int64)
 
@@ -113,16 +115,18 @@ class StaticRows:
         (changed,) = (self._changed_at > self._included[number]).nonzero()
         if len(changed) > _MAX_KEYS or not self._ignores_hostnames or selects_hosts(spec):
             return {}
-        # No class may use a removed node, so all of these share one key.
+        # No class may use a removed node, so all removed nodes share one key.
         return {
             node: (number, node_key(nodes, node, False, ignore_hostname=True) if nodes.alive[node] else None)
             for node in changed.tolist()
         }
 
     def _store(self, numbers: list[int], results: StaticTables) -> None:
-        """Write the rows of these constraint classes, which lack the spare columns."""
+        """Write the rows of these constraint classes. `results` has no columns for the spare nodes."""
         rows = [self._rows.setdefault(number, len(self._rows)) for number in numbers]
-        if (missing := len(self._rows) - len(self.tables.allowed)) > 0:
+        missing = len(self._rows) - len(self.tables.allowed)
+        if missing > 0:
+            # Without scores, the score tables have no results and stay empty.
             self.tables = StaticTables._make(
                 np.concatenate([table, np.zeros((missing if len(new) else 0, table.shape[1]), dtype=table.dtype)])
                 for table, new in zip(self.tables, results, strict=True)

@@ -48,8 +48,11 @@ TieBreak = tuple[bool, np.uint64, Ints]
 class TemplateResults(NamedTuple):
     """What the tables hold for a node of a template.
 
-    included : bool[L]   the layouts in which it has a domain
+    template : the template
+    columns  : the template as node columns
+    included : bool[L]   the layouts in which the node has a domain
     rows     : int64[S]  the rows of the static tables that `static` has a value for
+    static   : the results of the static plugins for the node
     """
 
     template: NodeTemplate
@@ -60,7 +63,7 @@ class TemplateResults(NamedTuple):
 
 
 class ResidentTables:
-    """The tables of one profile, for W node rows: those of the state, then spare ones. Get them from `TableCache`.
+    """The tables of one profile, for W node rows: the state's rows, then spare rows. Get them from `TableCache`.
 
     label_keys : the pod labels that selectors use
     nodes      : the state's columns as of the last `sync`
@@ -145,7 +148,8 @@ class ResidentTables:
             self._apply(record, added)
 
     def _apply(self, record: Record, added: range) -> None:
-        event_types, pods = record.event_type, record.pod
+        event_types = record.event_type
+        pods = record.pod
         kinds = set(event_types.tolist())
         if not kinds.isdisjoint(_CLASS_EVENTS):
             self._class_of[pods[_CHANGES_CLASS[event_types]]] = -1
@@ -156,10 +160,12 @@ class ResidentTables:
 
     def _follow(self, pods: Ints, touched: Ints) -> None:
         """Count these pods where they are, and read the usage of the `touched` nodes."""
-        state, devices = self._state, self.nodes.devices
+        state = self._state
+        devices = self.nodes.devices
         assert devices is not None, "the columns are not those of a state"
         pod_nodes = state.pod_node[pods].astype(np.int64)
-        requested, used = state.requested.take(touched, axis=1), devices.used.take(touched, axis=0)
+        requested = state.requested.take(touched, axis=1)
+        used = devices.used.take(touched, axis=0)
         moves = kernels.Moves(pods, pod_nodes, self._class_of[pods], touched, requested, used)
         if not kernels.follow(self.arrays(), moves, self._device_capacity):
             self._classify(pods[pod_nodes >= 0])
@@ -182,7 +188,8 @@ class ResidentTables:
         self._static.nodes_changed(rows)
 
     def _read_domains(self, rows: Ints) -> None:
-        nodes, layouts = self.nodes, self._topology.layouts
+        nodes = self.nodes
+        layouts = self._topology.layouts
         kernels.set_present(self.arrays(), rows, -1)
         included = layouts.included(nodes)
         for row in rows.tolist():
@@ -196,7 +203,8 @@ class ResidentTables:
     def _set_devices(self, rows: Ints, allocatable: Ints) -> None:
         """Give these nodes the idle devices of their amounts, int64[R, n]."""
         capacity, size = tracked_devices(self._state.schema.names, allocatable)
-        gpus, devices = self._gpus, self.nodes.devices
+        gpus = self._gpus
+        devices = self.nodes.devices
         # A pod keeps its units on a device that its node has lost.
         width = max(capacity.shape[1], 0 if devices is None else devices.used.shape[1])
         if width > gpus.free.shape[1]:
@@ -212,6 +220,7 @@ class ResidentTables:
         """Update `is_exact` for more amounts, int64[R, n]. A common power of two does not use up float64's digits."""
         self._amount_bits |= np.bitwise_or.reduce(amounts, axis=1)
         self._max_amount = np.maximum(self._max_amount, amounts.max(axis=1, initial=0))
+        # `x & -x` is the lowest set bit, which is the largest power of two that divides all amounts.
         unit = np.maximum(self._amount_bits & -self._amount_bits, 1)
         # Scores multiply the amounts of one node plus one pod.
         factor = 2 * plugins.FINE if self._policy.scores else 4
@@ -220,12 +229,16 @@ class ResidentTables:
     # -- pod classes -------------------------------------------------------------------------
 
     def _classify(self, rows: Ints, pods: PodColumns | None = None) -> None:
-        if len(unknown := rows[self._class_of[rows] < 0]):
+        unknown = rows[self._class_of[rows] < 0]
+        if len(unknown):
             pods = self._state.pod_columns(unknown) if pods is None else pods
             self._class_of[pods.rows] = self.find_classes(pods)
 
     def classes_of(self, rows: Ints, pods: PodColumns | None = None) -> Ints:
-        """Return the classes, int64[n], of pods of the state. pods : their columns, if the caller has them"""
+        """Return the classes, int64[n], of pods of the state.
+
+        pods : the columns of these pods, if the caller has them
+        """
         self._classify(rows, pods)
         return self._class_of[rows]
 
@@ -242,7 +255,7 @@ class ResidentTables:
     def prepare(self, classes: Ints, pods: PodColumns) -> bool:
         """Make the tables ready to place these pods, which have these classes. The log must be empty.
 
-        Return False if they would need too much memory, or if their amounts are not exact in float64.
+        Return False if the tables would need too much memory, or if their amounts are not exact in float64.
         """
         if not self.prepare_constraints(classes):
             return False
@@ -254,6 +267,7 @@ class ResidentTables:
         """Like `prepare`, but only for the inter-pod filters."""
         topology = self._topology
         selector_classes = self._classes.selector_class[classes].tolist()
+        # If the counters exceed the limit, drop them all and try again with only the counters of these classes.
         if topology.encode(selector_classes, self.nodes):
             if topology.exceeds_limit():
                 topology.clear_counters(len(self._present))
@@ -261,7 +275,8 @@ class ResidentTables:
             if topology.exceeds_limit():
                 topology.clear_counters(len(self._present))
                 return False
-            if (first_counter := topology.allocate()) is not None:
+            first_counter = topology.allocate()
+            if first_counter is not None:
                 kernels.fill_counters(self.arrays(), first_counter)
         return True
 
@@ -273,7 +288,7 @@ class ResidentTables:
         return int(self._log.size.item(0))
 
     def make_room_in_log(self, entries: int) -> None:
-        """Make room for so many more changes."""
+        """Make room for `entries` more changes."""
         size = self.log_size + entries
         if size > len(self._log.entries):
             self._log = self._log._replace(entries=with_room(self._log.entries, size))
@@ -288,7 +303,7 @@ class ResidentTables:
 
     @property
     def node_count(self) -> int:
-        """The number of node rows in use: those of the state, then the added ones."""
+        """The number of node rows in use: the state's rows, then the added rows."""
         return len(self.nodes) + len(self._additions)
 
     @property
@@ -395,7 +410,8 @@ class ResidentTables:
 
     def judges_nodes_alone(self, classes: Ints, pods: PodColumns) -> bool:
         """Return whether, for these prepared pods, removing a node has the same effect as rejecting it."""
-        start, keys = self._topology.tables().start[:INCREMENTS], self._classes.arrays.key[scan.SELECTOR_KEY, classes]
+        start = self._topology.tables().start[:INCREMENTS]
+        keys = self._classes.arrays.key[scan.SELECTOR_KEY, classes]
         has_constraints = np.count_nonzero(start[:, keys + 1] - start[:, keys])
         return not has_constraints and not any(
             self._static.scores_images(pods.spec(pod), self.nodes) for pod in range(len(pods))
@@ -404,8 +420,8 @@ class ResidentTables:
     def place_part(self, classes: Ints, tie_break: TieBreak, part: range, among: Mask | None) -> Ints:
         """Call `place_by_scores` for a range of the pods that were prepared last."""
         random_ties, seed, pod_rows = tie_break
-        own = slice(part.start, part.stop)
-        return self.place_by_scores(classes[own], (random_ties, seed, pod_rows[own]), among=among)
+        pods = slice(part.start, part.stop)
+        return self.place_by_scores(classes[pods], (random_ties, seed, pod_rows[pods]), among=among)
 
     def place_by_scores(
         self,
@@ -429,16 +445,19 @@ class ResidentTables:
         count = len(classes)
         self.make_room_in_log(count)
         arrays = self.arrays()
-        allowed, own_bonus, taints, preferences = self._static.tables
+        allowed, static_bonus, taints, preferences = self._static.tables
         if not self._policy.scores:
-            own_bonus = taints = preferences = np.zeros(allowed.shape)
+            static_bonus = taints = preferences = np.zeros(allowed.shape)
         gpus = self._gpus if self.has_devices else None
-        if logged := self.log_size:
+        logged = self.log_size
+        if logged:
             allowed = allowed & self._present
             gpus = gpus and gpus._replace(held=gpus.held[logged:])
         if among is not None:
             allowed = allowed & among
-        static = scan.StaticTables(allowed, own_bonus if bonus is None else own_bonus + bonus, taints, preferences)
+        static = scan.StaticTables(
+            allowed, static_bonus if bonus is None else static_bonus + bonus, taints, preferences
+        )
         no_ports = np.zeros((0, len(self._present)), dtype=np.bool_)
         chosen = np.full(count, -1, dtype=np.int64)
         if len(arrays.totals):
@@ -481,7 +500,8 @@ class ResidentTables:
         layouts = self._topology.layouts
         layouts.slots = np.pad(layouts.slots, columns)
         self._static.widen(extra)
-        gpus, rows = self._gpus, ((0, extra), (0, 0))
+        gpus = self._gpus
+        rows = ((0, extra), (0, 0))
         self._gpus = gpus._replace(
             free=np.pad(gpus.free, rows), size=np.pad(gpus.size, (0, extra)), limit=np.pad(gpus.limit, (0, extra))
         )

@@ -54,14 +54,14 @@ class Lease:
 
 
 class JoiningNode(NamedTuple):
-    """An upcoming node and the time at which it joins."""
+    """An upcoming node, as its group's template, and the time at which the node joins."""
 
     at_ns: int
     template: NodeTemplate
 
 
 class PriceSteps(NamedTuple):
-    """A price over time: `per_hour[k]` holds from `at_ns[k]`, of which the first is 0."""
+    """A price over time: `per_hour[k]` holds from `at_ns[k]`. `at_ns[0]` is 0."""
 
     at_ns: Ints
     per_hour: Floats
@@ -77,7 +77,7 @@ class _LaunchSampler:
     """A group's boot times and launch failures. The k-th launch gets the same draws whatever else happens."""
 
     def __init__(self, group: NodeGroup, rng: np.random.Generator) -> None:
-        # mappings are already converted
+        # A mapping has already been converted to a distribution, which mypy cannot see.
         self._boot = as_distribution(group.instance_type.boot)  # type: ignore[arg-type]
         self._failure = group.instance_type.launch_failure
         self._rng = rng
@@ -90,7 +90,8 @@ class _LaunchSampler:
             self._boot_ns = np.asarray(self._boot.draw(_DRAW_BATCH, self._rng))
             self._fails = self._rng.random(_DRAW_BATCH) < self._failure
         draw = self._boot_ns.item(0), self._fails.item(0)
-        self._boot_ns, self._fails = self._boot_ns[1:], self._fails[1:]
+        self._boot_ns = self._boot_ns[1:]
+        self._fails = self._fails[1:]
         return draw
 
 
@@ -122,6 +123,7 @@ class Cloud:
         self._group_index = {group.name: number for number, group in enumerate(groups)}
         # Names are never reused, so that a name identifies one node in the results.
         self._name_counters = [group.first_size for group in groups]
+        # A heap of (join time, launch number, lease). The launch number breaks ties.
         self._booting: list[tuple[int, int, Lease]] = []
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
         self._failures: list[LaunchFailure] = []
@@ -138,7 +140,9 @@ class Cloud:
     def _initial_groups(self) -> Codes32:
         groups = np.full(self._state.node_count, -1, dtype=np.int32)
         for key in (GROUP_LABEL, MEMBER_LABEL):
-            if (column := self._state.node_label(key)) is not None:
+            column = self._state.node_label(key)
+            if column is not None:
+                # The last entry is for the code -1, which a node without the label has.
                 numbers = [*(self._group_index.get(name, -1) for name in column.values), -1]
                 named = np.array(numbers, dtype=np.int32)[column.codes]
                 groups[named >= 0] = named[named >= 0]
@@ -174,8 +178,10 @@ class Cloud:
 
     def group_of(self) -> Codes32:
         """Return the group of each node row, int32[N], or -1 for a node in no group."""
-        nodes, known = self._state.node_count, len(self._group_of)
+        nodes = self._state.node_count
+        known = len(self._group_of)
         if nodes > known:
+            # At least double the array, so that it is rarely copied.
             more = np.full(max(nodes - known, known), -1, dtype=np.int32)
             self._group_of = np.concatenate([self._group_of, more])
         return self._group_of[:nodes]
@@ -196,6 +202,7 @@ class Cloud:
         leases = []
         is_rejected = any(now_ns in period for period in self._rejections_ns[group])
         for _ in range(count):
+            # A rejected launch also takes its draws, so that later launches get the same draws in any case.
             boot_ns, fails = self._samplers[group].take()
             if fails or is_rejected:
                 continue
@@ -216,17 +223,20 @@ class Cloud:
 
     def take_failures(self, late_ns: int, now_ns: int) -> list[LaunchFailure]:
         """Return the new launch failures, and cancel upcoming nodes requested before `late_ns`."""
-        failures, self._failures = self._failures, []
+        failures = self._failures
+        self._failures = []
         timed_out = [lease for _, _, lease in self._booting if lease.launched_ns < late_ns]
         for lease in timed_out:
-            lease.ended_ns, lease.end = now_ns, TIMED_OUT
+            lease.ended_ns = now_ns
+            lease.end = TIMED_OUT
             self._upcoming[lease.group] -= 1
         if timed_out:
             self._booting = [entry for entry in self._booting if entry[2].ended_ns == NEVER]
             heapq.heapify(self._booting)
             counts = np.bincount([lease.group for lease in timed_out], minlength=len(self.groups))
             failures += [
-                LaunchFailure(int(k), int(counts[k]), TIMED_OUT, timed_out=True) for k in np.flatnonzero(counts)
+                LaunchFailure(int(group), int(counts[group]), TIMED_OUT, timed_out=True)
+                for group in np.flatnonzero(counts)
             ]
         return failures
 
@@ -245,7 +255,8 @@ class Cloud:
         lease = self._lease_by_node[node_row]
         # The billing of an interrupted node has ended before its Node object is removed.
         if lease.ended_ns == NEVER:
-            lease.ended_ns, lease.end = now_ns, end
+            lease.ended_ns = now_ns
+            lease.end = end
 
     # -- the provider's own actions -----------------------------------------------------------
 
@@ -270,14 +281,15 @@ class Cloud:
     # -- fast-forward support ----------------------------------------------------------------
 
     def upcoming_joins(self, before_ns: int, may_join: Callable[[NodeTemplate], bool]) -> tuple[list[JoiningNode], int]:
-        """Return the nodes that can join during a fast-forward interval, and the time at which it must end.
+        """Return the nodes that can join during a fast-forward interval, and the time at which the interval ends.
 
         Before that time, no other node joins, no two nodes join at once, and no join makes a controller act.
         """
         if not self._booting or self._booting[0][0] >= before_ns:
             return [], before_ns
         joins: list[JoiningNode] = []
-        counters, row = [*self._name_counters], self._state.node_count
+        counters = [*self._name_counters]
+        row = self._state.node_count
         for at_ns, _, lease in sorted(entry for entry in self._booting if entry[0] < before_ns):
             template = self.groups[lease.group].template
             unsupported = self._has_daemons or self._has_devices[lease.group] or (joins and joins[-1].at_ns == at_ns)
@@ -297,8 +309,8 @@ class Cloud:
         times_ns, _, leases = zip(*[heapq.heappop(self._booting) for _ in range(count)], strict=True)
         rows = self._add([*leases], [*times_ns], there=False)
         for watcher in self._world.on_join:
-            for k, at_ns in enumerate(times_ns):
-                watcher.joined(rows[k : k + 1], at_ns)
+            for position, at_ns in enumerate(times_ns):
+                watcher.joined(rows[position : position + 1], at_ns)
 
     # -- controller interface ----------------------------------------------------------------
 
@@ -327,7 +339,8 @@ class Cloud:
         for number in numbers:
             self._upcoming[number] -= 1
         for lease, joined_ns, row in zip(leases, at_ns, rows.tolist(), strict=True):
-            lease.joined_ns, lease.node_row = joined_ns, row
+            lease.joined_ns = joined_ns
+            lease.node_row = row
             self._lease_by_node[row] = lease
             self._world.sink.emit(
                 "node_scaling",
@@ -361,7 +374,8 @@ class Cloud:
 
 def _managed_group(group: NodeGroup, world: World) -> ManagedGroup:
     """Convert a group for the autoscalers."""
-    instance_type, schema = group.instance_type, world.state.schema
+    instance_type = group.instance_type
+    schema = world.state.schema
     allocatable = instance_type.vector(schema)
     capacity = schema.vector({key: n for key, n in instance_type.capacity_amounts().items() if key in schema.names})
     reserved = np.maximum(capacity - allocatable, 0)

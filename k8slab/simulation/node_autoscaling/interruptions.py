@@ -47,7 +47,13 @@ class _Offering(NamedTuple):
 
 
 class _Step(NamedTuple):
-    """A step of one interruption, which is called with the node row and the time."""
+    """A scheduled step of one interruption.
+
+    at_ns    : when the step is due
+    sequence : orders the steps that are due at the same time
+    node_row : the interrupted node
+    action   : is called with the node row and the time
+    """
 
     at_ns: int
     sequence: int
@@ -93,11 +99,12 @@ def _reject_launches(world: World, fault: UnavailableOfferings) -> None:
 
 
 def spot_offerings(world: World, fault: SpotInterruptions) -> set[_Offering]:
-    """Return the types and zones of the nodes that the fault can reclaim, including those that may be launched."""
-    state, cloud = world.state, world.parts.cloud
+    """Return the types and zones of the nodes that the fault can reclaim, including nodes that may be launched."""
+    state = world.state
+    cloud = world.parts.cloud
     labels = [state.node_labels(row) for row in range(len(world.cluster))]
     labels += [group.node_labels() for group in (() if cloud is None else cloud.node_groups)]
-    return {_offering(item) for item in labels if fault.reclaims(item)}
+    return {_offering(node_labels) for node_labels in labels if fault.reclaims(node_labels)}
 
 
 def _offering(labels: Mapping[str, str]) -> _Offering:
@@ -124,7 +131,8 @@ class SpotInterrupter:
         self._steps: list[_Step] = []
         self._sequence = count()
         self._events_ns: dict[_Offering, Ints] = {}
-        known = {name for item in spot_offerings(world, fault) for name in (*item, "/".join(item))}
+        # A key of `rates` is an instance type, a zone, or "type/zone".
+        known = {name for offering in spot_offerings(world, fault) for name in (*offering, "/".join(offering))}
         for key in fault.rates.keys() - known:
             raise UnknownName("spot instance type or zone", key, known, f"In {fault.where('rates')}.")
 
@@ -138,7 +146,8 @@ class SpotInterrupter:
 
     def warning_ns(self, row: int, name: str, labels: Mapping[str, str], joined_ns: int) -> int:
         """Return when a node that joins at this time gets its warning, or NEVER."""
-        fault, world = self._fault, self._world
+        fault = self._fault
+        world = self._world
         offering = _offering(labels)
         per_ns = fault.rate_of(*offering) / _HOUR_NS
         if not (per_ns and fault.reclaims(labels)):
@@ -171,7 +180,8 @@ class SpotInterrupter:
         heapq.heappush(self._steps, _Step(at_ns, next(self._sequence), node_row, action))
 
     def _warn(self, node_row: int, now_ns: int) -> None:
-        fault, world = self._fault, self._world
+        fault = self._fault
+        world = self._world
         end_ns = now_ns + fault.ns("warning", least_ns=0)
         self._schedule(end_ns, node_row, self._terminate)
         world.sink.emit(
@@ -200,7 +210,9 @@ class SpotInterrupter:
         offering = _offering(self._world.state.node_labels(node_row))
         labels = [group.node_labels() for group in (() if cloud is None else cloud.node_groups)]
         return [
-            number for number, item in enumerate(labels) if _offering(item) == offering and self._fault.reclaims(item)
+            number
+            for number, group_labels in enumerate(labels)
+            if _offering(group_labels) == offering and self._fault.reclaims(group_labels)
         ]
 
     def _terminate(self, node_row: int, now_ns: int) -> None:

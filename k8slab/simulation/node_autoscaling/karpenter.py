@@ -74,7 +74,7 @@ class NodeBudget:
         A count such as "10", or a percentage of the pool's nodes, rounded up. Nodes that are being deleted or are not
         ready count against it.
     reasons : sequence of str, optional
-        The disruption reasons that it applies to: "Empty", "Underutilized" or "Drifted". The default is all of them.
+        The reasons that the budget applies to: "Empty", "Underutilized" or "Drifted". The default is all of them.
     schedule : str, optional
         When the budget becomes active, as a cron schedule in UTC or a descriptor such as "@daily". Requires `duration`.
         Without both, the budget is always active.
@@ -141,9 +141,9 @@ class NodePool:
         Limits on the total `capacity` of the pool's nodes, such as ``{"cpu": 1000, "memory": "1000Gi"}``, or on their
         number, as in ``{"nodes": 20}``. Nodes that are being deleted do not count. The default is no limit.
     labels : mapping of str to str, optional
-        Node labels, in addition to those of the instance type.
+        Node labels, in addition to the instance type's labels.
     taints : str, or sequence of str or dict, optional
-        Node taints such as "key=value:NoSchedule", in addition to those of the instance type.
+        Node taints such as "key=value:NoSchedule", in addition to the instance type's taints.
     zones : sequence of str, optional
         The zones in which nodes can be launched. A node whose pods leave the zone open gets a random one. By default,
         nodes have no zone.
@@ -290,7 +290,8 @@ class NodePool:
         Raises
         ------
         UnknownName
-            If `initial` names a type that is in neither, or `min_values` a label that no type has.
+            If `initial` names a type that is in neither `types` nor `drifted`, or if `min_values` names a label that no
+            type has.
         """
         known = [instance_type.name for instance_type in (*types, *drifted)]
         for name in self.initial:
@@ -357,7 +358,8 @@ class NodePool:
         schema : ResourceSchema
             The resources of the cluster.
         offered : collection of str, optional
-            The resources of the instance types. No pod requests those that `schema` lacks, so their limits are omitted.
+            The resources of the instance types. No pod requests a resource that `schema` lacks, so the limit on such a
+            resource is omitted.
 
         Returns
         -------
@@ -367,7 +369,7 @@ class NodePool:
         Raises
         ------
         UnknownName
-            If `limits` names a resource that is in neither.
+            If `limits` names a resource that is in neither `schema` nor `offered`.
         """
         limits = np.full(len(schema), UNLIMITED, dtype=np.int64)
         for name, value in self.limits.items():
@@ -580,9 +582,13 @@ class Karpenter:
         if isinstance(world.calendar.fast_forwarder, FastForwarder):
             world.calendar.fast_forwarder.add_cloud(cloud)
         world.parts.cloud = cloud
-        schema, numbers = world.state.schema, {pool.name: number for number, pool in enumerate(pools)}
+        schema = world.state.schema
+        numbers = {pool.name: number for number, pool in enumerate(pools)}
         pool_of = [numbers[group.labels[POOL_LABEL]] for group in self.groups]
-        capacity = [pools[k]._counted(self.groups[g].instance_type, schema) for g, k in enumerate(pool_of)]
+        capacity = [
+            pools[pool_index]._counted(self.groups[group_index].instance_type, schema)
+            for group_index, pool_index in enumerate(pool_of)
+        ]
         offered = {name for group in self.groups for name in group.instance_type.resources}
         return KarpenterLoop(
             world.state,

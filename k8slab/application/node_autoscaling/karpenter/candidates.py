@@ -32,8 +32,8 @@ _IS_UNREADY = np.array([state in (NodeState.NOT_READY, NodeState.UNKNOWN) for st
 class Candidates(NamedTuple):
     """Nodes that may be disrupted now.
 
-    rows       : int64[N]
-    pool       : int64[N]
+    rows       : int64[N]    node row
+    pool       : int64[N]    index of the node's pool
     price      : float64[N]  per hour
     cost       : float64[N]  disruption cost
     pod_counts : int64[N]    number of pods to reschedule
@@ -94,6 +94,7 @@ class CandidateFinder:
         # Each node's group and pool, or -1 for an unmanaged node.
         self._group: Ints = np.zeros(0, dtype=np.int64)
         self._pool = self._group
+        # The last entry is for the group -1 of an unmanaged node.
         self._pool_of_group = np.append(offerings.pool, -1)
         self._active: list[tuple[ActiveBudget, ...]] = []
         self._active_until_ns = 0
@@ -112,15 +113,18 @@ class CandidateFinder:
         """Record how long before time 0 initial nodes joined and had their last pod event, both by name."""
         for times_ns, ages in ((self._joined_ns, ages_ns), (self._last_event_ns, pod_event_ages_ns)):
             for name, age_ns in ages.items():
-                if (row := self._state.node_row(name)) >= 0:
+                row = self._state.node_row(name)
+                if row >= 0:
                     times_ns[row] = -age_ns
 
     def _read_journal(self) -> None:
         """Record the times of new pod events and node additions."""
-        if (version := self._state.version) == self._version:
+        version = self._state.version
+        if version == self._version:
             return
         record = self._state.record(self._version)
         self._version = version
+        # An event type is one byte, so this searches the event types.
         if _NODE_ADDED in record.event_type.tobytes():
             joined = record.event_type == _NODE_ADDED
             self._last_event_ns[record.node[joined]] = self._joined_ns[record.node[joined]] = record.at_ns[joined]
@@ -151,12 +155,14 @@ class CandidateFinder:
         return np.asarray(self._state.node_alive & (self._pool >= 0))
 
     def find(self, now_ns: int, among: Ints | None = None) -> Candidates:
-        """Return all candidates by row, or those in `among` in the order given.
+        """Return all candidates by row, or the candidates in `among` in the order given.
 
         For the nodes examined, this sets `blocked`, and sets `next_change_ns` to the earliest time at which the result
         can change without any event.
         """
-        self._cached_counts, self.blocked, self._allowed = None, {}, {}
+        self._cached_counts = None
+        self.blocked = {}
+        self._allowed = {}
         self._grow()
         self._read_journal()
         alive = self._state.node_alive
@@ -197,7 +203,9 @@ class CandidateFinder:
         if not self._has_delays:
             return self._pool[:0]
         (nodes,) = self._managed().nonzero()
-        last_event_ns, delay_ns = self._last_event_ns[nodes], self._consolidate_after_ns[self._pool[nodes]]
+        last_event_ns = self._last_event_ns[nodes]
+        delay_ns = self._consolidate_after_ns[self._pool[nodes]]
+        # A sum that would reach NEVER is replaced by NEVER.
         settled_ns = np.where(delay_ns < NEVER - np.maximum(last_event_ns, 0), last_event_ns + delay_ns, NEVER)
         self._expect_change(settled_ns, now_ns)
         return np.asarray(nodes[(settled_ns > now_ns) & (settled_ns != NEVER)])
@@ -206,7 +214,7 @@ class CandidateFinder:
         self.next_change_ns = min(self.next_change_ns, int(times_ns[times_ns > now_ns].min(initial=NEVER)))
 
     def _block_by_label(self, excluded: Mask) -> Mask:
-        """Block the other managed nodes that have do-not-disrupt, and return `excluded`, bool[N], with them."""
+        """Block the managed nodes that have do-not-disrupt, and return `excluded`, bool[N], with these nodes added."""
         do_not_disrupt = self._state.node_label(DO_NOT_DISRUPT)
         if do_not_disrupt is None:
             return excluded
@@ -215,7 +223,7 @@ class CandidateFinder:
         return np.asarray(excluded | protected)
 
     def _block_by_evictions(self, nodes: Ints, costs: NodeDisruptionCosts, now_ns: int) -> dict[int, str]:
-        """Block those of these nodes that have a pod which cannot be evicted now, and return the reason of each."""
+        """Block each of these nodes that has a pod which cannot be evicted now, and return the reasons by node."""
         is_blocked = costs.is_blocked[nodes]
         reasons = self._blocking_pods(nodes[is_blocked]) if np.count_nonzero(is_blocked) else {}
         if self._budgets.budgets:
@@ -234,20 +242,24 @@ class CandidateFinder:
         rows, node_index = self._pods.pods_on(nodes)
         statuses = self._pods.blocking_statuses(rows)
         (blocking,) = (statuses > STAYS).nonzero()
+        # The pods are grouped by node, so a node's first blocking pod is where the node index rises.
         first = blocking[np.diff(node_index[blocking], prepend=-1) > 0]
         pods = zip(nodes.tolist(), rows[first].tolist(), statuses[first].tolist(), strict=True)
         return {node: f"{BLOCKED_BY[status]}: {self._state.pod_name(row)}" for node, row, status in pods}
 
     def _blocking_budgets(self, nodes: Ints, now_ns: int) -> Iterator[tuple[Ints, str]]:
-        """Yield those of these nodes on which disruption budgets prevent an eviction, with each reason."""
+        """Yield each subset of `nodes` on which disruption budgets prevent an eviction, with the reason."""
         rows, node_index = self._pods.pods_on(nodes)
         evicted = (self._pods.statuses(rows) == MOVES) & ~self._pods.is_exempt_from_drains(rows)
-        rows, nodes = rows[evicted], nodes[node_index[evicted]]
-        state, pods_by_budget = self._state, self._budgets.group_by_budget(rows)
+        rows = rows[evicted]
+        nodes = nodes[node_index[evicted]]
+        state = self._state
+        pods_by_budget = self._budgets.group_by_budget(rows)
         for number, indices in pods_by_budget.items():
             if self._budgets.status(number, now_ns).disruptions_allowed > 0:
                 continue
-            budget, covered = self._budgets.budgets[number], np.array(indices)
+            budget = self._budgets.budgets[number]
+            covered = np.array(indices)
             # With this policy, the eviction API admits unready pods even if the budget is used up.
             if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow":
                 covered = covered[state.pod_ready_ns[rows[covered]] <= now_ns]
@@ -261,7 +273,8 @@ class CandidateFinder:
             yield nodes[index : index + 1], f"several pdbs prevent pod evictions: {state.pod_name(int(rows[index]))}"
 
     def _as_candidates(self, nodes: Ints, costs: NodeDisruptionCosts | None = None) -> Candidates:
-        costs, price = costs or self._pods.node_costs(), self._offerings.price[self._group[nodes]]
+        costs = costs or self._pods.node_costs()
+        price = self._offerings.price[self._group[nodes]]
         return Candidates(nodes, self._pool[nodes], price, 1.0 + costs.cost[nodes], costs.pod_counts[nodes])
 
     def older_than(self, spans_ns: Ints, now_ns: int) -> Candidates:
@@ -271,12 +284,12 @@ class CandidateFinder:
         return self._as_candidates(nodes[now_ns - self._joined_ns[nodes] >= spans_ns[self._pool[nodes]]])
 
     def among(self, rows: Sequence[int]) -> Candidates:
-        """Return those of these nodes that exist and belong to a pool."""
+        """Return the nodes in `rows` that exist and belong to a pool."""
         nodes = np.array(rows, dtype=np.int64)
         return self._as_candidates(nodes[self._managed()[nodes]])
 
     def least_costly(self, pool: int, count: int) -> Candidates:
-        """Return the nodes to remove from a pool: first the empty ones, and last those with a blocking pod."""
+        """Return the nodes to remove from a pool: first the empty nodes, and last the nodes with a blocking pod."""
         nodes = self._as_candidates(np.flatnonzero(self._managed() & ~self._marked() & (self._pool == pool)))
         is_blocked = self._pods.node_costs().is_blocked[nodes.rows]
         return nodes.take(np.lexsort((nodes.cost, ~nodes.empty, is_blocked))[:count])
@@ -316,7 +329,9 @@ class CandidateFinder:
         if self._active_until_ns <= now_ns:
             now = self._starts + timedelta(microseconds=now_ns // 1000)
             activity = {budget: budget.active_until(now) for pool in self._pools for budget in pool.budgets}
-            self._active = [tuple(ActiveBudget(one, activity[one][0]) for one in pool.budgets) for pool in self._pools]
+            self._active = [
+                tuple(ActiveBudget(rule, activity[rule][0]) for rule in pool.budgets) for pool in self._pools
+            ]
             ends = [until - self._starts for _, until in activity.values() if until is not None]
             self._active_until_ns = min(ends) // timedelta(microseconds=1) * 1000 if ends else NEVER
         self.next_change_ns = min(self.next_change_ns, self._active_until_ns)

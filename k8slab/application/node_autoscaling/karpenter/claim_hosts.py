@@ -17,7 +17,13 @@ from k8slab.policies.snapshot import NodeTrial, SchedulingSnapshot
 
 
 class _Count(NamedTuple):
-    """The pods that a hard spread constraint or a required affinity counts. `layout` has all values of `key`."""
+    """The pods that a hard spread constraint or a required affinity counts.
+
+    key       : the topology key
+    counter   : the number of matching pods in each domain
+    layout    : has all values of `key`
+    is_spread : True for a spread constraint, and False for an affinity
+    """
 
     key: str
     counter: DomainCounter
@@ -47,7 +53,7 @@ class ClaimHosts:
         return options
 
     def assume(self, pod: int, hosts: Ints) -> None:
-        """Add a pod to a node, or to all hosts of a claim. It gets its unbound volumes on the first.
+        """Add a pod to a node, or to all hosts of a claim. The pod gets its unbound volumes on the first host.
 
         If the hosts differ in a topology key, the pod counts in all of these domains for anti-affinity, and in none
         for affinity and spread.
@@ -82,7 +88,7 @@ class ClaimHosts:
         return by_class
 
     def _counts_read_by(self, pod_class: int) -> Iterator[_Count]:
-        """Yield the counts of the spread constraints of a selector class, and then those of its affinity."""
+        """Yield the counts of the spread constraints of a selector class, and then the counts of its affinity."""
         snapshot = self._snapshot
         for plugin in self._filters:
             if isinstance(plugin, PodTopologySpread):

@@ -74,7 +74,12 @@ class KarpenterConfig:
 
 @dataclass(frozen=True, eq=False)
 class _PendingReplacement:
-    """A disruption command that waits for its replacement nodes."""
+    """A disruption command that waits for its replacement nodes.
+
+    number   : the command's number in the decision log
+    command  : the command
+    launched : the replacement nodes
+    """
 
     number: int
     command: DisruptionCommand
@@ -87,13 +92,20 @@ class _PendingReplacement:
 
     @property
     def is_settled(self) -> bool:
-        """Whether all replacements have joined, or one never will."""
+        """Whether all replacements have joined, or a replacement has ended before joining."""
         return self.has_joined or any(node.node_row < 0 and node.ended_ns != NEVER for node in self.launched)
 
 
 @dataclass
 class _DisruptionState:
-    """The state of the disruption loop: its next scan, or a command that awaits validation."""
+    """The state of the disruption loop.
+
+    next_ns       : the time of the next scan or validation
+    command       : the command that awaits validation, if any
+    method        : the index in `METHODS` of the current disruption method
+    command_count : the number of commands that have been given a number
+    replacing     : the commands that wait for their replacement nodes
+    """
 
     next_ns: int
     command: DisruptionCommand | None = None
@@ -210,15 +222,16 @@ class Karpenter:
     # -- controller interface -----------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
-        if (rows := self._unschedulable()) is not self._known_pending:
+        rows = self._unschedulable()
+        if rows is not self._known_pending:
             self._read_pending(rows)
         replacing = self._loop.replacing
-        if self._has_new_pods or self._interrupted or (replacing and any(each.is_settled for each in replacing)):
+        if self._has_new_pods or self._interrupted or (replacing and any(entry.is_settled for entry in replacing)):
             return now_ns
         return min(self._timer_ns, self._termination.next_ns(now_ns))
 
     def _set_timer(self) -> None:
-        """Find the time of the next scan, retry or end of a batch. The calendar asks far more often than it changes."""
+        """Cache the time of the next scan, retry or end of a batch, which is read far more often than it changes."""
         closes_ns = self._window.closes_ns
         self._timer_ns = min(self._loop.next_ns, self._next_retry_ns(), NEVER if closes_ns is None else closes_ns)
 
@@ -227,11 +240,9 @@ class Karpenter:
 
         The batch retries pods that are pending or on draining nodes, and extends the nomination of their nodes.
         """
-        return (
-            self._window.last_ns + self._config.retry_ns
-            if len(self._known_pending) or self._has_draining_pods
-            else NEVER
-        )
+        if len(self._known_pending) or self._has_draining_pods:
+            return self._window.last_ns + self._config.retry_ns
+        return NEVER
 
     @property
     def watches_nodes(self) -> bool:
@@ -251,7 +262,8 @@ class Karpenter:
         due_ns = self.next_ns(now_ns)
         if self._unsupported or (due_ns is not None and due_ns <= now_ns):
             return None
-        config, window = self._config, self._window
+        config = self._config
+        window = self._window
         opened_ns = -1 if window.opened_ns is None else window.opened_ns
         times = np.array([opened_ns, window.last_ns], dtype=np.int64)
         self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
@@ -274,18 +286,21 @@ class Karpenter:
         self._set_timer()
 
     def run_once(self, now_ns: int) -> None:
-        if (version := self._state.version) != self._version:
+        version = self._state.version
+        if version != self._version:
             self._feasibility.apply_events(self._state.record(self._version), self._termination.nodes)
             self._version = version
         self._read_prices()
         self._pods.end_protections(now_ns)
         if self._interrupted:
-            interrupted, self._interrupted = self._interrupted, []
+            interrupted = self._interrupted
+            self._interrupted = []
             # A node that is already being drained keeps its reason and its deadline.
             nodes = [node for node in interrupted if not self._termination.is_terminating(node)]
             self._recorder.interrupted(self._pods.reschedulable_pods(np.array(nodes, dtype=np.int64))[0])
             self._force_removal(self._finder.among(nodes), "interruption", "SpotInterrupted", now_ns)
-        if (rows := self._unschedulable()) is not self._known_pending:
+        rows = self._unschedulable()
+        if rows is not self._known_pending:
             self._read_pending(rows)
         if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)
@@ -309,7 +324,8 @@ class Karpenter:
             self._loop.until_ns = 0
 
     def _read_pending(self, rows: Ints) -> None:
-        known, self._known_pending = self._known_pending, rows
+        known = self._known_pending
+        self._known_pending = rows
         if rows.tobytes() != known.tobytes():
             self._has_new_pods = self._has_new_pods or not {*known.tolist()}.issuperset(rows.tolist())
             self._set_timer()
@@ -367,7 +383,8 @@ class Karpenter:
         self._keep_replicas(now_ns)
         loop = self._loop
         if loop.command is not None:
-            command, loop.command = loop.command, None
+            command = loop.command
+            loop.command = None
             validated = self._disruption.validate(command, self._launcher.usable(now_ns), now_ns)
             if validated is None:
                 self._recorder.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
@@ -391,14 +408,15 @@ class Karpenter:
         fruitless.update(key, now_ns)
         usable = self._launcher.usable(now_ns)
         candidates = self._disruption.find_candidates(now_ns)
-        first, loop.method = loop.method, 0
-        command = self._disruption.propose(METHODS[first:], candidates, usable, now_ns)
+        first_method = loop.method
+        loop.method = 0
+        command = self._disruption.propose(METHODS[first_method:], candidates, usable, now_ns)
         if command is not None:
             loop.method = METHODS.index(command.method)
             return command
         self._recorder.kept(candidates, now_ns)
         # Only a scan that tried every method shows that nothing can be done.
-        if not first:
+        if not first_method:
             loop.no_op_key = key
             loop.until_ns = min(self._finder.next_change_ns, self._launcher.next_change_ns(now_ns), fruitless.repeat_ns)
         return None
@@ -418,7 +436,7 @@ class Karpenter:
         else:
             self._recorder.command(number, command, "delete", "", now_ns)
             self._start_draining(command, now_ns)
-        # Otherwise, the next command could remove a node that the pods of this one are about to take.
+        # Otherwise, the next command could remove a node that this command's pods are about to take.
         self._provisioner.nominate(command.destinations, now_ns)
         return True
 
@@ -452,11 +470,12 @@ class Karpenter:
         self._force_removal(expired, "expiration", "Expired", now_ns)
 
     def _keep_replicas(self, now_ns: int) -> None:
-        """Give each static pool its number of nodes. Those that are being deleted count only against its limit."""
+        """Give each static pool its number of nodes. Nodes that are being deleted count only against its limit."""
         for number, pool in enumerate(self._pools):
             if pool.replicas is None:
                 continue
-            in_pool, groups = self._offerings.pool == number, self._provider.group_of()
+            in_pool = self._offerings.pool == number
+            groups = self._provider.group_of()
             total = int(self._node_index.sizes()[in_pool].sum())
             running = total - int(in_pool[groups[self._termination.marked() & self._state.node_alive]].sum())
             if running > pool.replicas:

@@ -185,7 +185,7 @@ class DisruptionPlanner:
         return command if self._is_accepted(SINGLE, command, has_tried_all=not len(without_budget)) else None
 
     def _is_accepted(self, method: Method, command: DisruptionCommand | None, *, has_tried_all: bool) -> bool:
-        """Return whether a search has found a command that may be used now. Note it if the search is fruitless."""
+        """Return whether a search has found a command that may be used now. Record a fruitless search."""
         if command is None:
             if has_tried_all:
                 self.fruitless.methods.add(method)
@@ -225,7 +225,8 @@ class DisruptionPlanner:
         if result is None or len(result.claim_options) != len(command.replacements) or self._uses_settling_node(result):
             return None
         # As upstream, only the instance types are compared, so the pods may now need another zone.
-        machine, replacements = self._offerings.machine, command.replacements
+        machine = self._offerings.machine
+        replacements = command.replacements
         if replacements and not np.isin(machine[replacements[0]], machine[result.claim_options[0]]).all():
             return None
         return command._replace(nodes=nodes)
@@ -331,6 +332,7 @@ class DisruptionPlanner:
             inputs, position = self._scan_input(singles, usable)
         else:
             inputs, node_index = self._scan_input(singles, usable)
+            # Each pod gets the position of its node among the first `count` candidates, or `count` for any other node.
             of_node = np.full(singles.rows.max() + 1, count)
             of_node[candidates.rows[:count]] = np.arange(count)
             position = np.where(node_index < 0, -1, of_node[singles.rows[node_index]])
@@ -347,7 +349,8 @@ class DisruptionPlanner:
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
         inputs, node_index = self._scan_input(candidates, usable)
         search = SingleNodeSearch.create(inputs, candidates.rows, candidates.price, node_index)
-        begin, count = 0, len(candidates.rows)
+        begin = 0
+        count = len(candidates.rows)
         command = None
         while command is None and begin < count:
             begin = self._simulator.find_consolidatable(inputs, search, begin)
@@ -378,8 +381,9 @@ class DisruptionPlanner:
         return DisruptionCommand(method, nodes, savings, float(nodes.cost.sum()), replacements, result.destinations)
 
     def _replacement_options(self, nodes: Candidates, claimed: Mask) -> Mask | None:
-        """Return those of a claim's options that may replace these nodes, or None."""
-        offerings, groups = self._offerings, self._provider.group_of()[nodes.rows]
+        """Return the claim's options that may replace these nodes, or None."""
+        offerings = self._offerings
+        groups = self._provider.group_of()[nodes.rows]
         if (claimed & offerings.spot).any():
             # As upstream, a replacement is spot if a spot option fits, and this is decided before prices.
             claimed = claimed & offerings.spot
@@ -412,6 +416,7 @@ class DisruptionPlanner:
                 continue
             in_pool = nodes.pool == number
             pool_price = float(nodes.price[in_pool].sum())
+            # The tiny lower bound avoids a division by zero if the nodes cost nothing.
             share = pool_price / max(float(nodes.price.sum()), 1e-300)
             move = ConsolidationMove(
                 pool_price - price * share, float(nodes.cost[in_pool].sum()), *self._finder.pool_totals(number)

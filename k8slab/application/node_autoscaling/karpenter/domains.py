@@ -21,7 +21,11 @@ HOST_GROWTH: Final = 4
 
 
 class ClaimDomains(NamedTuple):
-    """The domain of each launch option, int64[G], and an empty node for each domain."""
+    """The launch options, grouped into topology domains.
+
+    of_option : int64[G]  the domain of each launch option
+    templates : an empty node for each domain
+    """
 
     of_option: Ints
     templates: list[NodeTemplate]
@@ -47,14 +51,15 @@ def claim_domains(
         for pool, template in zip(pools.tolist(), templates, strict=True)
     ]
     distinct = list(dict.fromkeys(values))
-    spare = []
+    empty_nodes = []
     for domain in distinct:
         members = [template for template, other in zip(templates, values, strict=True) if other == domain]
+        # The domain's empty node has only the labels that all options in the domain share.
         shared = set.intersection(*(set(template.labels.items()) for template in members))
         if index is not None:  # the instance type tells which attach limits and devices the members have
-            shared |= {item for item in members[0].labels.items() if item[0] == INSTANCE_TYPE}
-        spare.append(replace(members[0], labels=dict(sorted(shared))))
-    return ClaimDomains(np.array([distinct.index(domain) for domain in values], dtype=np.int64), spare)
+            shared |= {label for label in members[0].labels.items() if label[0] == INSTANCE_TYPE}
+        empty_nodes.append(replace(members[0], labels=dict(sorted(shared))))
+    return ClaimDomains(np.array([distinct.index(domain) for domain in values], dtype=np.int64), empty_nodes)
 
 
 @cached_by_identity

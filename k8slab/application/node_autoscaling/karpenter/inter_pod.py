@@ -1,7 +1,7 @@
 """Karpenter's compiled simulations of pods with inter-pod constraints or preferences, on resident tables.
 
-The tables follow the cluster state. For each simulation input, the marked nodes are removed from them, and the upcoming
-nodes and a few empty ones are added. These changes are undone when the next input comes.
+The tables follow the cluster state. For each simulation input, the marked nodes are removed from the tables, and the
+upcoming nodes and a few empty nodes are added. These changes are undone when the next input comes.
 """
 
 from __future__ import annotations
@@ -43,9 +43,12 @@ if TYPE_CHECKING:
 class _Encoding(NamedTuple):
     """The kernel's arguments for one input.
 
+    steps       : the relaxation steps of the pods
+    hosts       : the rows in `tables` of the nodes and of the claims' hosts
+    tables      : the resident tables
     possible    : `tables` with counts of its own, which are 0
     with_claims : bool[P]  the pods that have volumes or resource claims
-    volumes     : None if no pod has claims
+    volumes     : the hosts that bound volumes allow; None if no pod has claims
     """
 
     steps: RelaxationSteps
@@ -57,7 +60,7 @@ class _Encoding(NamedTuple):
 
 
 class CompiledSimulator:
-    """Runs the `node_claims_inter_pod` kernel, which ignores GPU devices. It declines what else it does not support.
+    """Runs the `node_claims_inter_pod` kernel, which ignores GPU devices, or declines an unsupported input.
 
     policy : has only the filters that depend on other pods
     """
@@ -147,6 +150,7 @@ class CompiledSimulator:
             claim_options,
         )
         if volumes is not None:
+            # Check each host that the claim may get. Without a claim, check the nodes once.
             for claim_host in {*hosts.new[0, hosts.domain[claim_options[0]]].tolist()} or {-1}:
                 host_of = np.append(hosts.of_node, [claim_host, -1])
                 if not volumes.stay_within_limits(with_claims, host_of[target[with_claims]]):
@@ -154,9 +158,10 @@ class CompiledSimulator:
         return result, target, claim_options[: max(result, 0)]
 
     def search(self, inputs: SimulationInput, search: SingleNodeSearch, marked: Mask, begin: int, skip: Mask) -> int:
-        """Write the outcomes of the candidates from `begin` on, up to one with a pod that has claims or is in `skip`.
+        """Write the outcomes of the candidates from `begin` on.
 
-        Returns that candidate, or an earlier one that is consolidatable, or else the number of candidates.
+        The search stops at the first candidate that is consolidatable, or has a pod with claims or in `skip`. Returns
+        that candidate, or else the number of candidates.
         """
         from k8slab.kernels.node_autoscaling.node_claims_inter_pod import find_consolidatable_with_constraints
 
@@ -203,7 +208,7 @@ class CompiledSimulator:
         return self._encoding
 
     def _encode(self, inputs: SimulationInput, marked: Mask, claims: int) -> _Encoding | None:
-        """Set up the tables for an input, with hosts for so many claims in each domain."""
+        """Set up the tables for an input, with hosts for `claims` NodeClaims in each domain."""
         if self._groups is not self._provider.groups:  # A DaemonSet has changed.
             self._read_groups(self._provider.groups)
         if self._steps is not None:

@@ -1,8 +1,8 @@
 """An index of the live nodes, sorted by name, which is the order in which Karpenter tries them.
 
 An update inserts new nodes into the sorted order. Deleted nodes remain in the order until they exceed 20% of the live
-nodes, and it is then rebuilt. For each pod class, no schedulable node before its search start fits the class. Only a
-node that has gained room since the last update can lower a start.
+nodes, and the order is then rebuilt. Each pod class has a search start: no schedulable node before that position fits
+the class. Only a node that has gained free capacity since the last update can lower a search start.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _READY = NODE_STATES.index(NodeState.READY)
 class SortedNodeIndex:
     """The live nodes in name order, with their free capacity.
 
-    position : int64[N]  index of each row in the last `claim_nodes`; undefined for rows that are not in it
+    position : int64[N]  index of each row in the last result of `claim_nodes`; undefined for other rows
     """
 
     def __init__(self, state: ClusterStatePort, provider: NodeProviderPort, feasibility: FeasibilityCache) -> None:
@@ -57,7 +57,9 @@ class SortedNodeIndex:
 
     def sizes(self) -> Ints:
         """Return the size of each of the provider's groups, int64[G], including upcoming nodes."""
-        if (rows := self.rows()) is not self._counted_rows:
+        rows = self.rows()
+        # `rows()` returns the same array until a node is added or deleted.
+        if rows is not self._counted_rows:
             groups = self._provider.group_of()[rows]
             self._live_sizes = np.bincount(groups[groups >= 0], minlength=len(self._provider.groups))
             self._counted_rows = rows
@@ -66,21 +68,27 @@ class SortedNodeIndex:
     # -- incremental updates ----------------------------------------------------------------
 
     def claim_nodes(self, marked: Mask, upcoming: Ints, available: Ints) -> ClaimNodes:
-        """Return the nodes for a simulation now. They are valid until the next call.
+        """Return the current nodes for a simulation. The result is valid until the next call.
 
         marked    : bool[N]      the nodes that are marked for deletion
         upcoming  : int64[u]     launch option of each upcoming node
         available : int64[G, R]  free capacity of an empty node of each option
         """
-        state, feasibility = self._state, self._feasibility
-        alive, updated = state.node_alive, list(feasibility.updated_nodes)
-        on_node, request = feasibility.matrix(), feasibility.request
+        state = self._state
+        feasibility = self._feasibility
+        alive = state.node_alive
+        updated = list(feasibility.updated_nodes)
+        on_node = feasibility.matrix()
+        request = feasibility.request
         if len(request) > len(self._start):
             self._start = np.pad(self._start, (0, len(request) - len(self._start)))
-        if (rows := len(alive) + len(upcoming)) > len(self._free):
-            self._free, self._was_open = with_room(self._free, rows), with_room(self._was_open, rows)
+        rows = len(alive) + len(upcoming)
+        if rows > len(self._free):
+            self._free = with_room(self._free, rows)
+            self._was_open = with_room(self._was_open, rows)
         if updated:
-            self._was_open[updated] = False  # They may suit more classes now.
+            self._was_open[updated] = False  # An updated node may suit more classes now.
+        # Sort at the first call, and when the deleted nodes in the order exceed 20% of the live nodes.
         if not self._names or 1.2 * np.count_nonzero(alive) < len(self._names):
             self._sort_all(self.rows())
         if self._sorted_count < len(alive):
@@ -106,7 +114,8 @@ class SortedNodeIndex:
     def _sort_all(self, live: Ints) -> None:
         names = [self._state.node_name(row) for row in live.tolist()]
         order = sorted(range(len(names)), key=names.__getitem__)
-        self._by_name, self._names = live[order], [names[position] for position in order]
+        self._by_name = live[order]
+        self._names = [names[position] for position in order]
         self._sorted_count = self._state.node_count
         self._start[:] = 0
         self._update_positions()
@@ -120,6 +129,7 @@ class SortedNodeIndex:
             position = bisect(self._names, name)
             self._names.insert(position, name)
             self._by_name = np.concatenate([self._by_name[:position], [row], self._by_name[position:]])
+            # The search starts at or after the new node move with the nodes that they point to.
             self._start += self._start >= position
         self._sorted_count += len(new)
         self._update_positions()

@@ -1,7 +1,7 @@
 """Karpenter's scheduling simulation for pods with inter-pod constraints or preferences.
 
 It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. A simulation with only
-built-in filters, no GPU devices and no claims but bound volumes uses the `CompiledSimulator` instead.
+built-in filters, no GPU devices and no claims other than bound volumes uses the `CompiledSimulator` instead.
 """
 
 from __future__ import annotations
@@ -53,9 +53,10 @@ if TYPE_CHECKING:
 class RelationalSimulator:
     """The counterpart of `kernels.node_claims.schedule` for relational pods.
 
-    A pod's preferences start as requirements. If it does not fit, they are relaxed one at a time (see `relaxations`)
-    before the next pod is tried. If it still does not fit and has pod affinity or spread constraints, it is retried
-    after all other pods, with its preferences restored. The simulation ends after a full pass that places no pod.
+    A pod's preferences start as requirements. If the pod does not fit, the preferences are relaxed one at a time (see
+    `relaxations`) before the next pod is tried. A pod that still does not fit and has pod affinity or spread
+    constraints is retried after all other pods, with its preferences restored. The simulation ends after a full pass
+    that places no pod.
 
     A NodeClaim starts with all options of its pool, and each pod narrows them. Its topology domain (zone, rack, ...)
     thus stays open until a pod needs one; see `ClaimHosts`.
@@ -111,10 +112,8 @@ class RelationalSimulator:
         simulation = _SimulationState(
             self._policy, nodes, pods, self._offerings, self._provider, inputs, queue, closed, gpu
         )
-        result, target = (
-            simulation.place_all(strict=strict, max_claims=max_claims),
-            np.full(len(inputs.rows), -1, dtype=np.int64),
-        )
+        result = simulation.place_all(strict=strict, max_claims=max_claims)
+        target = np.full(len(inputs.rows), -1, dtype=np.int64)
         target[queue] = simulation.target
         return result, target, simulation.options()
 
@@ -135,7 +134,10 @@ class RelationalSimulator:
 class _FeasibleTargets(NamedTuple):
     """The targets that pass a pod's filters at one relaxation step, ignoring capacity.
 
-    `columns` is a mask over the snapshot's nodes, `nodes` is bool[M], and `options` is bool[G].
+    step    : the relaxation step
+    columns : a mask over the snapshot's nodes
+    nodes   : bool[M]  a mask over the input's nodes
+    options : bool[G]  a mask over the launch options
     """
 
     step: PodStep
@@ -165,14 +167,18 @@ class _SimulationState:
         self._pods = pods
         self._offerings = offerings
         self._inputs = inputs
-        self._role, self._class = inputs.pods.role[queue], inputs.pods.pod_class[queue].tolist()
+        self._role = inputs.pods.role[queue]
+        self._class = inputs.pods.pod_class[queue].tolist()
         self._request = inputs.pods.request
         self._free = inputs.nodes.free[inputs.nodes.row]
         self._open = inputs.nodes.is_open.copy()
         self._open[list(closed)] = False
         self._remaining = inputs.options.remaining.copy()
         upcoming = np.repeat(np.arange(len(provider.groups)), provider.upcoming()).tolist()
-        self._upcoming = [with_node_name(provider.groups[g].template, f"coming-{k}") for k, g in enumerate(upcoming)]
+        self._upcoming = [
+            with_node_name(provider.groups[group_index].template, f"coming-{number}")
+            for number, group_index in enumerate(upcoming)
+        ]
         templates = [group.template for group in provider.groups]
         self._templates = template_columns(templates, nodes.schema)
         self._devices = SimulatedDevices(gpu_filters, nodes, self._upcoming, self._templates, pods.columns)
@@ -186,8 +192,11 @@ class _SimulationState:
         self._claim_hosts: list[Ints] = []
         # The pods that were placed, each with its node or the hosts that its claim then had.
         self._assumed: dict[int, Ints] = {}
+        # By claim: its number of pods.
         self._count: list[int] = []
+        # The claims in the order in which they are tried: fewest pods first.
         self._order: list[int] = []
+        # By claim: the total request of its pods.
         self._used: list[Ints] = []
         self.claim_options: list[Mask] = []
         self.target = np.full(len(queue), -1, dtype=np.int64)
@@ -200,7 +209,8 @@ class _SimulationState:
     def place_all(self, *, strict: bool, max_claims: int) -> int:
         """Place all pods, and return the number of claims or a failure code."""
         required = (self._role != PENDING) & strict
-        queue, failures = deque(range(len(required))), 0
+        queue = deque(range(len(required)))
+        failures = 0
         while failures < len(queue):
             pod = queue.popleft()
             failed = UNSCHEDULABLE
@@ -221,8 +231,10 @@ class _SimulationState:
 
     def _place(self, pod: int, step: PodStep, *, strict: bool, max_claims: int) -> int:
         """Place a pod under the requirements of one relaxation step. Return 0 or a failure code."""
-        inputs, c = self._inputs, self._class[pod]
-        feasible, request = self._feasible_targets(step, c), self._request[c]
+        inputs = self._inputs
+        pod_class = self._class[pod]
+        feasible = self._feasible_targets(step, pod_class)
+        request = self._request[pod_class]
         if feasible is None:
             return UNSCHEDULABLE
         fits = ((request <= 0) | (request <= self._free)).all(axis=1)
@@ -247,7 +259,8 @@ class _SimulationState:
 
     def _feasible_targets(self, step: PodStep, c: int) -> _FeasibleTargets | None:
         inputs = self._inputs
-        nodes, options = inputs.allowed(c), inputs.options.on_option[c]
+        nodes = inputs.allowed(c)
+        options = inputs.options.on_option[c]
         if step.node.terms or step.node.tolerated is not None:
             nodes = nodes & matching_nodes(step.node, self._snapshot.nodes)[inputs.nodes.row]
             options = options & matching_nodes(step.node, self._templates)
@@ -284,7 +297,7 @@ class _SimulationState:
         return np.asarray(((request <= 0) | (used + request <= self._offerings.available)).all(axis=1))
 
     def _narrowed(self, pod: int, feasible: _FeasibleTargets, claim: int, options: Mask, hosts: Ints) -> Mask:
-        """Return those of a claim's options that a pod accepts. `hosts`, int64[D], are the claim's."""
+        """Return the claim's options that a pod accepts. `hosts`, int64[D], has the claim's host in each domain."""
         host_of_option = hosts[self._domain]
         options = self._devices.fit_claim(pod, claim, options & feasible.options & feasible.columns[host_of_option])
         for row in feasible.step.rows:
@@ -295,7 +308,8 @@ class _SimulationState:
         return options
 
     def _open_claim(self, pod: int, options: Mask) -> None:
-        offerings, claim = self._offerings, len(self.claim_options)
+        offerings = self._offerings
+        claim = len(self.claim_options)
         self._remaining[offerings.pool[options.argmax()]] -= offerings.capacity[options].max(axis=0)
         self._hosts_taken[np.unique(self._domain[options])] += 1
         if self._hosts_taken.max() > self._rounds:
@@ -320,7 +334,7 @@ class _SimulationState:
         self._hosts.assume(pod, hosts)
 
     def _build_snapshot(self, rounds: int) -> None:
-        """Build the snapshot with hosts for so many claims in each domain, and add the pods that were placed."""
+        """Build the snapshot with hosts for `rounds` claims in each domain, and add the pods that were placed."""
         self._rounds = rounds
         spare = [
             with_node_name(template, f"spare-{domain}-{k}")

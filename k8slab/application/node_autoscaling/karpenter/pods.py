@@ -40,7 +40,7 @@ class NodeDisruptionCosts(NamedTuple):
     """Per-node totals over the node's pods.
 
     pod_counts : int64[>= N]    number of pods to reschedule
-    cost       : float64[>= N]  eviction cost of those pods
+    cost       : float64[>= N]  eviction cost of the pods to reschedule
     is_blocked : bool[>= N]     whether a pod blocks disruption
     """
 
@@ -70,7 +70,8 @@ class DisruptionClassifier(DrainClassifier):
     ) -> None:
         super().__init__(state, daemons, bare_block=bare_block)
         self._is_stateful = stateful
-        self._by_node, self._index_version = PodsByNode(state), state.version
+        self._by_node = PodsByNode(state)
+        self._index_version = state.version
         self._node_costs = NodeDisruptionCosts(np.zeros(0, dtype=np.int64), np.zeros(0), np.zeros(0, dtype=np.bool_))
         # The state version for which the node costs were computed.
         self._costs_version: int | None = None
@@ -80,23 +81,26 @@ class DisruptionClassifier(DrainClassifier):
         self.next_protection_end_ns = NEVER
 
     def end_protections(self, now_ns: int) -> None:
-        """Update the statuses of the pods whose do-not-disrupt is a duration. It counts from each start."""
+        """Update the statuses of the pods whose do-not-disrupt is a duration, which counts from the pod's start."""
         statuses = self.all_statuses()
         if not self._timed.size:
             return
-        rows, duration_ns, later = self._timed[:, self._state.pod_node[self._timed[0]] >= 0]
+        rows, duration_ns, later_status = self._timed[:, self._state.pod_node[self._timed[0]] >= 0]
         started_ns = self._state.pod_started[rows]
+        # The minimum caps the sum at NEVER.
         end_ns = np.minimum(started_ns, NEVER - duration_ns) + duration_ns
-        is_protected, stays = now_ns < end_ns, later == STAYS
+        is_protected = now_ns < end_ns
+        stays = later_status == STAYS
         self.next_protection_end_ns = int(end_ns[is_protected].min(initial=NEVER))
         was_protected = (statuses[rows] == UNSAFE) | self._node_bound_blockers[rows]
         if (is_protected != was_protected).any():
-            statuses[rows] = np.where(is_protected & ~stays, UNSAFE, later)
+            statuses[rows] = np.where(is_protected & ~stays, UNSAFE, later_status)
             self._node_bound_blockers[rows] = is_protected & stays
             self._costs_version = None
 
     def _follow_journal(self) -> None:
-        if (version := self._state.version) != self._index_version or self._costs_version is None:
+        version = self._state.version
+        if version != self._index_version or self._costs_version is None:
             self._by_node.apply_events(self._state.record(self._index_version))
             self._index_version = version
 
@@ -106,9 +110,10 @@ class DisruptionClassifier(DrainClassifier):
         return self._by_node.pods_on(nodes)
 
     def reschedulable_pods(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """Return the result of `pods_on` for only the pods that need another node if theirs is removed."""
+        """Return the result of `pods_on` for only the pods that need another node if their node is removed."""
         self._follow_journal()
-        lists, statuses = self._by_node.lists, self.all_statuses()
+        lists = self._by_node.lists
+        statuses = self.all_statuses()
         result: tuple[Ints, Ints] = kernels.disruption.reschedulable_pods(
             nodes, lists.first, lists.after, statuses, self._state.pod_leaving, self._recreated_later
         )
@@ -122,12 +127,14 @@ class DisruptionClassifier(DrainClassifier):
         self._follow_journal()
         count = state.node_count
         if self._costs_version is None:
-            pods, nodes = np.full(count, -1), np.arange(count)
+            pods = np.full(count, -1)
+            nodes = np.arange(count)
         else:
             _, pods, nodes, _ = state.record(self._costs_version)
         if count > len(self._node_costs.cost):
             self._node_costs = NodeDisruptionCosts._make(with_room(column, count) for column in self._node_costs)
-        lists, statuses = self._by_node.lists, self.all_statuses()
+        lists = self._by_node.lists
+        statuses = self.all_statuses()
         kernels.disruption.update_node_costs(
             pods,
             nodes,
@@ -166,10 +173,12 @@ class DisruptionClassifier(DrainClassifier):
         status: DrainStatuses = np.zeros(len(rows), dtype=np.int8)
         if self._bare_block:
             status[(self._state.pod_owner[rows] < 0) & ~_has_controller(pods.specs)] = BARE
-        duration_ns, stays = _protections_ns(pods), self._is_daemon(rows) | is_node_bound(pods.specs)
+        duration_ns = _protections_ns(pods)
+        stays = self._is_daemon(rows) | is_node_bound(pods.specs)
         unsafe = duration_ns > 0
         # A protection with a duration ends during the run, so the pod's later status is kept for `end_protections`.
-        if (timed := unsafe & (duration_ns < NEVER)).any():
+        timed = unsafe & (duration_ns < NEVER)
+        if timed.any():
             entries = np.stack([rows, duration_ns, np.where(stays, STAYS, status)])
             self._timed = np.concatenate([self._timed, entries[:, timed]], axis=1)
         # A DaemonSet or static pod needs no other node, but its do-not-disrupt still protects its node.
@@ -182,6 +191,7 @@ class DisruptionClassifier(DrainClassifier):
         column = pods.labels.get(DELETION_COST)
         codes = np.full(len(pods), -1) if column is None else column.codes
         costs = [0] if column is None else [0, *map(_parse_deletion_cost, column.values)]
+        # A pod without the label has the code -1, so adding 1 selects the cost 0.
         keys = np.column_stack([codes + 1, pods.priority])
         inverse, first = group_equal_rows(keys.astype(np.int64))
         unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]

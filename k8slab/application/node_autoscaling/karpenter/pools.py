@@ -36,7 +36,7 @@ UNLIMITED: Final = 2**61
 class PoolConfig:
     """The settings of a node pool. A duration of NEVER disables its feature.
 
-    limits     : int64[R]  UNLIMITED for a resource without a limit. A limit on nodes takes the place of that on pods
+    limits     : int64[R]  UNLIMITED for a resource without a limit. A limit on nodes replaces the limit on pods
     k          : parameter of the Balanced policy
     replicas   : the number of nodes of a static pool, or None for a pool that follows the pods
     min_values : by label, how many of its values the options of a NodeClaim must keep
@@ -67,7 +67,7 @@ class Offerings:
     drifted    : bool[G]      the groups of drifted nodes, which only give these nodes a pool and a price
     machine    : int64[G]     the code of the instance type label, which the spot and the on-demand type share
     label      : int64[V, G]  the codes of the V labels that have `minValues`, or -1
-    min_values : int64[K, V]  how many values of each a claim of each pool must keep
+    min_values : int64[K, V]  how many values of each label a claim of each pool must keep
     """
 
     pool: Ints
@@ -90,7 +90,7 @@ class Offerings:
         capacity: Ints | None = None,
         pools: Sequence[PoolConfig] = (),
     ) -> Offerings:
-        """Build the options from a provider's groups, given the pool index of each and optionally its capacity."""
+        """Build the options from a provider's groups, given each group's pool index and optionally its capacity."""
         groups: tuple[ManagedGroup, ...] = provider.groups
         kinds = tuple(dict.fromkeys(group.kind for group in groups))
         keys = list(dict.fromkeys(key for pool in pools for key in pool.min_values))
@@ -111,7 +111,7 @@ class Offerings:
         )
 
     def are_enough(self, options: Mask) -> bool:
-        """Return whether a claim may be left with these options of one pool: at least one, and its `minValues`."""
+        """Return whether these options of one pool suffice for a claim: there is one, and they meet `minValues`."""
         if not options.any():
             return False
         pool = self.pool[options.argmax()]

@@ -164,7 +164,7 @@ class DecisionRecorder:
         self._loops.interrupted(self._workloads(pods))
 
     def check_for_loop(self, option: int, pods: Ints, now_ns: int) -> None:
-        """Record it if a launch for these pods has once more undone a consolidation."""
+        """Record an event if a launch for these pods has once more undone a consolidation."""
         group = self._provider.groups[option]
         if self._loops.launched(self._workloads(pods), group.price_per_hour, now_ns):
             self._sink.emit(
@@ -178,7 +178,7 @@ class DecisionRecorder:
             )
 
     def _workloads(self, pods: Ints) -> set[int]:
-        """Return the owners of these pods. A pod without one is itself pending again, and gets a negative number."""
+        """Return the owners of these pods. A pod without an owner is its own workload, with a negative number."""
         owners = self._state.pod_owner[pods].tolist()
         return {owner if owner >= 0 else -1 - pod for pod, owner in zip(pods.tolist(), owners, strict=True)}
 

@@ -33,7 +33,9 @@ from k8slab.policies.policy import Policy
 
 Roles = npt.NDArray[np.int8]
 # Targets of a pod that is not placed on an existing node.
-UNPLACED, ON_UPCOMING, ON_CLAIM = -1, -2, -3
+UNPLACED = -1
+ON_UPCOMING = -2
+ON_CLAIM = -3
 _NO_NODES: Ints = np.zeros(0, dtype=np.int64)
 _ROLES = np.array([PENDING, DRAINING, MOVING], dtype=np.int8)
 
@@ -44,14 +46,18 @@ def pods_with_roles(pending: Ints, draining: Ints, moving: Ints = _NO_NODES) -> 
 
 
 class NodeClaim(NamedTuple):
-    """A node to launch, with its launch options, bool[G], and the rows of its pods, int64[n]."""
+    """A node to launch.
+
+    options : bool[G]   the launch options that suit all its pods
+    pods    : int64[n]  the rows of its pods
+    """
 
     options: Mask
     pods: Ints
 
 
 class SimulationInput(NamedTuple):
-    """The pods, nodes and launch options at one time, as kernel arguments. Valid until the next is built.
+    """The pods, nodes and launch options at one time, as kernel arguments. Valid until the next input is built.
 
     rows       : int64[P]  pod rows
     position   : int64[N]  index of each node row in `nodes`
@@ -86,10 +92,10 @@ class SimulationInput(NamedTuple):
 
 
 class SimulationResult(NamedTuple):
-    """The result of a scheduling simulation. Most callers need only a part, so each is derived when it is read.
+    """The result of a scheduling simulation. Most callers need only a part, so the properties are not stored.
 
     queue         : int64[n]    indices into the input's pods, in scheduling order
-    targets       : int64[n]    numbers of the existing nodes, the upcoming ones and the claims, or UNPLACED
+    targets       : int64[n]    numbers of the existing nodes, the upcoming nodes and the claims, or UNPLACED
     claim_options : bool[., G]  the launch options of each claim
     """
 
@@ -112,14 +118,17 @@ class SimulationResult(NamedTuple):
     def node(self) -> Ints:
         """int64[n]: each pod's node row, or ON_UPCOMING, ON_CLAIM or UNPLACED."""
         nodes = self.inputs.nodes
+        # UNPLACED is -1, so as an index it selects the last entry.
         others = [ON_UPCOMING] * len(nodes.upcoming) + [ON_CLAIM] * len(self.claim_options) + [UNPLACED]
         return np.concatenate([nodes.row[: nodes.ready], others])[self.targets]
 
     @property
     def claims(self) -> list[NodeClaim]:
         """The nodes to launch."""
-        first, options, pods = len(self.inputs.nodes.row), self.claim_options, self.pods
-        return [NodeClaim(options[k], pods[self.targets == first + k]) for k in range(len(options))]
+        first = len(self.inputs.nodes.row)
+        options = self.claim_options
+        pods = self.pods
+        return [NodeClaim(options[claim], pods[self.targets == first + claim]) for claim in range(len(options))]
 
     @property
     def destinations(self) -> Ints:
@@ -182,12 +191,18 @@ class SchedulingSimulator:
 
     def build_input(self, pods: Ints, role: Roles, usable: Mask) -> SimulationInput:
         """Build the input for scheduling these pods now. `usable`, bool[G], marks the available options."""
-        feasibility, offerings, provider = self._feasibility, self._offerings, self._provider
-        classes, request = feasibility.class_of(pods), feasibility.request
-        if (groups := provider.groups) is not self._groups:  # A DaemonSet has changed.
+        feasibility = self._feasibility
+        offerings = self._offerings
+        provider = self._provider
+        classes = feasibility.class_of(pods)
+        request = feasibility.request
+        groups = provider.groups
+        if groups is not self._groups:  # A DaemonSet has changed.
             self._groups = groups
             offerings.available[:] = [group.template.available for group in groups]
-        option_of, upcoming, marked = provider.group_of(), provider.upcoming(), self._marked()
+        option_of = provider.group_of()
+        upcoming = provider.upcoming()
+        marked = self._marked()
         nodes = self._node_index.claim_nodes(marked, self._all_options.repeat(upcoming), offerings.available)
         options = LaunchOptions(
             feasibility.on_template & usable,
@@ -201,13 +216,15 @@ class SchedulingSimulator:
         )
         pod_arrays = ClaimPods(role, classes, request, self._class_keys(request).take(classes) + pods)
         kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
-        position, relational = self._node_index.position, feasibility.any_relational(classes)
+        position = self._node_index.position
+        relational = feasibility.any_relational(classes)
         return SimulationInput(pods, pod_arrays, nodes, position, option_of, options, relational)
 
     def _class_keys(self, request: Ints) -> Ints:
         """Return each class's sort key, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
         if len(self._class_key) < len(request):
             _, rank = np.unique(-request[:, self._sort_resources], axis=0, return_inverse=True)
+            # The rank takes the high bits, so that a pod row can be added in the low 40 bits.
             self._class_key = rank.reshape(-1).astype(np.int64) << 40
         return self._class_key
 
@@ -224,7 +241,7 @@ class SchedulingSimulator:
         return remaining
 
     def blocked_by_topology(self, pod_class: int) -> Mask:
-        """Return the options, bool[G], from which only the inter-pod rules of an unplaced pod can have kept it."""
+        """Return the options, bool[G], that only inter-pod rules can have ruled out for an unplaced pod."""
         within_limits = (self._offerings.capacity <= self._remaining()[self._offerings.pool]).all(axis=1)
         # Without limits, the rule can also be the anti-affinity of another pod.
         has_rules = not self._is_limited or self._feasibility.any_relational(np.array([pod_class]))
@@ -252,12 +269,12 @@ class SchedulingSimulator:
     ) -> SimulationResult | None:
         """Simulate removing `nodes`, with at most `max_claims` replacements. Return None if the pods do not fit.
 
-        queue : int64[n]  `inputs.queue` of the pods of `nodes`, and of those that every simulation includes
+        queue : int64[n]  `inputs.queue` of the pods of `nodes`, and of the pods that every simulation includes
         """
         return self._run(inputs, queue, inputs.position[nodes], strict=True, max_claims=max_claims)
 
     def without_destinations(self, inputs: SimulationInput, nodes: Ints) -> SimulationInput:
-        """Return a copy of the input in which these nodes are closed, except those that unplaced pods need."""
+        """Return a copy of the input in which these nodes are closed, unless an unplaced pod needs the node."""
         is_open = inputs.nodes.is_open.copy()
         is_open[inputs.position[nodes]] = False
         (unplaced,) = (inputs.pods.role != MOVING).nonzero()
@@ -350,7 +367,8 @@ class SchedulingSimulator:
 
     def _outcome(self, inputs: SimulationInput, search: SingleNodeSearch, n: int) -> int:
         """Simulate the removal of one candidate."""
-        queue, closed = search.queue(inputs, n), search.nodes[n : n + 1]
+        queue = search.queue(inputs, n)
+        closed = search.nodes[n : n + 1]
         claims, _, options = self._run_relational(inputs, queue, closed, strict=True, max_claims=1)
         return int(kernels.node_claims.candidate_outcome(claims, options, inputs.options.price, search.price[n]))
 

@@ -32,9 +32,9 @@ def has_only_bound_volumes(ledger: ClaimLedger, pod: ClaimingPod) -> bool:
 
 
 class BoundVolumes:
-    """The results of the claim `filters` on H hosts, for those of P pods that `has_only_bound_volumes` accepts.
+    """The results of the claim `filters` on H hosts, for P pods. `has_only_bound_volumes` selects the pods to test.
 
-    The hosts are the `nodes`, of which those in `removed` count as gone, followed by the `added` ones.
+    The hosts are the `nodes`, followed by the `added` templates. The nodes in `removed` count as deleted.
     """
 
     def __init__(
@@ -56,7 +56,10 @@ class BoundVolumes:
         return SchedulingSnapshot(self._hosts, self._pods)
 
     def masks(self, pods: Ints) -> tuple[Ints, Mask]:
-        """Return each pod's row, int64[P], in the allowed hosts, bool[1 + n, H]. Only `pods`, int64[n], are limited."""
+        """Return each pod's row in a table of allowed hosts, int64[P], and the table, bool[1 + n, H].
+
+        Only `pods`, int64[n], are limited. All other pods have row 0, which allows every host.
+        """
         for pod in set(pods.tolist()).difference(self._masks):
             self._masks[pod] = passing_nodes(self._filters, Decision.on(self._snapshot, pod))
         rows = np.zeros(len(self._pods), dtype=np.int64)
@@ -64,8 +67,12 @@ class BoundVolumes:
         return rows, np.array([np.ones(len(self._hosts), dtype=np.bool_), *map(self._masks.get, pods.tolist())])
 
     def stay_within_limits(self, pods: Ints, hosts: Ints) -> bool:
-        """Return whether each of `hosts` can attach the volumes of its pods and of one more. -1 is an unplaced pod."""
-        view, placed = self._snapshot.claims, hosts >= 0
+        """Return whether each host can attach the volumes of its pods and of one more pod.
+
+        hosts : the host of each of `pods`, or -1 for an unplaced pod
+        """
+        view = self._snapshot.claims
+        placed = hosts >= 0
         assert view is not None, "the pods have volumes"
         counts = np.array([len(claims.volumes) for pod in pods.tolist() if (claims := self._pods.spec(pod).claims)])
         used, inverse = np.unique(hosts[placed], return_inverse=True)
