@@ -155,7 +155,9 @@ class Profile:
             free, returns = Staying.until(self._running, self._capacity)
             self._timeline = _Timeline(free, self._with_reservations(returns, -1, self.reserved))
             self._outdated.clear()
-        for job in self._outdated.keys() - {ignored} if self._outdated else ():
+        if not self._outdated:
+            return self._timeline
+        for job in self._outdated.keys() - {ignored}:
             free, events = self._timeline
             self._timeline = _Timeline(free, self._with_reservations(events, job, {job: self.reserved[job]}))
             del self._outdated[job]

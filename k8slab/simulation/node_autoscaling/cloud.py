@@ -420,7 +420,9 @@ def _check_daemon_sets_fit(group: NodeGroup, world: World) -> None:
     total: Ints = np.zeros(len(schema), dtype=np.int64)
     for spec in _daemon_sets_on(group, world):
         total = total + spec.request
-        for row in np.flatnonzero((total > allocatable) & (spec.request > 0))[:1].tolist():
+        exceeded = np.flatnonzero((total > allocatable) & (spec.request > 0)).tolist()
+        if exceeded:
+            row = exceeded[0]
             resource = schema.names[row]
             raise InputError(
                 f"{group}: {group.instance_type} is too small for DaemonSet {spec.name!r}: DaemonSets request "

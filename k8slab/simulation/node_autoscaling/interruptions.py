@@ -133,7 +133,9 @@ class SpotInterrupter:
         self._events_ns: dict[_Offering, Ints] = {}
         # A key of `rates` is an instance type, a zone, or "type/zone".
         known = {name for offering in spot_offerings(world, fault) for name in (*offering, "/".join(offering))}
-        for key in fault.rates.keys() - known:
+        unknown = fault.rates.keys() - known
+        if unknown:
+            key = next(iter(unknown))
             raise UnknownName("spot instance type or zone", key, known, f"In {fault.where('rates')}.")
 
     def add_nodes(self, node_rows: Ints, joined_ns: int) -> None:

@@ -223,8 +223,9 @@ class NodePool:
             raise InputError(f"{self}: limits has both nodes and pods; expected at most one of them")
         if self.replicas is not None:
             NODES.check(expect_integer(self.replicas, f"{self}: replicas", 0, MAX_GROUP_SIZE), f"{self}: replicas")
-            for name in sorted(self.limits.keys() - {NODE_LIMIT}):
-                raise InputError(f"{self}: limits has {name}; a pool with replicas can limit only nodes")
+            other_limits = self.limits.keys() - {NODE_LIMIT}
+            if other_limits:
+                raise InputError(f"{self}: limits has {min(other_limits)}; a pool with replicas can limit only nodes")
         for key, values in (self.label_choices or {}).items():
             if not expect_list(values, f"{self}: label_choices, {key}", "label values", str):
                 raise InputError(f"{self}: label_choices, {key} is empty; expected one or more values")
