@@ -6,7 +6,10 @@ import json
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from copy import copy
+from functools import partial
 from importlib import import_module
+from inspect import cleandoc
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -22,22 +25,40 @@ from k8slab.cli.options import JsonOption, NoReportOption, PolicyOption, out_opt
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
+from k8slab.operations.what_if.findings.kinds import ROWS
 
 if TYPE_CHECKING:
     from k8slab.analysis.what_if.text import FindingGroup, Section
     from k8slab.domain.notices import Notice
     from k8slab.operations.what_if.answers import Answer
+    from k8slab.operations.what_if.questions import ClusterWhatIf
 
 _MAX_ROWS: Final = 30
 _MAX_CAUSES: Final = 10
 _MAX_WORKLOADS: Final = 8
 _VERDICT_STYLES: Final = {"safe": "bold", "unsafe": "bold red", "not evaluated": "bold yellow"}
 _REPORT: Final = Path("what-if.html")
+# The groups of options in the help.
 _QUESTIONS: Final = "Questions"
+_DETAILS: Final = "Details of a question"
+_VERDICT: Final = "Verdict"
+_OUTPUT: Final = "Output"
 
 
-def _question(*names: str, metavar: str | None = None, text: str, **settings: Any) -> Any:
-    return typer.Option(*names, metavar=metavar, help=text, rich_help_panel=_QUESTIONS, show_default=False, **settings)
+def _option(group: str, *names: str, metavar: str | None = None, text: str, **settings: Any) -> Any:
+    return typer.Option(*names, metavar=metavar, help=text, rich_help_panel=group, show_default=False, **settings)
+
+
+def _in_group(group: str, shared: Any) -> Any:
+    """Return a copy of the option in an annotation that several commands share, in a group of this command's help."""
+    option = copy(shared.__metadata__[0])
+    option.rich_help_panel = group
+    return option
+
+
+_question = partial(_option, _QUESTIONS)
+_detail = partial(_option, _DETAILS)
+_OutOption = Annotated[Path, out_option("FILE", "The HTML report.")]
 
 
 def what_if_command(
@@ -52,10 +73,10 @@ def what_if_command(
         _question("--drain", metavar="NODES", text="Drain these nodes: names, or labels as KEY=VALUE. Takes commas."),
     ] = None,
     one_by_one: Annotated[
-        bool, _question("--one-by-one", text="Drain one node after another, and report all that are blocked.")
+        bool, _detail("--one-by-one", text="Drain one node after another, and report all that are blocked.")
     ] = False,
     uncordon: Annotated[
-        bool, _question("--uncordon", text="With --one-by-one, uncordon each node after its drain.")
+        bool, _detail("--uncordon", text="With --one-by-one, uncordon each node after its drain.")
     ] = False,
     cordon: Annotated[
         list[str] | None, _question("--cordon", metavar="NODES", text="Mark these nodes unschedulable.")
@@ -87,7 +108,7 @@ def what_if_command(
     ] = None,
     like: Annotated[
         str | None,
-        _question(
+        _detail(
             "--like",
             metavar="NODE",
             text="The node, instance type or KEY=VALUE that --add-nodes copies. Default: the most common worker node.",
@@ -125,60 +146,60 @@ def what_if_command(
     allow: plans.AllowOption = None,
     namespace: Annotated[
         str | None,
-        typer.Option(
+        _detail(
             "--namespace",
             "-n",
             metavar="NAME",
-            show_default=False,
-            help="The namespace of manifests and workload names without one. Default: that of the existing workload.",
+            text="The namespace of manifests and workload names without one. Default: that of the existing workload.",
         ),
     ] = None,
     with_autoscalers: Annotated[
-        bool, typer.Option("--with-autoscalers", help="Let the dump's Karpenter or cluster-autoscaler react.")
+        bool, _detail("--with-autoscalers", text="Let the dump's Karpenter or cluster-autoscaler react.")
     ] = False,
     catalogue: Annotated[
         Path | None,
-        typer.Option(
+        _detail(
             "--catalogue",
             "--catalog",
             metavar="FILE",
-            help="The instance types and prices for --consolidate and --with-autoscalers. For the latter, "
+            text="The instance types and prices for --consolidate and --with-autoscalers. For the latter, "
             "the default is estimates for the dump's nodes.",
         ),
     ] = None,
     fail_on: Annotated[
         list[str] | None,
-        typer.Option(
+        _option(
+            _VERDICT,
             "--fail-on",
             metavar="FINDINGS",
-            show_default=False,
-            help="The findings that give exit status 1, as in default,outage or default,-terminating. See below.",
+            text="The findings that give exit status 1, as in default,outage or default,-terminating.",
         ),
     ] = None,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="List each affected pod.")] = False,
+    verbose: Annotated[bool, _option(_OUTPUT, "--verbose", "-v", text="List each affected pod.")] = False,
     policy: PolicyOption = "kube-default",
     seed: Annotated[int, seed_option("Seed for random ties.")] = 0,
-    out: Annotated[Path, out_option("FILE", "The HTML report.")] = _REPORT,
-    as_json: JsonOption = False,
+    out: Annotated[Path, _in_group(_OUTPUT, _OutOption)] = _REPORT,
+    as_json: Annotated[bool, _in_group(_OUTPUT, JsonOption)] = False,
     accept: Annotated[
         list[str] | None,
-        typer.Option(
+        _option(
+            _VERDICT,
             "--accept",
             metavar="KIND[/NAME]",
-            show_default=False,
-            help="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas.",
+            text="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas.",
         ),
     ] = None,
     server_dry_run: Annotated[
         bool,
-        typer.Option(
+        _option(
+            _VERDICT,
             "--server-dry-run",
-            help="Let the cluster's API server validate the applied objects and their pods. It stores nothing.",
+            text="Let the cluster's API server validate the applied objects and their pods. It stores nothing.",
         ),
     ] = False,
-    kubeconfig: KubeconfigOption = None,
-    context: ContextOption = None,
-    no_report: NoReportOption = False,
+    kubeconfig: Annotated[Path | None, _in_group(_VERDICT, KubeconfigOption)] = None,
+    context: Annotated[str | None, _in_group(_VERDICT, ContextOption)] = None,
+    no_report: Annotated[bool, _in_group(_OUTPUT, NoReportOption)] = False,
     percentile: plans.PercentileOption = None,
     margin: plans.MarginOption = None,
     floor: plans.FloorOption = None,
@@ -219,12 +240,6 @@ def what_if_command(
       0   no finding fails, and all is evaluated or accepted
       1   a finding fails, or a part is refused or not evaluated
       2   an error, or Ctrl-C
-
-    [bold]Findings[/bold]
-
-      default   pending, blocked, terminating, unreachable, not-created,
-                stuck-rollout, not-admitted, eviction-loop, other-os
-      others    outage, deleted, undrainable, other-architecture, virtual-node
     """
     given = {
         "drain": _split(drain),
@@ -270,11 +285,7 @@ def what_if_command(
         raise InputError("--namespace applies only to --apply, --restart, --more-replicas and --make-room")
     if Path("-") in dump and Path("-") in (apply or ()):
         raise InputError("the dump and --apply are both stdin. Save one of them to a file")
-    if no_report and out != _REPORT:
-        raise InputError("--out names the report, so it cannot be combined with --no-report")
-    report = None if no_report else out
-    if report is not None:
-        check_output_file(report)
+    report = _report_path(out, no_report=no_report)
     with importing():
         from k8slab.operations.what_if.findings.table import failing_kinds
         from k8slab.operations.what_if.questions import ClusterWhatIf
@@ -293,26 +304,61 @@ def what_if_command(
             answer = plan.ask(cluster)
         elif removable:
             answer = cluster.removable_nodes(fail_on=failing)
-        elif more_replicas is not None:
-            answer = cluster.more_replicas(more_replicas, **changes, namespace=namespace, fail_on=failing)
-        elif lose_any is not None:
-            answer = cluster.lose_any(lose_any, **changes, namespace=namespace, fail_on=failing)
         else:
-            answer = cluster.change(**changes, namespace=namespace, fail_on=failing)
-        document = answer.to_dict()  # This tests the remedies, under a progress bar of its own.
-        if report is not None:
-            with report_spinner():
-                answer.to_html(report)
-        if as_json:
-            print(json.dumps({**document, "report": None if report is None else str(report)}, indent=2))
-        else:
-            _print_answer(answer, report, verbose=verbose)
-            printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
+            answer = _ask(cluster, {**changes, "namespace": namespace, "fail_on": failing}, more_replicas, lose_any)
+        document = _write_answer(answer, report, printed, as_json=as_json, verbose=verbose)
     report_version(cluster.cluster, [chosen])
     if document.get("interrupted"):
         raise KeyboardInterrupt
     if not answer.ok:
         raise typer.Exit(1)
+
+
+def _findings_help() -> str:
+    """Return the end of the command's help."""
+    lines = []
+    for title, fails in (("Findings that fail by default", True), ("Other findings", False)):
+        lines += ["", f"[bold]{title}[/bold]", ""]
+        lines += [f"  {kind.option:<20}{kind.help}" for kind in ROWS if kind.fails == fails]
+    return "\n".join(lines)
+
+
+what_if_command.__doc__ = f"{cleandoc(what_if_command.__doc__ or '')}\n{_findings_help()}"
+
+
+def _report_path(out: Path, *, no_report: bool) -> Path | None:
+    """Return where the report goes. Raises InputError if it cannot be written."""
+    if not no_report:
+        check_output_file(out)
+        return out
+    if out != _REPORT:
+        raise InputError("--out names the report, so it cannot be combined with --no-report")
+    return None
+
+
+def _ask(cluster: ClusterWhatIf, arguments: dict[str, Any], more_replicas: str | None, lose_any: str | None) -> Answer:
+    """Ask one of the questions that take the arguments of `ClusterWhatIf.change`."""
+    if more_replicas is not None:
+        return cluster.more_replicas(more_replicas, **arguments)
+    if lose_any is not None:
+        return cluster.lose_any(lose_any, **arguments)
+    return cluster.change(**arguments)
+
+
+def _write_answer(
+    answer: Answer, report: Path | None, printed: set[str], *, as_json: bool, verbose: bool
+) -> dict[str, Any]:
+    """Write the report, print the answer, and return its JSON form. The printed notices are added to `printed`."""
+    document = answer.to_dict()  # This tests the remedies, under a progress bar of its own.
+    if report is not None:
+        with report_spinner():
+            answer.to_html(report)
+    if as_json:
+        print(json.dumps({**document, "report": None if report is None else str(report)}, indent=2))
+    else:
+        _print_answer(answer, report, verbose=verbose)
+        printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
+    return document
 
 
 def _split(values: list[str] | None) -> list[str]:
@@ -338,10 +384,23 @@ def _check_question(changes: dict[str, Any], more_replicas: str | None, removabl
         raise InputError(f"--lose-any {lose_any}: expected node or zone")
     if lose_any and (removable or more_replicas is not None or changes.keys() & {"lose_zone", "lose_node"}):
         raise InputError("--lose-any cannot be combined with another loss, --more-replicas or --removable-nodes")
-    if "catalogue" in changes and "with_autoscalers" not in changes:
-        raise InputError("--catalogue requires --with-autoscalers")
+    _check_companions(changes)
     if "with_autoscalers" in changes and more_replicas is not None:
         raise InputError("--more-replicas counts the room on the present nodes, so it takes no --with-autoscalers")
+    if removable and (changes or more_replicas is not None):
+        raise InputError("--removable-nodes cannot be combined with another question. Ask them separately")
+    if not (changes or removable or lose_any or more_replicas is not None):
+        raise InputError(
+            "no question is given; expected --drain, --cordon, --taint, --lose-zone, --lose-node, --lose-any, "
+            "--add-nodes, --apply, --restart, --more-replicas, --removable-nodes, --consolidate, --cheapest-nodes "
+            "or --make-room"
+        )
+
+
+def _check_companions(changes: dict[str, Any]) -> None:
+    """Raise InputError for an option that is given without the one that it refines."""
+    if "catalogue" in changes and "with_autoscalers" not in changes:
+        raise InputError("--catalogue requires --with-autoscalers")
     if changes.keys() & {"accept", "server_dry_run"} and "apply" not in changes:
         raise InputError("--accept and --server-dry-run require --apply, the manifests")
     if changes.keys() & {"kubeconfig", "context"} and "server_dry_run" not in changes:
@@ -352,14 +411,6 @@ def _check_question(changes: dict[str, Any], more_replicas: str | None, removabl
         raise InputError("--one-by-one requires --drain, the nodes to drain")
     if "uncordon" in changes and "one_by_one" not in changes:
         raise InputError("--uncordon requires --drain and --one-by-one")
-    if removable and (changes or more_replicas is not None):
-        raise InputError("--removable-nodes cannot be combined with another question. Ask them separately")
-    if not (changes or removable or lose_any or more_replicas is not None):
-        raise InputError(
-            "no question is given; expected --drain, --cordon, --taint, --lose-zone, --lose-node, --lose-any, "
-            "--add-nodes, --apply, --restart, --more-replicas, --removable-nodes, --consolidate, --cheapest-nodes "
-            "or --make-room"
-        )
 
 
 @contextmanager

@@ -22,23 +22,6 @@ _TITLES: Final = {
     "scheduled": "Pods that are newly scheduled",
     "already pending": "Pods that are Pending with or without the change",
 }
-# Finding -> what it says about a workload. {pods} is the number of pods with its noun, and {nodes} their nodes.
-_FINDINGS: Final = {
-    "pending": "{pods} Pending",
-    "blocked": "{pods} blocking the drain of {nodes}",
-    "terminating": "{pods} Terminating and not replaced",
-    "unreachable": "{pods} left on unreachable nodes",
-    "not created": "{pods} not created",
-    "stuck rollout": "rollout stuck with {pods} of the old template",
-    "not admitted": "not admitted by Kueue",
-    "eviction loop": "evicted again and again",
-    "outage": "outage",
-    "deleted": "deleted and not replaced",
-    "other os": "{pods} placed on another operating system, on {nodes}",
-    "other architecture": "{pods} placed on another architecture, on {nodes}",
-    "virtual node": "{pods} placed on a virtual node, on {nodes}",
-    "undrainable": "{pods} that no drain can evict",
-}
 _MAX_NODES: Final = 5
 
 
@@ -88,18 +71,20 @@ def finding_groups(answer: Answer) -> list[FindingGroup]:
     readiness = {row["workload"]: row for row in workloads if row.get("ready_before")}
     groups: dict[tuple[bool, str, str], list[str]] = {}
     for row in tables["findings"].to_dict("records"):
-        line = _finding_line(row)
+        kind = answer.finding_kinds[row["finding"]]
+        line = _finding_line(row, kind.wording)
         if counts := readiness.get(row["workload"]):
             line += f" (ready: {counts['ready_before']:,} before, {counts['min_ready']:,} at the lowest)"
-        remedy = (row["remedy"] or "none found") if "remedy" in row else ""
+        fallback = f"{kind.advice} (not simulated)" if kind.advice else "none found"
+        remedy = (row["remedy"] or fallback) if "remedy" in row else ""
         groups.setdefault((row["fails"], row["cause"], remedy), []).append(line)
     return [FindingGroup(fails, lines, cause, remedy) for (fails, cause, remedy), lines in groups.items()]
 
 
-def _finding_line(row: dict[Any, Any]) -> str:
+def _finding_line(row: dict[Any, Any], wording: str) -> str:
     names = row["nodes"].split(", ")
     nodes = row["nodes"] if len(names) <= _MAX_NODES else counted(len(names), "node")
-    effect = _FINDINGS[row["finding"]].format(pods=counted(row["pods"], "pod"), nodes=nodes)
+    effect = wording.format(pods=counted(row["pods"], "pod"), nodes=nodes)
     line = f"{row['workload']}: {effect}" if row["workload"] else f"the drain of {nodes} does not finish"
     return f"without {row['lost']}, {line}" if "lost" in row else line
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from k8slab.errors import UnknownName
 from k8slab.operations.what_if.change import Names, as_names
-from k8slab.operations.what_if.findings.table import OTHER_ARCHITECTURE, OTHER_OS, VIRTUAL_NODE
+from k8slab.operations.what_if.findings.kinds import OTHER_ARCHITECTURE, OTHER_OS, VIRTUAL_NODE
 
 
 class Allow(StrEnum):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import pandas as pd
 
@@ -20,19 +20,8 @@ from k8slab.files.output import write_text
 from k8slab.operations.what_if import caveats, descheduling, kueue, outcomes
 from k8slab.operations.what_if.autoscaling import Autoscaling
 from k8slab.operations.what_if.checks.verdict import REFUSALS
-from k8slab.operations.what_if.findings.table import (
-    DEFAULT_FAILURES,
-    NOT_ADMITTED,
-    OTHER_ARCHITECTURE,
-    OTHER_OS,
-    OUTAGE,
-    UNDRAINABLE,
-    VIRTUAL_NODE,
-    Finding,
-    as_frame,
-    findings_of,
-    outcomes_of,
-)
+from k8slab.operations.what_if.findings.kinds import BY_NAME, DEFAULT_FAILURES, NOT_ADMITTED, OUTAGE, ROWS, Kind
+from k8slab.operations.what_if.findings.table import Finding, as_frame, findings_of, outcomes_of
 from k8slab.operations.what_if.kueue import decisions_table, describe_decisions
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.rollouts import as_table, describe_rollouts
@@ -64,11 +53,6 @@ _SIDE_EFFECTS: Final = {
     Cause.PREEMPTED: "Preempted, and scheduled again",
     Cause.LOSES_LOCAL_DATA: "Local data is lost",
     Cause.TOLERATES_CORDON: "Back on a drained node, because it tolerates the cordon",
-}
-_PLACES: Final = {
-    OTHER_OS: "another operating system",
-    OTHER_ARCHITECTURE: "another architecture",
-    VIRTUAL_NODE: "a virtual node",
 }
 
 
@@ -107,6 +91,9 @@ class Answer(SuggestsNames, ABC):
     accepted : tuple of str, default ()
         The applied objects that `accept` names, as KIND [NAMESPACE/]NAME.
     """
+
+    # For the views, whose layer cannot import this package.
+    finding_kinds: ClassVar[Mapping[str, Kind]] = BY_NAME
 
     question: str
     inputs: dict[str, Any]
@@ -222,16 +209,16 @@ class Answer(SuggestsNames, ABC):
         """Return the result of a question that is not about safety, after the verdict if that limits it."""
         return text if self.ok else f"{self.verdict.capitalize()}. Apart from the parts below, {text}"
 
-    def _describe_platforms(self) -> list[str]:
+    def _describe_other_findings(self) -> list[str]:
         sentences = []
-        for kind, place in _PLACES.items():
-            if workloads := [item.workload for item in self.other_findings if item.finding == kind]:
-                sentences.append(f"Pods of {_listed(workloads)} land on {place}.")
+        for kind in ROWS:
+            if names := [item.workload for item in self.other_findings if item.finding == kind.name]:
+                sentences.append(kind.headline.format(names=_listed(names)))
         return sentences
 
     def _caveats(self) -> list[str]:
         """Return the sentences that limit the answer."""
-        sentences = [*self._describe_platforms(), *(notice.message for notice in caveats.among(self.notices))]
+        sentences = [*self._describe_other_findings(), *(notice.message for notice in caveats.among(self.notices))]
         if self.unevaluated:
             sentences += ["The change is not confirmed as safe.", *map(str, self.unevaluated)]
         return sentences
@@ -397,7 +384,6 @@ class ChangeAnswer(Answer):
             sentences.append(f"No pod of {_listed(down)} runs afterward.")
         if interrupted := [name for name in self.outages if name not in down]:
             sentences.append(f"There is an outage, with no ready pod of {_listed(interrupted)}.")
-        sentences += self._describe_undrainable()
         sentences += self._describe_time_and_nodes()
         if self.later_cycles is not None:
             sentences = [*descheduling.describe(self.evictions, self.later_cycles), *sentences]
@@ -423,10 +409,9 @@ class ChangeAnswer(Answer):
             sentences.append("The descheduler does not stop evicting.")
         if refused := [item.workload for item in self.untested_findings if item.finding == NOT_ADMITTED]:
             sentences.append(f"Kueue does not admit {_listed(refused)}.")
-        sentences += [*_describe_outcomes(self.pods), *self._describe_platforms()]
+        sentences += [*_describe_outcomes(self.pods), *self._describe_other_findings()]
         if self.verdict != SAFE and self.outages:
             sentences.append(f"There is an outage of {_listed(self.outages)}.")
-        sentences += self._describe_undrainable()
         return " ".join(sentences)
 
     @property
@@ -452,10 +437,6 @@ class ChangeAnswer(Answer):
     @property
     def _leaves_no_failure(self) -> bool:
         return not self.unevaluated and not any(item.finding in DEFAULT_FAILURES for item in self.untested_findings)
-
-    def _describe_undrainable(self) -> list[str]:
-        names = [item.workload for item in self.untested_findings if item.finding == UNDRAINABLE]
-        return [f"Afterward, a budget blocks every drain of a node with pods of {_listed(names)}."] if names else []
 
     def _describe_stop(self) -> str:
         text = f"The drain stops at node {self.stopped_at}."
@@ -605,7 +586,7 @@ class RemovalAnswer(_PlacementAnswer):
 
     @property
     def text(self) -> str:
-        sentences = [self._count_text, *self._describe_platforms()]
+        sentences = [self._count_text, *self._describe_other_findings()]
         sentences += [notice.message for notice in caveats.among(self.notices)]
         if self.unevaluated:
             sentences.append("Removing a node with pods of the following workloads is not confirmed as safe.")

@@ -31,9 +31,10 @@ from k8slab.operations.what_if.autoscaling import autoscaling_of
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
 from k8slab.operations.what_if.checks import platforms, verdict
 from k8slab.operations.what_if.checks.affected_pods import AffectedPodChecks
-from k8slab.operations.what_if.checks.blocking_budgets import undrainable_workloads
+from k8slab.operations.what_if.findings.kinds import DEFAULT_FAILURES
 from k8slab.operations.what_if.findings.remedies import Remedy, RemedySearch
-from k8slab.operations.what_if.findings.table import DEFAULT_FAILURES, Finding, findings_of, lacking_volumes
+from k8slab.operations.what_if.findings.simulated_change import Side, SimulatedChange
+from k8slab.operations.what_if.findings.table import Finding, find_harms, findings_of, lacking_volumes
 from k8slab.operations.what_if.forks import Forks
 from k8slab.operations.what_if.headroom import add_replicas, find_workload
 from k8slab.operations.what_if.kueue import Decision, admit_applied, decisions_table
@@ -233,8 +234,10 @@ class Evaluation:
         # At most one run, in a list that the copies of this evaluation share.
         self._unchanged: list[SteadyState] = []
         self._acceptance = Acceptance()
+        self._manifests: Manifests | None = None
         if change.edits_objects or change.with_autoscalers:
             manifests = change.manifests(baseline.dump, self._schedulers, progress=baseline.progress)
+            self._manifests = manifests
             self._dump = change.edited(baseline.dump, self._schedulers, manifests)
             self._decisions = admit_applied(baseline.dump, self._dump)
             self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
@@ -369,6 +372,15 @@ class Evaluation:
         if BLOCKED not in self._fail_on:  # Otherwise, a series that stops is unsafe.
             unevaluated += caveats.undrained_nodes(self._undrained_nodes(after))
         later = self._later_blockers(after, order)
+        simulated = SimulatedChange(
+            before=Side(self._baseline.dump, self._baseline.adoption, before),
+            after=Side(self._dump, self._adoption, after),
+            manifests=() if self._manifests is None else self._manifests.not_refused,
+            comparison=comparison,
+            outcomes=outcomes,
+            rollouts=rollouts,
+        )
+        harms = find_harms(simulated)
         return ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
@@ -389,15 +401,9 @@ class Evaluation:
                 **platforms.findings_of_change(
                     self._baseline.adoption.cluster, after.world.state, outcomes, comparison.pods_after
                 ),
-                **self._undrainable(before, after, comparison),
+                **{finding: harm.reason for finding, harm in harms.items()},
             },
         )
-
-    def _undrainable(self, before: SteadyState, after: SteadyState, comparison: Comparison) -> dict[Finding, Reason]:
-        if self._change.apply is None:
-            return {}
-        edited = {obj.namespace for obj in self._dump.edited_since(self._baseline.dump)}
-        return undrainable_workloads(before, after, edited | comparison.touched_namespaces())
 
     def _undrained_nodes(self, after: SteadyState) -> list[str]:
         """Return the nodes after the one at which a series of drains stops."""

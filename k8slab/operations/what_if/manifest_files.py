@@ -35,6 +35,7 @@ class Manifest:
     namespace   : its own, or else the default one of the change. Its kind may have no namespaces
     is_left_out : it changes nothing, or the API server refuses it
     is_stored   : a dry run has found the object on the API server
+    is_unchanged : it is left out because it changes nothing
     """
 
     item: Item
@@ -44,6 +45,7 @@ class Manifest:
     is_left_out: bool = False
     remarks: tuple[Remark, ...] = ()
     is_stored: bool = False
+    is_unchanged: bool = False
 
     @cached_property
     def obj(self) -> ApiObject:
@@ -82,7 +84,8 @@ class Manifest:
 
     def unchanged(self) -> Manifest:
         """Return the manifest as one that changes nothing."""
-        return replace(self, remarks=(*self.remarks, Remark("unchanged-object", self.kind)), is_left_out=True)
+        remarks = (*self.remarks, Remark("unchanged-object", self.kind))
+        return replace(self, remarks=remarks, is_left_out=True, is_unchanged=True)
 
 
 class PodResult(NamedTuple):
@@ -105,6 +108,11 @@ class Manifests:
     namespace: str
     entries: tuple[Manifest, ...]
     pods: Mapping[str, PodResult] = field(default_factory=dict)
+
+    @property
+    def not_refused(self) -> list[Manifest]:
+        """The entries that are applied or change nothing."""
+        return [entry for entry in self.entries if entry.is_unchanged or not entry.is_left_out]
 
 
 def read_manifests(cluster: Dump, source: Source, namespace: str | None) -> Manifests:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 import numpy as np
 
 from k8slab.application.disruption.budgets import DisruptionBudgets
 from k8slab.domain.arrays import Ints
-from k8slab.operations.what_if.findings.table import UNDRAINABLE, Finding
+from k8slab.operations.what_if.findings.simulated_change import Harm, Side, SimulatedChange
 from k8slab.operations.what_if.outcomes import Pod, pods_of
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.steady_state import SteadyState
@@ -24,27 +24,22 @@ class _Blocker(NamedTuple):
     reason: Reason
 
 
-def undrainable_workloads(before: SteadyState, after: SteadyState, namespaces: Container[str]) -> dict[Finding, Reason]:
-    """Return a finding for each workload that blocks every drain of its nodes after a change, but not without it.
-
-    namespaces : those in which the change affects any object or pod. A budget depends only on its own namespace
-    """
-    blockers = _blockers_by_workload(after, namespaces)
-    earlier = _blockers_by_workload(before, namespaces) if blockers else {}
-    found = {}
+def find(change: SimulatedChange) -> Iterator[Harm]:
+    """Yield each workload that blocks every drain of its nodes after manifests are applied, but not without them."""
+    if not change.manifests:
+        return
+    # A budget depends only on its own namespace.
+    namespaces = change.edited_namespaces | change.comparison.touched_namespaces()
+    blockers = _blockers_by_workload(change.after, namespaces)
+    earlier = _blockers_by_workload(change.before, namespaces) if blockers else {}
     for workload, entries in blockers.items():
         if workload not in earlier:
             nodes = ", ".join(dict.fromkeys(entry.pod.node for entry in entries if entry.pod.node))
-            reason = entries[0].reason
-            found[Finding(workload, UNDRAINABLE, len(entries), nodes, reason.text)] = reason
-    return found
+            yield Harm(workload, len(entries), entries[0].reason, nodes)
 
 
-def _candidates(steady: SteadyState, budgets: DisruptionBudgets, namespaces: Container[str]) -> Ints:
+def _candidates(steady: SteadyState, budgets: DisruptionBudgets, rows: Ints) -> Ints:
     """Return the rows of the pods that have several budgets, or one that allows no eviction."""
-    rows = np.flatnonzero(steady.world.state.pod_alive)
-    column = steady.world.state.pod_columns(rows).namespaces
-    rows = rows[np.array([*(name in namespaces for name in column.values), True])[column.codes]]
     budget_count = np.zeros(len(rows), dtype=np.int64)
     is_held = np.zeros(len(rows), dtype=np.bool_)
     for number, indices in budgets.group_by_budget(rows).items():
@@ -55,11 +50,12 @@ def _candidates(steady: SteadyState, budgets: DisruptionBudgets, namespaces: Con
     return np.asarray(rows[is_held | (budget_count > 1)])
 
 
-def _blockers_by_workload(steady: SteadyState, namespaces: Container[str]) -> dict[str, list[_Blocker]]:
+def _blockers_by_workload(side: Side, namespaces: Collection[str]) -> dict[str, list[_Blocker]]:
+    steady = side.steady
     _, budgets = ensure_evictor(steady.world)
     if not budgets.budgets:
         return {}
-    rows = _candidates(steady, budgets, namespaces)
+    rows = _candidates(steady, budgets, side.rows_in(namespaces))
     pods = [pod for pod in pods_of(steady, rows).values() if not pod.is_node_bound]  # A drain leaves those alone.
     reasons: dict[Pod, Reason] = {}
     covered: set[int] = set()

@@ -18,7 +18,8 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import ClusterStatePort
-from k8slab.operations.what_if.findings.table import OTHER_ARCHITECTURE, OTHER_OS, VIRTUAL_NODE, Finding
+from k8slab.operations.what_if.findings.kinds import OTHER_ARCHITECTURE, OTHER_OS, VIRTUAL_NODE
+from k8slab.operations.what_if.findings.table import Finding
 from k8slab.operations.what_if.outcomes import MOVED, SCHEDULED, Outcome, Pod
 from k8slab.operations.what_if.reasons import Reason
 from k8slab.simulation.node_autoscaling.node_labels import (

@@ -23,7 +23,8 @@ from k8slab.domain.resources import unit_of
 from k8slab.experiments.progress import ProgressBar
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.components import scales
-from k8slab.operations.what_if.findings.table import OTHER_ARCHITECTURE, OTHER_OS, OUTAGE, Finding
+from k8slab.operations.what_if.findings.kinds import OTHER_ARCHITECTURE, OTHER_OS, OUTAGE
+from k8slab.operations.what_if.findings.table import Finding
 from k8slab.operations.what_if.new_nodes import add_nodes, models_by_zone
 from k8slab.operations.what_if.outcomes import BLOCKED, PENDING, TERMINATING
 from k8slab.operations.what_if.reasons import Cause, Reason

@@ -1,10 +1,11 @@
-"""The kinds of findings, which of them make a change unsafe, and the findings of an answer."""
+"""The findings of an answer, and which of them make a change unsafe."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 import pandas as pd
@@ -12,6 +13,16 @@ import pandas as pd
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.what_if import outcomes
 from k8slab.operations.what_if.change import Names, as_names
+from k8slab.operations.what_if.findings.kinds import (
+    DEFAULT_FAILURES,
+    EVICTION_LOOP,
+    KINDS,
+    NOT_ADMITTED,
+    OUTAGE,
+    ROWS,
+    STUCK_ROLLOUT,
+)
+from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
 from k8slab.operations.what_if.kueue import ADMITTED
 from k8slab.operations.what_if.outcomes import Outcome
 from k8slab.operations.what_if.reasons import WORDING, Reason
@@ -19,18 +30,6 @@ from k8slab.policies.plugins.base import RejectionKind
 
 if TYPE_CHECKING:
     from k8slab.operations.what_if.answers import ChangeAnswer
-
-# The values of the column "finding", besides the outcomes of pods.
-STUCK_ROLLOUT: Final = "stuck rollout"
-NOT_ADMITTED: Final = "not admitted"
-EVICTION_LOOP: Final = "eviction loop"
-OUTAGE: Final = "outage"
-UNDRAINABLE: Final = "undrainable"
-OTHER_OS: Final = "other os"
-OTHER_ARCHITECTURE: Final = "other architecture"
-VIRTUAL_NODE: Final = "virtual node"
-DEFAULT_FAILURES: Final = (*outcomes.FAILURES, STUCK_ROLLOUT, NOT_ADMITTED, EVICTION_LOOP, OTHER_OS)
-KINDS: Final = (*DEFAULT_FAILURES, OUTAGE, outcomes.DELETED, UNDRAINABLE, OTHER_ARCHITECTURE, VIRTUAL_NODE)
 
 
 class Finding(NamedTuple):
@@ -60,7 +59,7 @@ def failing_kinds(fail_on: Names) -> tuple[str, ...]:
     entries = [entry.strip() for text in as_names(fail_on, "fail_on") for entry in text.split(",")]
     if not entries:
         raise InputError("fail_on is empty; expected 'default' or kinds of findings, such as 'pending'")
-    by_name: dict[str, tuple[str, ...]] = {kind.replace(" ", "-"): (kind,) for kind in KINDS}
+    by_name: dict[str, tuple[str, ...]] = {kind.option: (kind.name,) for kind in ROWS}
     by_name |= {"default": DEFAULT_FAILURES, "all": KINDS}
     selected = set(DEFAULT_FAILURES if entries[0].startswith("-") else ())
     for entry in entries:
@@ -72,6 +71,16 @@ def failing_kinds(fail_on: Names) -> tuple[str, ...]:
         else:
             selected.update(by_name[name])
     return tuple(kind for kind in KINDS if kind in selected)
+
+
+def find_harms(change: SimulatedChange) -> dict[Finding, Harm]:
+    """Return the findings of the kinds that have a module of their own."""
+    found = {}
+    for kind in ROWS:
+        if kind.module:
+            for harm in import_module(f"k8slab.operations.what_if.{kind.module}").find(change):
+                found[Finding(harm.name, kind.name, harm.pods, harm.nodes, harm.reason.text)] = harm
+    return found
 
 
 def outcomes_of(answer: ChangeAnswer) -> Sequence[Outcome]:
