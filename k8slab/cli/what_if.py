@@ -206,8 +206,8 @@ def what_if_command(
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
-    Prints a verdict (safe, unsafe or not evaluated), and then each finding
-    with its cause and a tested remedy. The scheduler, the workload
+    Prints a verdict (safe, unsafe or not evaluated), what was checked, and
+    each finding with its cause and a remedy. The scheduler, the workload
     controllers, disruption budgets, quotas and volumes are simulated.
     The real cluster is contacted only with --server-dry-run.
     Any other part of a change that may affect pods is named as unevaluated.
@@ -432,6 +432,8 @@ def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None
 
     console = Console(soft_wrap=True)
     console.print(plain(answer.headline), style=_VERDICT_STYLES[answer.verdict])
+    if answer.scope:
+        console.print(plain(answer.scope))
     console.print(plain(f"Question: {answer.question}"), style="dim")
     groups = finding_groups(answer)
     _print_findings(console, "Findings", [group for group in groups if group.fails], verbose=verbose)

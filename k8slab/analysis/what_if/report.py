@@ -39,6 +39,7 @@ def render(answer: Answer) -> str:
         title=answer.question,
         answer=answer.headline,
         text=answer.text,
+        accept_to_pass=answer.accept_to_pass,
         lead=lead,
         facts=facts,
         figures=figures,
@@ -61,6 +62,7 @@ def page_content(answer: Answer, max_rows: int = _MAX_ROWS) -> dict[str, Any]:
     """Return the parts of an answer that its report and its notebook view share."""
     important = (*answer.unevaluated, *answer.caveats)
     return {
+        "scope": answer.scope,
         "findings": finding_groups(answer)[:max_rows],
         "unevaluated": answer.unevaluated,
         "caveats": answer.caveats,

@@ -255,7 +255,7 @@ NOTICE_KINDS: Final = {
         "pod", "Created {0} that live controllers lack in the input: {1}.", Effect.ASSUMPTION
     ),
     "autoscaled": NoticeKind(
-        "controller", "Set the replicas of {0} to the nearest HorizontalPodAutoscaler bound: {1}.", Effect.ROUTINE
+        "controller", "Set the replicas of {0} as their HorizontalPodAutoscaler would: {1}.", Effect.ROUTINE
     ),
     "helm-hook": NoticeKind(
         "Helm hook", "Included {0}: {1}. Use `helm template --no-hooks` to leave hooks out.", Effect.ROUTINE

@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fingerprints import ResultsByContent
+from k8slab.datasets.kubernetes.key_references import REQUIRED_KEYS, hashed_keys
 from k8slab.datasets.kubernetes.kinds.components import COMPONENT_KINDS, FLAGS_ANNOTATION, autoscaler_flags
 from k8slab.datasets.kubernetes.kinds.merging import APPLIED_FIELDS, LAST_APPLIED, RESTARTED_AT, field_names
 from k8slab.datasets.kubernetes.kinds.template_form import TEMPLATE_DIGESTS, canonical, digest
@@ -220,6 +221,7 @@ def _controller(spec: Rule) -> Rule:
 
 _CONTROLLER_KINDS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job")
 _CLAIM_SPEC: Final = _without(devices=_without("config"))
+_SERVICE_PORT: Final = _only("nodePort name port protocol targetPort")
 _RULES: Final = {
     "Pod": _without(metadata=_METADATA, spec=_SPEC_OF_POD, status=_POD_STATUS),
     "Node": _without(metadata=_METADATA, status=_without("addresses daemonEndpoints", conditions=_NODE_CONDITION)),
@@ -229,9 +231,9 @@ _RULES: Final = {
         spec=_without(podSets=_without(template=_without(metadata=_METADATA, spec=_POD_SPEC))),
         status=_without("admissionChecks", conditions=_CONDITION),
     ),
-    # Quotas count load balancers and node ports.
+    # Quotas count load balancers and node ports, and endpoints depend on the target ports.
     "Service": _without(
-        "status", metadata=_METADATA, spec=_only("selector type allocateLoadBalancerNodePorts", ports=_only("nodePort"))
+        "status", metadata=_METADATA, spec=_only("selector type allocateLoadBalancerNodePorts", ports=_SERVICE_PORT)
     ),
     "PersistentVolume": _without(metadata=_METADATA, spec=_without(**_VOLUME_SOURCES)),
     "StorageClass": _without("parameters mountOptions", metadata=_METADATA),
@@ -268,8 +270,14 @@ def _annotated(body: dict[str, Any], key: str, value: str) -> dict[str, Any]:
 
 
 def redact(body: Body) -> dict[str, Any]:
-    """Like `prune`, but also drop every annotation that scheduling does not use, including those of templates."""
+    """Like `prune`, but also drop every annotation that scheduling does not use, including those of templates.
+
+    A controller keeps hashes of the keys that its pods require of Secrets and ConfigMaps. A Deployment stands for its
+    ReplicaSets.
+    """
     pruned = prune(body)
+    if body.get("kind") in _CONTROLLER_KINDS and body["kind"] != "ReplicaSet" and (keys := hashed_keys(body)):
+        pruned = _annotated(pruned, REQUIRED_KEYS, keys)
     redacted: dict[str, Any] = _filter_annotations(pruned)
     if "metadata" in pruned:
         kept = (*_SCHEDULING_ANNOTATIONS, *_CONTROLLER_ANNOTATIONS)

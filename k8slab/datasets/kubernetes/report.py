@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from typing import Final
 
 from k8slab.datasets.kubernetes.notice_kinds import NOTICE_KINDS
@@ -31,6 +32,18 @@ class Report:
             if new := counts - earlier._counts.get(code, Counter()):
                 added._counts[code] = new
         return added
+
+    def has(self, code: str, detail: str) -> bool:
+        """Return whether there is such an occurrence."""
+        return detail in self._counts.get(code, ())
+
+    def where(self, is_kept: Callable[[str, str], bool]) -> Report:
+        """Return the occurrences whose code and detail meet a condition."""
+        kept = Report()
+        for code, counts in self._counts.items():
+            for detail, count in counts.items():
+                kept.add(code, detail, count if is_kept(code, detail) else 0)
+        return kept
 
     def notices(self) -> tuple[Notice, ...]:
         """Return one notice per code, the most important first."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import threading
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from http import HTTPStatus
 from types import MappingProxyType
@@ -98,6 +98,20 @@ class DryRunApi:
         """Return the stored object."""
         return self._request("GET", api_version, key, None)
 
+    def list_all(self, api_version: str, kinds: Collection[str] | None = None) -> Reply:
+        """Return as `items` the objects of some kinds, by default of all that an API version serves."""
+        document = self._resources(api_version)
+        if document.problem not in (None, Problem.NOT_FOUND):
+            return document
+        items = []
+        for entry in document.body.get("resources") or ():
+            if "/" not in entry["name"] and (kinds is None or entry["kind"] in kinds):
+                reply = self._send("GET", Resource(api_version, entry["name"]).collection_path(), None)
+                if reply.problem is not None:
+                    return reply
+                items += [{**item, "kind": entry["kind"]} for item in reply.body.get("items") or ()]
+        return Reply({"items": items})
+
     def create(self, api_version: str, key: ObjectKey, body: Body) -> Reply:
         """Return the object that the server would store for a new one."""
         return self._request("POST", api_version, key, body)
@@ -131,15 +145,19 @@ class DryRunApi:
         not_served = Reply(problem=Problem.NO_KIND, message=f"the kind is not served in apiVersion {api_version!r}")
         if not _API_VERSION.fullmatch(api_version):
             return not_served
-        if api_version not in self._discovered:
-            self._discovered[api_version] = self._send("GET", Resource(api_version, "").group_path, None)
-        document = self._discovered[api_version]
+        document = self._resources(api_version)
         if document.problem not in (None, Problem.NOT_FOUND):
             return document._replace(problem=Problem.UNAVAILABLE)
         for entry in document.body.get("resources") or ():
             if entry["kind"] == kind and "/" not in entry["name"]:  # The others are subresources.
                 return Reply(entry)
         return not_served
+
+    def _resources(self, api_version: str) -> Reply:
+        """Return the discovery document of an API version."""
+        if api_version not in self._discovered:
+            self._discovered[api_version] = self._send("GET", Resource(api_version, "").group_path, None)
+        return self._discovered[api_version]
 
     def _send(self, method: str, path: str, body: Body | None) -> Reply:
         """Send a request. This is the only use of the connection, so that no write can lack dryRun."""

@@ -83,6 +83,31 @@ def select_accepted(texts: Sequence[str], manifests: Manifests) -> tuple[Manifes
     return others, Acceptance(titles, tuple(notices))
 
 
+def candidates_to_accept(manifests: Manifests, unevaluated: Sequence[Notice]) -> list[tuple[str, ...]]:
+    """Return values of `accept` that may pass a change: the objects that the notices name, and then all changed ones.
+
+    The wording of the notices only orders the attempts. The caller tests each value.
+    """
+    changed = [entry for entry in manifests.entries if not entry.is_left_out]
+    named = [entry for entry in changed if any(_is_named(entry, notice) for notice in unevaluated)]
+    values = (tuple(dict.fromkeys(filter(_ENTRY.fullmatch, map(_as_pattern, group)))) for group in (named, changed))
+    return [value for value in dict.fromkeys(values) if value]
+
+
+def _is_named(entry: Manifest, notice: Notice) -> bool:
+    if notice.code in ("unknown-kind", "admission-kind"):  # These list only kinds.
+        forms = [entry.kind]
+    elif notice.code == "component-settings":
+        forms = [entry.name] if entry.kind == "ConfigMap" else []
+    else:
+        forms = [f"{entry.kind} {entry.name}", f"{entry.kind} {entry.namespace}/{entry.name}"]
+    return any(re.search(rf"(?<![\w/-]){re.escape(form)}(?![\w/-])", notice.message) for form in forms)
+
+
+def _as_pattern(entry: Manifest) -> str:
+    return f"{entry.kind}/{entry.name}" if entry.name else entry.kind
+
+
 def differing_workloads(dump: Dump, without: Dump) -> Iterator[ApiObject]:
     """Yield the controllers and pods of a changed dump that are absent or different without the accepted objects."""
     for kind in (*CONTROLLER_KINDS, "Pod"):

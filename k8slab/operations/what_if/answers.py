@@ -90,6 +90,13 @@ class Answer(SuggestsNames, ABC):
         The findings that do not follow from the tables, such as a move to another platform, each with its reason.
     accepted : tuple of str, default ()
         The applied objects that `accept` names, as KIND [NAMESPACE/]NAME.
+    scope : str, default ""
+        One line on what was checked and what was not.
+    accept_to_pass : tuple of str, default ()
+        If the verdict is "not evaluated", the further entries of `accept` with which everything counts as evaluated.
+        It is empty if there are none.
+    unrelated : dict, default {}
+        The `notices` that name workloads which the change does not touch, each with its remaining part or None.
     """
 
     # For the views, whose layer cannot import this package.
@@ -101,6 +108,9 @@ class Answer(SuggestsNames, ABC):
     unevaluated: tuple[Notice, ...] = field(default=(), kw_only=True)
     other_findings: Mapping[Finding, Reason] = field(default_factory=dict, kw_only=True)
     accepted: tuple[str, ...] = field(default=(), kw_only=True)
+    scope: str = field(default="", kw_only=True)
+    accept_to_pass: tuple[str, ...] = field(default=(), kw_only=True)
+    unrelated: Mapping[Notice, Notice | None] = field(default_factory=dict, kw_only=True)
 
     @property
     def ok(self) -> bool:
@@ -122,7 +132,7 @@ class Answer(SuggestsNames, ABC):
     @property
     def notes(self) -> list[str]:
         """The sentences that follow the headline and the findings."""
-        return []
+        return self._describe_acceptance()
 
     @property
     def commands(self) -> list[str]:
@@ -132,7 +142,9 @@ class Answer(SuggestsNames, ABC):
     @property
     def caveats(self) -> tuple[Notice, ...]:
         """The notices that could change the verdict, besides those in `unevaluated`."""
-        return tuple(item for item in self.notices if not (caveats.is_routine(item) or item in self.unevaluated))
+        return tuple(
+            item for item in self._related_notices if not (caveats.is_routine(item) or item in self.unevaluated)
+        )
 
     @property
     @abstractmethod
@@ -166,9 +178,10 @@ class Answer(SuggestsNames, ABC):
         -------
         dict
             The keys version, question, ok, answer, summary, unevaluated, notices, inputs, verdict and caveats, and a
-            list of rows per table. The key accepted is present if any object is accepted.
+            list of rows per table. The keys accepted, scope and accept_to_pass are present unless they are empty.
         """
         tables = {name: json.loads(frame.to_json(orient="records")) for name, frame in self.tables.items()}
+        optional = {"accepted": list(self.accepted), "scope": self.scope, "accept_to_pass": list(self.accept_to_pass)}
         return {
             "version": FORMAT_VERSION,
             "question": self.question,
@@ -181,7 +194,7 @@ class Answer(SuggestsNames, ABC):
             "inputs": self.inputs,
             "verdict": self.verdict,
             "caveats": [notice.message for notice in self.caveats],
-            **({"accepted": list(self.accepted)} if self.accepted else {}),
+            **{key: value for key, value in optional.items() if value},
         }
 
     def to_html(self, path: str | Path) -> Path:
@@ -205,6 +218,18 @@ class Answer(SuggestsNames, ABC):
     def _is_refused(self) -> bool:
         return any(is_refusal(notice) for notice in self.unevaluated)
 
+    @property
+    def _related_notices(self) -> list[Notice]:
+        return [part for notice in self.notices if (part := self.unrelated.get(notice, notice)) is not None]
+
+    def _describe_acceptance(self) -> list[str]:
+        """Return how a change that is not evaluated can pass. A plan has no scope, and takes no applied objects."""
+        if self.verdict != NOT_EVALUATED or not self.scope:
+            return []
+        if not self.accept_to_pass:
+            return ["No value of --accept lets it pass."]
+        return [f"To let it pass after a review, add --accept {','.join(self.accept_to_pass)}."]
+
     def _with_verdict(self, text: str) -> str:
         """Return the result of a question that is not about safety, after the verdict if that limits it."""
         return text if self.ok else f"{self.verdict.capitalize()}. Apart from the parts below, {text}"
@@ -218,16 +243,19 @@ class Answer(SuggestsNames, ABC):
 
     def _caveats(self) -> list[str]:
         """Return the sentences that limit the answer."""
-        sentences = [*self._describe_other_findings(), *(notice.message for notice in caveats.among(self.notices))]
+        sentences = [
+            *self._describe_other_findings(),
+            *(notice.message for notice in caveats.among(self._related_notices)),
+        ]
         if self.unevaluated:
             sentences += ["The change is not confirmed as safe.", *map(str, self.unevaluated)]
-        return sentences
+        return [*sentences, *self._describe_acceptance()]
 
     def __repr__(self) -> str:
         return f"<{self.question} {self.text}>"
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self.__dict__.update({"other_findings": {}, **state})  # Pickles of earlier releases lack that field.
+        self.__dict__.update({"other_findings": {}, "unrelated": {}, **state})  # Earlier releases lack these fields.
 
     def _repr_html_(self) -> str:
         from k8slab.analysis.what_if.report import notebook_view
@@ -309,7 +337,7 @@ class ChangeAnswer(Answer):
     def findings(self) -> pd.DataFrame:
         """One row per workload and kind of harm. The first use runs the simulations that test remedies.
 
-        The columns are workload (or the pod, if it has no controller), finding, pods, nodes (where those pods were),
+        The columns are workload (or a bare pod, or a Service), finding, pods, nodes (where those pods were),
         cause, remedy ("" if none was found), and fails (whether `fail_on` selects the finding).
         """
         found = self.untested_findings
@@ -425,8 +453,7 @@ class ChangeAnswer(Answer):
             if pods := [item for item in moved if cause in item.reason.causes]:
                 names = list(dict.fromkeys(item.workload or item.pod for item in pods))
                 sentences.append(f"{what}: {counted(len(pods), 'pod')} of {_listed(names)}.")
-        if any(notice.code == "unknown-kind" for notice in self.unevaluated):
-            sentences.append("To let an object that you have reviewed pass, use --accept KIND/NAME.")
+        sentences += self._describe_acceptance()
         return [*sentences, *self._describe_time_and_nodes(), *caveats.notes(self.notices)]
 
     @property

@@ -9,6 +9,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.notice_kinds import Effect, effect_of
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.checks.verdict import is_in_answer
+from k8slab.operations.what_if.pool_limits import full_pools
 from k8slab.simulation.adoption.cluster_autoscaler import has_cluster_autoscaler
 from k8slab.units import counted, joined
 
@@ -48,6 +49,9 @@ def node_autoscaler(dump: Dump) -> list[Notice]:
     else:
         return []
     message = f"{left_out} launch nodes for pods that do not fit. --with-autoscalers includes it."
+    if full := full_pools(dump):
+        reached = [f"{name} ({limits})" for name, limits in full.items()]
+        message += f" But the limits of {_named(reached, 'NodePool')} are already reached."
     return [Notice("node-autoscaler", message, max(1, len(pools)))]
 
 
@@ -83,6 +87,16 @@ def applied_autoscalers(before: Dump, after: Dump) -> list[Notice]:
         return []
     message = f"Of {_named(names, kind)}, only the replica bounds are evaluated; load can add pods up to maxReplicas."
     return [Notice("pod-autoscaler", message, len(names))]
+
+
+def beyond_maximum(scalers: list[str], workloads: list[str]) -> Notice:
+    """Return the notice for autoscalers that may want more pods than fit. `workloads` have findings at the maximum."""
+    effect = f"pods of {_named(workloads, 'workload')} would not run" if workloads else "it is too large to simulate"
+    message = (
+        f"The load decides how many more pods {joined(scalers)} {'adds' if len(scalers) == 1 else 'add'} with the new "
+        f"targets. At the maximum, {effect}."
+    )
+    return Notice("beyond-maximum", message, len(scalers))
 
 
 def _named(names: list[str], kind: str) -> str:

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import numpy as np
 import pandas as pd
@@ -17,6 +17,7 @@ from k8slab.application.workloads.spec import Strategy
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.claims.checks import report_claims
 from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.claims.subjects import claiming_pods
 from k8slab.domain.notices import Notice, emit_warnings
@@ -25,8 +26,14 @@ from k8slab.experiments import manifest
 from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.operations.kueue.gating import Scope, admitted_controllers, report_gated_pods
 from k8slab.operations.what_if import caveats, descheduling
-from k8slab.operations.what_if.accepted import Acceptance, differing_workloads, remaining_notices, select_accepted
-from k8slab.operations.what_if.answers import ChangeAnswer, ReplicasAnswer
+from k8slab.operations.what_if.accepted import (
+    Acceptance,
+    candidates_to_accept,
+    differing_workloads,
+    remaining_notices,
+    select_accepted,
+)
+from k8slab.operations.what_if.answers import NOT_EVALUATED, Answer, ChangeAnswer, ReplicasAnswer
 from k8slab.operations.what_if.autoscaling import autoscaling_of
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
 from k8slab.operations.what_if.checks import platforms, verdict
@@ -54,10 +61,14 @@ from k8slab.operations.what_if.outcomes import (
     given_up_pods,
     outcome_table,
 )
+from k8slab.operations.what_if.pool_limits import limits_by_pool
 from k8slab.operations.what_if.reasons import Cause, Reason
+from k8slab.operations.what_if.relevance import Touched
 from k8slab.operations.what_if.rollouts import Rerun, rollout_table, waits_for_pending_pod
+from k8slab.operations.what_if.scalers import Retuned, retuned_scalers
+from k8slab.operations.what_if.scope import describe_scope
 from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state, start_run
-from k8slab.operations.what_if.tables import node_table, workload_table
+from k8slab.operations.what_if.tables import node_table, with_lowest_ready, workload_table
 from k8slab.policies import Policy
 from k8slab.policies.claims.view import claim_ledger
 from k8slab.policies.plugins.image_locality import image_index
@@ -80,6 +91,9 @@ _ESTIMATED_PRICES: Final = ("estimated-price", "group-price")
 _MAX_ORDERS: Final = 12
 # Limits the time for further orders to that of one question about a cluster of this many pods.
 _PODS_IN_ALL_ORDERS: Final = 500
+# The maximum of an autoscaler is often a mere placeholder, which would take long to simulate.
+_MAX_TESTED_REPLICAS: Final = 5000
+_AnswerT = TypeVar("_AnswerT", bound=Answer)
 
 
 def adopt_without_autoscalers(
@@ -190,6 +204,8 @@ class Baseline:
                     skip_blocked=skip_blocked,
                     lost_zones=change.lose_zone,
                 )
+            if _autoscaler_name(adoption) == "Karpenter":
+                steady = replace(steady, pool_limits=limits_by_pool(dump))
             yield steady
 
     def inputs(self) -> dict[str, Any]:
@@ -235,6 +251,7 @@ class Evaluation:
         self._unchanged: list[SteadyState] = []
         self._acceptance = Acceptance()
         self._manifests: Manifests | None = None
+        self._retuned: list[Retuned] = []
         if change.edits_objects or change.with_autoscalers:
             manifests = change.manifests(baseline.dump, self._schedulers, progress=baseline.progress)
             self._manifests = manifests
@@ -244,8 +261,10 @@ class Evaluation:
             self._adoption = self._adopt(self._dump)
             self._forks = Forks()
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
-            if manifests is not None and change.accept:
-                self._acceptance = self._accept(manifests)
+            if manifests is not None:
+                self._retuned = list(retuned_scalers(manifests.entries, baseline.dump, self._dump))
+                if change.accept:
+                    self._acceptance = self._accept(manifests)
 
     def as_baseline(self) -> Baseline:
         """Return the cluster with the edited objects, as the start of further questions."""
@@ -254,7 +273,28 @@ class Evaluation:
     @gc_paused()
     def change_answer(self) -> ChangeAnswer:
         """Return what the change does. If it fails in some order of placement, the answer shows that order."""
+        return self._with_accept_to_pass(Evaluation._worst_answer)
+
+    def _with_accept_to_pass(self, ask: Callable[[Evaluation], _AnswerT]) -> _AnswerT:
+        """Return an answer. If it is not evaluated, ask again with objects accepted, to name those that pass it."""
+        answer = ask(self)
+        if answer.verdict != NOT_EVALUATED or self._manifests is None:
+            return answer
+        for entries in candidates_to_accept(self._manifests, answer.unevaluated):
+            trial = copy(self)
+            trial._change = replace(self._change, accept=(*self._change.accept, *entries))
+            trial._acceptance = trial._accept(self._manifests)
+            with hidden_progress():
+                if ask(trial).verdict != NOT_EVALUATED:
+                    further = tuple(entry for entry in entries if entry not in self._change.accept)
+                    return replace(answer, accept_to_pass=further)
+        return answer
+
+    def _worst_answer(self) -> ChangeAnswer:
         answer = self._answer_in_order(0)
+        if self._retuned:
+            beyond = self._beyond_maximum(answer.untested_findings)
+            answer = replace(answer, unevaluated=(*answer.unevaluated, *beyond))
         placed = answer.pods["outcome"].isin((MOVED, SCHEDULED, ALREADY_PENDING)).sum()
         competitors = placed + len(answer.rollouts)  # A surge pod competes with the pod that it replaces.
         if not answer.ok or competitors < 2:
@@ -296,6 +336,9 @@ class Evaluation:
         """Return how many more replicas of a workload fit after the change."""
         if self._change.with_autoscalers:
             raise InputError("more_replicas counts the room on the present nodes, so it takes no with_autoscalers")
+        return self._with_accept_to_pass(lambda evaluation: evaluation._count_replicas(workload))
+
+    def _count_replicas(self, workload: str) -> ReplicasAnswer:
         adoption = self._adoption
         target = find_workload(self._dump, adoption.parts, workload, self._change.namespace)
         if isinstance(target, StatefulSet):  # An existing pod that is not ready would hold back all new ones.
@@ -307,11 +350,13 @@ class Evaluation:
         running = (pod for item in adoption.workloads if item.part.name == target.name for pod in item.pods)
         example = next((pod.full_name for pod in running), "")
         report_gated_pods([(example, target.name)], self._dump, checks.report)
+        touched = {target.name}
         if not self._change.is_empty:  # The pods that the change creates take up room too.
             comparison = Comparison(self._baseline.steady_state(), after)
             outcomes = comparison.outcomes()
             checks.check_pods(comparison.created_pods(outcomes))
             self._report_gated(outcomes, checks.report)
+            touched |= _affected_names(outcomes)
         per_node, limit = add_replicas(after, target.name)
         nodes = pd.DataFrame(per_node.most_common(), columns=["node", "new_pods"]).astype({"new_pods": np.int64})
         condition = "" if self._change.is_empty else f" if we {self._change}"
@@ -328,9 +373,32 @@ class Evaluation:
                 self._baseline.adoption.cluster, after.world.state, target.name, target.pod_spec(), per_node.elements()
             ),
             fail_on=self._fail_on,
-            unevaluated=self._unevaluated(after, checks.report, Report()),
+            unevaluated=(*self._unevaluated(after, checks.report, Report()), *self._beyond_maximum([])),
+            scope=describe_scope(self._change, self._dump, tests_maximum=bool(self._retuned), has_findings=False),
+            unrelated=self._unrelated(touched),
             accepted=self._acceptance.titles,
         )
+
+    def _beyond_maximum(self, known: Sequence[Finding]) -> list[Notice]:
+        """Return a notice unless the retuned autoscalers can reach their maximum without a new finding."""
+        scalers = [item for item in self._retuned if item.entry.title not in self._acceptance.titles]
+        if not scalers:
+            return []
+        titles = [item.entry.title for item in scalers]
+        if any(item.maximum > _MAX_TESTED_REPLICAS for item in scalers):
+            return [caveats.beyond_maximum(titles, [])]
+        edits = [Remedy("", edit=item.scale_to_maximum) for item in scalers]
+        keys = {item.key for item in known}
+        new = [item for item in self._try_remedies(0, edits) if item.key not in keys]
+        workloads = sorted({item.workload for item in new if item.finding in DEFAULT_FAILURES})
+        return [caveats.beyond_maximum(titles, workloads)] if workloads else []
+
+    def _unrelated(self, names: Iterable[str]) -> dict[Notice, Notice | None]:
+        """Return the `unrelated` of an answer that affects these workloads and pods."""
+        is_edited = self._dump is not self._baseline.dump
+        edited = (obj.full_name for obj in self._dump.edited_since(self._baseline.dump) if obj.kind in CONTROLLER_KINDS)
+        touched = Touched(self._dump, self._adoption, (*names, *edited), drains=bool(self._change.drain))
+        return touched.unrelated(self._dump.report if is_edited else self._baseline.report, self._baseline.report)
 
     def _accept(self, manifests: Manifests) -> Acceptance:
         """Find what the accepted objects cause, by making the change without them."""
@@ -381,12 +449,14 @@ class Evaluation:
             rollouts=rollouts,
         )
         harms = find_harms(simulated)
+        workloads = with_lowest_ready(workload_table(outcomes, comparison, before, after, rollouts), harms.values())
+        touched = {*_affected_names([*reported, *later]), *(harm.name for harm in harms.values())}
         return ChangeAnswer(
             question=f"What if we {self._change}?",
             inputs=self._baseline.inputs(),
             notices=self._notices(about_pods, lacks_room=lacks_room),
             pods=outcome_table(reported),
-            workloads=workload_table(outcomes, comparison, before, after, rollouts),
+            workloads=workloads,
             nodes=node_table(before, after),
             settled_s=after.settled_s,
             stopped_at=after.stopped_at,
@@ -394,6 +464,8 @@ class Evaluation:
             admissions=decisions_table(self._decisions),
             unevaluated=tuple(unevaluated),
             accepted=self._acceptance.titles,
+            scope=describe_scope(self._change, self._dump, tests_maximum=bool(self._retuned)),
+            unrelated=self._unrelated(touched),
             fail_on=self._fail_on,
             later_blockers=outcome_table(later) if after.stopped_at else None,
             pod_outcomes=(*reported, *later),
@@ -574,6 +646,11 @@ class Evaluation:
                 reason = Reason(text, (Cause.ADMISSION_REFUSED,))
                 rejected.append(Outcome(pod.full_name, "", NOT_CREATED, reason=reason))
         return rejected
+
+
+def _affected_names(outcomes: Iterable[Outcome]) -> set[str]:
+    """Return the pods that a change affects, and their workloads."""
+    return {name for item in outcomes if item.outcome != ALREADY_PENDING for name in (item.workload, item.pod)}
 
 
 def _autoscaler_name(adoption: Adoption) -> str:

@@ -83,7 +83,8 @@ class LossAnswer(Answer):
 
     @property
     def notes(self) -> list[str]:
-        return [f"For remedies, ask about the loss of one {self.unit}."] if len(self.findings) else []
+        hint = [f"For remedies, ask about the loss of one {self.unit}."] if len(self.findings) else []
+        return [*super().notes, *hint]
 
     @property
     def text(self) -> str:
@@ -97,6 +98,8 @@ def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAns
     findings: list[Finding] = []
     notices: dict[Notice, None] = {}
     unevaluated: dict[Notice, None] = {}
+    accept_to_pass: dict[str, None] = {}
+    can_pass = True
     for name, answer in answers:
         found = answer.untested_findings
         rows.append(LossRow(name, answer.verdict, len(answer.failed), len(answer.moved), len(answer.outages)))
@@ -104,6 +107,8 @@ def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAns
         findings += found
         notices |= dict.fromkeys(answer.notices)
         unevaluated |= dict.fromkeys(answer.unevaluated)
+        accept_to_pass |= dict.fromkeys(answer.accept_to_pass)
+        can_pass &= answer.verdict != NOT_EVALUATED or bool(answer.accept_to_pass)
     rows.sort(key=lambda row: (UNSAFE, NOT_EVALUATED, SAFE).index(row.verdict))
     counts = dict.fromkeys(("failed_pods", "moved_pods", "outages"), np.int64)
     frame = as_frame(findings, answer.fail_on).drop(columns="remedy")
@@ -117,4 +122,6 @@ def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAns
         findings=frame.sort_values("fails", ascending=False, kind="stable", ignore_index=True),
         unevaluated=tuple(unevaluated),
         accepted=answer.accepted,
+        scope=answer.scope,
+        accept_to_pass=tuple(accept_to_pass) if can_pass else (),
     )

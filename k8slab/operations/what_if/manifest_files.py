@@ -31,11 +31,13 @@ class Remark(NamedTuple):
 class Manifest:
     """One applied object.
 
-    file        : the number of its file
-    namespace   : its own, or else the default one of the change. Its kind may have no namespaces
-    is_left_out : it changes nothing, or the API server refuses it
-    is_stored   : a dry run has found the object on the API server
-    is_unchanged : it is left out because it changes nothing
+    file          : the number of its file
+    namespace     : its own, or else the default one of the change. Its kind may have no namespaces
+    is_left_out   : it changes nothing, or the API server refuses it
+    is_unchanged  : it is left out because it changes nothing
+    stored        : the object that a dry run has found on the API server
+    written       : the manifest, if a dry run has replaced `item` with the object that the server returns
+    judged_labels : the labels of a Namespace whose readers a dry run has looked for
     """
 
     item: Item
@@ -44,13 +46,25 @@ class Manifest:
     namespace: str
     is_left_out: bool = False
     remarks: tuple[Remark, ...] = ()
-    is_stored: bool = False
     is_unchanged: bool = False
+    stored: ApiObject | None = None
+    written: ApiObject | None = None
+    judged_labels: frozenset[str] = frozenset()
 
     @cached_property
     def obj(self) -> ApiObject:
         """The object as it is given."""
         return ApiObject(self.item.kind, self.item.content, origin=self.origin)
+
+    @property
+    def as_written(self) -> ApiObject:
+        """The object without the defaults that a dry run adds."""
+        return self.written or self.obj
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether a dry run has found the object on the API server."""
+        return self.stored is not None
 
     @property
     def kind(self) -> str:
@@ -76,6 +90,10 @@ class Manifest:
         """Whether it is a hook with pods, which Helm or Argo CD creates anew on each release."""
         is_built_in = (self.kind, self.group) in (("Job", "batch"), ("Job", ""), ("Pod", ""))
         return is_built_in and any(map(self.obj.metadata.inside("annotations").get, HOOKS))
+
+    def existing(self, dump: Dump) -> ApiObject | None:
+        """Return the object that it is applied to: from the API server after a dry run, or else from the dump."""
+        return self.stored or dump.find(self.item, self.namespace)
 
     def remarked(self, code: str, reason: str = "", *, is_left_out: bool = False) -> Manifest:
         """Return the manifest with a further remark about it."""

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
-from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM, WORKLOAD_KINDS, kueue_integration, resumed
+from k8slab.datasets.kubernetes.kinds.custom import WORKLOAD_KINDS, kueue_integration, resumed
 from k8slab.datasets.kubernetes.kinds.merging import RESTARTED_AT, as_manifest, merged
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.datasets.kubernetes.pods import is_finished
@@ -25,9 +25,9 @@ from k8slab.operations.what_if.checks.object_counts import check_object_counts
 from k8slab.operations.what_if.checks.resized_claims import check_resized_claims
 from k8slab.operations.what_if.checks.workloads import check_new_pods, refusal
 from k8slab.operations.what_if.manifest_files import HOOKS, Manifest, Manifests, PodResult
+from k8slab.operations.what_if.scalers import changes_only_thresholds, enforce_autoscalers
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 
-_INT32: Final = 2**31 - 1
 _RESTARTABLE: Final = ("Deployment", "StatefulSet", "DaemonSet")
 # The prefixes of kubectl's KIND/NAME form.
 _KIND_NAMES: Final = {
@@ -52,7 +52,7 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     for entry in manifests.entries:
         for remark in entry.remarks:
             dump.report.add(remark.code, remark.detail)
-    files = _as_files(entry for entry in manifests.entries if not entry.is_left_out)
+    files = _as_files(_to_merge(manifests, dump))
     as_given = [item for file in files for item in file.items]
     files = [
         _File(file.origin, [_prepared(item, file.origin, namespace, dump) for item in file.items]) for file in files
@@ -64,20 +64,26 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     edited = dump.edited_since(before)
     kinds = {obj.kind for obj in edited}
     applied = [obj for kind in API_VERSIONS if kind in kinds for obj in dump.of(kind) if obj in edited]
+    judged_labels = {f"{entry.kind} {entry.name}": entry.judged_labels for entry in manifests.entries}
     for obj in applied:
         if node_pools and obj.kind == "NodePool":
             _link_node_pool(obj, before, dump)
         else:
-            check_update(obj, before, dump.report)
+            check_update(obj, before, dump.report, judged_labels.get(obj.title, ()))
         check_components(obj, before, dump)
     check_reloads(_objects(files), before, dump)
     check_resized_claims(before, dump)
     maybe_new = [entry.item for entry in manifests.entries if not (entry.is_left_out or entry.is_stored)]
     check_object_counts(maybe_new, namespace, before, dump)
     check_new_pods(_accepted_pods(applied, before, dump), before, dump, schedulers)
-    _enforce_autoscaler_bounds(dump, applied)
+    enforce_autoscalers(dump, before, applied)
     report_gated_manifests(as_given, namespace, dump)
     _record_dry_runs(manifests.pods, before, dump)
+
+
+def _to_merge(manifests: Manifests, dump: Dump) -> list[Manifest]:
+    """Return the manifests that edit the dump. New thresholds of KEDA do not, since the load is unknown."""
+    return [entry for entry in manifests.entries if not (entry.is_left_out or changes_only_thresholds(entry, dump))]
 
 
 def _record_dry_runs(pods: Mapping[str, PodResult], before: Dump, dump: Dump) -> None:
@@ -213,34 +219,3 @@ def _one_run(cron_job: ApiObject, metadata: Mapping[str, Any], dump: Dump) -> It
         "spec": merged(template.inside("spec").content, {"suspend": is_suspended}),
     }
     return Item("Job", API_VERSIONS["Job"], job)
-
-
-def _expansion_of(dump: Dump, kind: str, full_name: str) -> ApiObject | None:
-    """Return the Deployment that stands for all pods of a custom object."""
-    found = dump.get("Deployment", f"{full_name}.{kind.lower()}") or dump.get("Deployment", full_name)
-    is_expansion = found and found.metadata.inside("annotations").text(EXPANDED_FROM).startswith(f"{kind}/")
-    return found if is_expansion else None
-
-
-def _enforce_autoscaler_bounds(dump: Dump, objects: Collection[ApiObject]) -> None:
-    """Bring the target of each applied HorizontalPodAutoscaler within its bounds, which hold whatever the load."""
-    applied = {obj.title for obj in objects}
-    namespaces = {obj.namespace for obj in objects}
-    for autoscaler in dump.of("HorizontalPodAutoscaler"):
-        if autoscaler.namespace not in namespaces:
-            continue
-        reference = autoscaler.spec.inside("scaleTargetRef")
-        kind = reference.text("kind")
-        name = f"{autoscaler.namespace}/{reference.text('name')}"
-        target = dump.get(kind, name) or _expansion_of(dump, kind, name)
-        if target is None:
-            if autoscaler.title in applied:
-                dump.report.add("no-target", f"{autoscaler.full_name} ({kind} {name})")
-        elif autoscaler.title in applied or target.title in applied:
-            replicas = target.spec.integer("replicas", 0, _INT32, 1)
-            minimum = autoscaler.spec.integer("minReplicas", 0, _INT32, 1)
-            maximum = autoscaler.spec.integer("maxReplicas", 1, _INT32, _INT32)
-            bounded = min(max(replicas, minimum), maximum)
-            if replicas and bounded != replicas:  # An autoscaler leaves a target with 0 replicas alone.
-                dump.patch(target, {"replicas": bounded})
-                dump.report.add("autoscaled", f"{target.title} ({replicas:,} to {bounded:,})")

@@ -28,6 +28,7 @@ from k8slab.operations.what_if.findings.table import failing_kinds
 from k8slab.operations.what_if.forks import Forks
 from k8slab.operations.what_if.losses import LossAnswer
 from k8slab.operations.what_if.removals import unevaluated_moves
+from k8slab.operations.what_if.scope import REMOVAL_SCOPE
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies import PolicyLike, as_policy
 from k8slab.policies.absent_resources import node_notices
@@ -453,6 +454,7 @@ class ClusterWhatIf(PlanQuestions):
             moves=result.moves,
             unevaluated=unevaluated_moves(result.moves, self._dump, self._adoption, scheduler_names([self._policy])),
             other_findings=findings_of_removals(self.cluster, result.moves),
+            scope=REMOVAL_SCOPE,
             fail_on=failing_kinds(fail_on),
         )
 

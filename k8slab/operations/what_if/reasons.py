@@ -84,6 +84,7 @@ class Reason(NamedTuple):
     rejections : why the scheduler rejects the nodes for a pending pod
     budget     : the name of the one budget that refuses an eviction
     quota      : the quota that refuses a new pod
+    node_pools : the NodePools whose limits allow no node for a pending pod
     """
 
     text: str = ""
@@ -91,6 +92,7 @@ class Reason(NamedTuple):
     rejections: frozenset[RejectionKind] = frozenset()
     budget: str = ""
     quota: ExceededQuota | None = None
+    node_pools: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, *causes: Cause) -> Reason:

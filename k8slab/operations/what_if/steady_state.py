@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -26,6 +26,7 @@ from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.experiments.progress import ProgressBar
 from k8slab.experiments.runtime.simulation import Simulation
 from k8slab.operations.what_if.attachments import Attachments
+from k8slab.operations.what_if.pool_limits import rows_beyond_limits, with_pool_limits
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.replacements import LONG_SERIES, prepare_for_replacements
 from k8slab.policies import Policy
@@ -72,6 +73,7 @@ class SteadyState:
     unattached : by row, the pods that have a node but wait for a volume, with the reason
     descheduler : the controller of an applied policy, which has run one cycle
     blockers : the pods of the drains that were given up
+    pool_limits : if Karpenter acts, the limits of each NodePool that has any
     """
 
     world: World
@@ -83,6 +85,7 @@ class SteadyState:
     unattached: dict[int, str]
     descheduler: DeschedulerLoop | None = None
     blockers: list[Blocker] = field(default_factory=list)
+    pool_limits: Mapping[str, str] = field(default_factory=dict)
 
     def is_pending(self, rows: Ints) -> Mask:
         """Return which pods have no node or wait for a volume."""
@@ -115,6 +118,7 @@ class SteadyState:
         snapshots: dict[int, SchedulingSnapshot] = {}
         by_key: dict[object, Reason] = {}
         gang_reasons: dict[object, Reason] = {}
+        beyond_limits = rows_beyond_limits(self.world) if self.pool_limits else set()
         reasons = []
         for index, row in enumerate(rows):
             if row in self.unattached:
@@ -132,6 +136,8 @@ class SteadyState:
                     if gang not in gang_reasons:
                         gang_reasons[gang] = self._gang_reason(pods, index)
                     by_key[key] = gang_reasons[gang]
+                if row in beyond_limits:
+                    by_key[key] = with_pool_limits(by_key[key], pods, index, self.world, self.pool_limits)
             reasons.append(by_key[key])
         return reasons
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -14,6 +15,7 @@ from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.what_if.findings.readiness import Readiness
+from k8slab.operations.what_if.findings.simulated_change import Harm
 from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod
 from k8slab.operations.what_if.rollouts import RolloutRow
 from k8slab.operations.what_if.steady_state import SteadyState
@@ -80,6 +82,16 @@ def workload_table(
         else:
             columns[name] = np.array(values, dtype=np.bool_ if name == "outage" else np.int64)
     return pd.DataFrame(columns)
+
+
+def with_lowest_ready(workloads: pd.DataFrame, harms: Iterable[Harm]) -> pd.DataFrame:
+    """Return the table of workloads, with `min_ready` lowered to what findings show beyond the simulation."""
+    limits = {harm.name: harm.min_ready for harm in harms if harm.min_ready is not None}
+    if not limits:
+        return workloads
+    pairs = zip(workloads["workload"], workloads["min_ready"], strict=True)
+    lowest = [min(ready, limits.get(name, ready)) for name, ready in pairs]
+    return workloads.assign(min_ready=np.array(lowest, dtype=np.int64))
 
 
 def _running_pods(pods: list[Pod]) -> Counter[str]:

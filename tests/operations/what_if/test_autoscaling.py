@@ -101,3 +101,13 @@ def test_cost_without_a_catalog_is_called_an_estimate():
     answer = k8slab.ClusterWhatIf([*karpenter(), *PODS]).change(lose_zone="a", with_autoscalers=True)
     assert "At estimated prices, its nodes cost" in answer.text
     assert any("available as spot capacity" in notice.message for notice in answer.caveats)
+
+
+@pytest.mark.long
+def test_limit_of_a_node_pool_is_named_as_the_cause():
+    cluster = k8slab.ClusterWhatIf([*karpenter(limits={"cpu": "8"}), *PODS])
+    larger = manifest("Deployment", "api", pod_spec("3"))
+    (finding,) = cluster.change(apply=larger, with_autoscalers=True).findings.to_dict("records")
+    assert "NodePool main (cpu: 8)" in finding["cause"]
+    assert finding["remedy"] == "cpu: 16 in the limits of NodePool main"
+    assert any("NodePool main (cpu: 8)" in notice.message for notice in cluster.apply(larger).caveats)

@@ -19,7 +19,7 @@ from k8slab.kernels.node_autoscaling.node_claims_columns import PENDING
 _NO_MATCH = "didn't match the pod's tolerations or affinity"
 _UNAVAILABLE = "unavailable"
 _STATIC = "belong to a static pool"
-_LIMITS = "would exceed the pool's limits"
+EXCEEDS_LIMITS = "would exceed the pool's limits"
 _TOPOLOGY = "didn't satisfy pod affinity, anti-affinity or topology spread"
 _MIN_VALUES = "are too few for the pool's minValues"
 
@@ -123,6 +123,6 @@ class Provisioner:
             elif lacks_values[pool_of[option]]:
                 counts[_MIN_VALUES] += 1
             else:
-                counts[_TOPOLOGY if by_topology[option] else _LIMITS] += 1
+                counts[_TOPOLOGY if by_topology[option] else EXCEEDS_LIMITS] += 1
         ranked = sorted(counts.items(), key=lambda item: (-item[1], item[0]))
         return f"no instance type fits: {', '.join(f'{count} {reason}' for reason, count in ranked)}"

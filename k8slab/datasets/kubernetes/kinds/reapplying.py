@@ -21,6 +21,7 @@ BOOKKEEPING_KEYS: Final = (
     "deprecated.daemonset.template.generation",
     "helm.toolkit.fluxcd.io/name",
     "k8slab.io/applied-fields",
+    "k8slab.io/required-keys",
     "kubectl.kubernetes.io/last-applied-configuration",
     "kubernetes.io/metadata.name",
     "kustomize.toolkit.fluxcd.io/name",

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
@@ -42,7 +43,7 @@ REMOVED_VERSIONS: Final = (
 SIMULATED_UPDATES: Final = {
     "Node": ("taints", "unschedulable"),
     "Service": ("selector",),
-    "HorizontalPodAutoscaler": ("minReplicas", "maxReplicas", "scaleTargetRef", "behavior"),
+    "HorizontalPodAutoscaler": ("minReplicas", "maxReplicas", "scaleTargetRef", "behavior", "metrics"),
     "PodDisruptionBudget": ("minAvailable", "maxUnavailable", "unhealthyPodEvictionPolicy", "selector"),
     "LimitRange": ("limits",),
     "ResourceQuota": ("hard",),
@@ -74,7 +75,6 @@ _CONSEQUENCES: Final = {
     "NodePool": "Karpenter may launch nodes, and replaces those that have drifted; --with-autoscalers simulates it",
     "NodeClaim": "Karpenter launches a node for it",
     "VerticalPodAutoscaler": "it may evict pods and change their requests",
-    "HorizontalPodAutoscaler": "the replica count then depends on the load",
     "Namespace": "admission may then change or reject its pods",
 }
 # By convention, a key with a domain belongs to a tool. These tools do not act on pods.
@@ -91,6 +91,15 @@ _INERT_NAMESPACE_KEYS: Final = (
     "meta.helm.sh/",
     "pod-security.kubernetes.io/",
 )
+# The control plane and well-known operators read such labels of a namespace in their code, which no object shows.
+_BUILT_IN_READERS: Final = re.compile(
+    r"inject|(^|\.)(kubernetes\.io|k8s\.io|x-k8s\.io|openshift\.io|istio\.io|linkerd\.io|kuma\.io|fairwinds\.com)/"
+)
+
+
+def is_open_label(key: str) -> bool:
+    """Return whether a label of a namespace acts on pods only through a selector, a webhook or a policy."""
+    return not (key.startswith(_INERT_NAMESPACE_KEYS) or _BUILT_IN_READERS.search(key) or is_queue_name(key))
 
 
 def check_manifest(item: Item, obj: ApiObject, report: Report) -> None:
@@ -110,11 +119,14 @@ def check_manifest(item: Item, obj: ApiObject, report: Report) -> None:
             report.add("other-queue", f"{obj.title} ({key})")
 
 
-def check_update(new: ApiObject, before: Dump, report: Report) -> None:
-    """Report an applied object of a modeled kind if its creation, or a field that it changes, is not simulated."""
+def check_update(new: ApiObject, before: Dump, report: Report, judged_labels: Collection[str] = ()) -> None:
+    """Report an applied object of a modeled kind if its creation, or a field that it changes, is not simulated.
+
+    judged_labels : the labels of a Namespace on which a dry run has decided
+    """
     old = before.get(new.kind, new.full_name)
     if new.kind == "Namespace":
-        changed = list(_namespace_settings(old, new, before))
+        changed = [key for key in _namespace_settings(old, new, before) if key not in judged_labels]
     elif old is None:
         changed = []
         if consequence := _unsimulated_creation(new):

@@ -98,7 +98,7 @@ def _try_update(api: DryRunApi, entry: Manifest) -> _Trial:
     stored = api.get(_api_version(entry), _key(entry))
     if stored.problem is not None:
         return _Trial(entry, stored)
-    entry = replace(entry, is_stored=True)
+    entry = replace(entry, stored=ApiObject(entry.kind, stored.body))
     result = reapplied(ApiObject(entry.kind, stored.body), ApiObject(entry.kind, _body(entry), origin=entry.origin))
     if is_same(entry, stored.body, result):  # kubectl sends no empty patch either.
         return _Trial(entry, stored, stored)
@@ -121,7 +121,7 @@ def _validated(api: DryRunApi, trial: _Trial, dependencies: Dependencies) -> Man
         if reason or dependencies.absent_references(entry.obj, entry.namespace):
             return entry.remarked(Decision.DEFERRED.value, reason or "it names an object that the change creates")
     item = entry.item._replace(content=_as_returned(entry, trial.stored.body, reply.body))
-    return replace(entry, item=item, remarks=(Remark(decision.value, entry.kind),))
+    return replace(entry, item=item, written=entry.obj, remarks=(Remark(decision.value, entry.kind),))
 
 
 def _as_returned(entry: Manifest, stored: Body, returned: Body) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.object_store import ObjectKey
 from k8slab.experiments.progress import progress_bar
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
+from k8slab.operations.what_if.dry_run.namespace_labels import judge_namespace_labels
 from k8slab.operations.what_if.dry_run.objects import validate_objects
 from k8slab.operations.what_if.dry_run.pods import creating_controllers, validate_pod
 from k8slab.operations.what_if.manifest_files import Manifests
@@ -24,7 +25,7 @@ def validate(api: DryRunApi, manifests: Manifests, schedulers: Collection[str], 
     steps = 2 * len(manifests.entries)
     with progress_bar("dry run of objects", steps, show=progress, announce=False, percent=True) as bar:
         entries, dependencies = validate_objects(api, manifests.entries, dump, bar.advance)
-    manifests = replace(manifests, dump=dump, entries=entries)
+    manifests = replace(manifests, dump=dump, entries=judge_namespace_labels(api, entries, dump))
     changed = dump.copy()
     apply_manifests(changed, manifests, schedulers)
     controllers = list(creating_controllers(dump, changed))

@@ -83,6 +83,7 @@ class RemedySearch:
         self._trials_left = max(1, _PODS_IN_ALL_TRIALS // (len(dump.of("Pod")) + 1))
         # The least invasive come first.
         self.rules: tuple[Callable[[Finding], Remedy | None], ...] = (
+            self._higher_pool_limits,
             partial(self._spread_setting, "nodeTaintsPolicy", "Honor"),
             partial(self._more_nodes, 0.25),  # Most of a pending gang may fit on the present nodes.
             partial(self._more_nodes, 1),
@@ -162,6 +163,15 @@ class RemedySearch:
         constraints = [{**item.content, field: value} for item in template_pod(controller).spec.items(_SPREAD)]
         patch = partial(_patch, controller, {"template": {"spec": {_SPREAD: constraints}}})
         return Remedy(f"{field}: {value} in its {_SPREAD}", finding.workload, patch)
+
+    def _higher_pool_limits(self, finding: Finding) -> Remedy | None:
+        names = self._reasons[finding.key].node_pools
+        pool = self._dump.get("NodePool", names[0]) if names else None
+        if pool is None:
+            return None
+        limits = {name: _quantity_text(2 * value) for name, value in pool.spec.quantities("limits").items()}
+        text = f"{joined(f'{name}: {value}' for name, value in limits.items())} in the limits of NodePool {pool.name}"
+        return Remedy(text, edit=partial(_patch, pool, {"limits": limits}))
 
     def _more_nodes(self, factor: float, finding: Finding) -> Remedy | None:
         if finding.workload not in self._pending or self._controller(finding, "DaemonSet"):

@@ -31,6 +31,10 @@ class Server:
         found = self.stored.get((key.kind, key.name))
         return Reply(found) if found else Reply(problem=Problem.NOT_FOUND)
 
+    def list_all(self, api_version, kinds):
+        items = [item for item in self.stored.values() if item.get("apiVersion") == api_version]
+        return Reply({"items": [item for item in items if kinds is None or item["kind"] in kinds]})
+
     def create(self, api_version, key, body):
         self.sent.append(body)
         result = self.answer(key.namespace, body)
@@ -243,3 +247,49 @@ def test_server_is_contacted_only_on_request(ask):
         cluster.apply(SETTINGS, server_dry_run="no")
     with pytest.raises(InputError, match="also give the manifests"):
         cluster.change(cordon="a", server_dry_run=True)
+
+
+def webhook(**selector):
+    hooks = [{"name": "a", "namespaceSelector": selector}]
+    return named("MutatingWebhookConfiguration", "mesh", "admissionregistration.k8s.io/v1", webhooks=hooks)
+
+
+def policy(expression):
+    spec = {"validations": [{"expression": expression}]}
+    return named("ValidatingAdmissionPolicy", "rules", "admissionregistration.k8s.io/v1", spec=spec)
+
+
+def network_policy(key):
+    spec = {"ingress": [{"from": [{"namespaceSelector": {"matchLabels": {key: "a"}}}]}]}
+    return named("NetworkPolicy", "allow", "networking.k8s.io/v1", spec=spec)
+
+
+def is_label_evaluated(server, key):
+    applied = merged(NAMESPACE, {"metadata": {"labels": {key: "a"}}})
+    dump = dump_of(merged(NAMESPACE, {"metadata": {"uid": "1"}}))
+    manifests = validate(server, read_manifests(dump, applied, None), (), progress=False)
+    edited = change.Change(apply=applied).edited(dump, (), manifests)
+    return "unsimulated-change" not in [notice.code for notice in edited.report.notices()]
+
+
+@pytest.mark.parametrize(
+    ("key", "reader", "is_harmless"),
+    [
+        ("example.com/team", webhook(matchLabels={"example.com/mesh": "on"}), True),
+        ("example.com/team", webhook(matchExpressions=[{"key": "example.com/team", "operator": "Exists"}]), False),
+        ("example.com/team", policy("'example.com/team' in namespaceObject.metadata.labels"), False),
+        ("example.com/team", network_policy("example.com/team"), False),
+        ("team", network_policy("team"), False),
+        ("name", policy("object.metadata.name != 'a'"), True),
+        ("istio.io/dataplane-mode", SETTINGS, False),
+        ("istio-injection", SETTINGS, False),
+    ],
+)
+def test_namespace_label_is_harmless_unless_something_reads_it(key, reader, is_harmless):
+    assert is_label_evaluated(Server([NAMESPACE, reader]), key) == is_harmless
+
+
+def test_namespace_label_stays_unevaluated_without_the_right_to_list_its_readers():
+    server = Server([NAMESPACE])
+    server.list_all = lambda api_version, kinds: Reply(problem=Problem.NO_RIGHTS)
+    assert (is_label_evaluated(server, "example.com/team"), is_label_evaluated(server, "team")) == (False, True)

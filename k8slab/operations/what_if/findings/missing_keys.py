@@ -1,0 +1,129 @@
+"""Find the pods that require a key which a Secret or a ConfigMap of the same change lacks.
+
+The kubelet starts no container of such a pod. A pod that already runs fails when it is next restarted or replaced.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.key_references import REQUIRED_KEYS, KeyReference, required_keys, source_hash
+from k8slab.datasets.kubernetes.kinds.merging import last_applied
+from k8slab.datasets.kubernetes.kinds.reapplying import reapplied
+from k8slab.datasets.kubernetes.templates import template_pod
+from k8slab.domain.object_store import Body
+from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
+from k8slab.operations.what_if.manifest_files import Manifest
+from k8slab.operations.what_if.outcomes import pods_of
+from k8slab.operations.what_if.reasons import Reason
+from k8slab.units import joined
+
+_KEY_FIELDS: Final = {"Secret": ("data", "stringData"), "ConfigMap": ("data", "binaryData")}
+# The control plane fills in the keys of such a Secret.
+_TOKEN_TYPE: Final = "kubernetes.io/service-account-token"
+_UNNAMED: Final = "a key that the snapshot records only as a hash"
+
+
+class _Source(NamedTuple):
+    """An applied Secret or ConfigMap. Its keys are hashed references, since a snapshot has only those.
+
+    before         : the key of each reference that the existing object serves; None if that object is unknown
+    after          : the same after the change
+    is_placeholder : the manifest has no field for keys, and leaves those that a controller has written in place
+    """
+
+    title: str
+    before: Mapping[str, str] | None
+    after: Mapping[str, str]
+    is_placeholder: bool
+
+    def breaks(self, reference: str, *, is_new: bool) -> bool:
+        """Return whether the change leaves a reference without its key. `is_new` says that the change adds it."""
+        if reference in self.after:
+            return False
+        if is_new:
+            return True
+        return not self.is_placeholder if self.before is None else reference in self.before
+
+
+def find(change: SimulatedChange) -> Iterator[Harm]:
+    """Yield each workload, and each pod without one, that requires a missing key."""
+    sources: defaultdict[str, dict[str, _Source]] = defaultdict(dict)
+    for entry in change.manifests:
+        if entry.kind in _KEY_FIELDS and not entry.group and entry.obj.content.get("type") != _TOKEN_TYPE:
+            source = _source(entry, entry.existing(change.before.dump))
+            sources[entry.namespace][source_hash(entry.kind, entry.name)] = source
+    if not sources:
+        return
+    # The dump's version of an unchanged workload may be pruned.
+    unchanged = {
+        f"{item.kind} {item.namespace}/{item.name}": item.obj for item in change.manifests if item.is_unchanged
+    }
+    for name, reader, pods in _readers(change, list(sources)):
+        old = change.before.dump.get(reader.kind, reader.full_name)
+        references = _references(unchanged.get(reader.title, reader))
+        if causes := _causes(references, {} if old is None else _references(old), sources[reader.namespace]):
+            yield Harm(name, pods, Reason("; ".join(causes)))
+
+
+def _source(entry: Manifest, live: ApiObject | None) -> _Source:
+    title = f"{entry.kind} {entry.namespace}/{entry.name}"
+    is_placeholder = entry.obj.content.keys().isdisjoint(_KEY_FIELDS[entry.kind])
+    after = _served(entry, entry.obj.content)
+    if live is None:
+        return _Source(title, None, after, is_placeholder)
+    before = _served(entry, live.content)
+    if is_placeholder and last_applied(live) is None:
+        after = before
+    elif live.is_live:  # An apply keeps the keys that the previous manifest did not set.
+        after |= _served(entry, reapplied(live, entry.obj))
+    return _Source(title, before, after, is_placeholder)
+
+
+def _served(entry: Manifest, content: Body) -> dict[str, str]:
+    """Return the key of each hashed reference that a version of an applied object satisfies."""
+    served = {}
+    for field in _KEY_FIELDS[entry.kind]:
+        keys = content.get(field)
+        # The kubelet looks up environment variables only in the data of a ConfigMap.
+        uses = (False,) if field == "binaryData" else (False, True)
+        for key in map(str, keys if isinstance(keys, Mapping) else ()):
+            served |= {KeyReference(entry.kind, entry.name, key, is_env).hashed: key for is_env in uses}
+    return served
+
+
+def _readers(change: SimulatedChange, namespaces: Sequence[str]) -> Iterator[tuple[str, ApiObject, int]]:
+    """Yield the name, the object and the number of pods of each workload with pods, or pod without a controller."""
+    workloads = change.after.adoption.workloads_by_name
+    counts: Counter[str] = Counter()
+    objects = {}
+    for pod in pods_of(change.after.steady, change.after.rows_in(namespaces)).values():
+        adopted = workloads.get(pod.workload)
+        obj = change.after.dump.get("Pod", pod.name) if adopted is None else adopted.controller
+        if obj is not None:
+            objects[pod.workload or pod.name] = obj
+            counts[pod.workload or pod.name] += 1
+    for name, obj in objects.items():
+        yield name, obj, counts[name]
+
+
+def _references(reader: ApiObject) -> dict[str, str]:
+    """Return the key of each hashed reference of a controller or a pod. The key is "" if a snapshot has dropped it."""
+    pod = reader if reader.kind == "Pod" else template_pod(reader)
+    named = {reference.hashed: reference.key for reference in required_keys(pod.spec.content)}
+    return named or dict.fromkeys(reader.metadata.inside("annotations").text(REQUIRED_KEYS).split(), "")
+
+
+def _causes(references: Mapping[str, str], earlier: Mapping[str, str], sources: Mapping[str, _Source]) -> list[str]:
+    missing: defaultdict[str, dict[str, None]] = defaultdict(dict)
+    for reference, key in references.items():
+        source = sources.get(reference.partition(":")[0])
+        if source is not None and source.breaks(reference, is_new=reference not in earlier):
+            name = key or (source.before or {}).get(reference)
+            if name in source.after.values():
+                name = f"{name} outside binaryData"
+            missing[source.title][f"the key {name}" if name else _UNNAMED] = None
+    return [f"{title} lacks {joined(keys)}" for title, keys in missing.items()]

@@ -1,0 +1,102 @@
+"""Services that lose their endpoints."""
+
+import pytest
+
+from k8slab.datasets.kubernetes.kinds.merging import merged
+from k8slab.datasets.kubernetes.pruning import redact
+from tests.support.kubernetes.applications import cluster_of, found, named, stored
+from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
+
+pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+
+
+def spec(port="http", protocol="TCP", cpu="1"):
+    ports = [{"name": port, "containerPort": 8080, "protocol": protocol}]
+    return merged(pod_spec(cpu), {"containers": [{"name": "main", "ports": ports}]})
+
+
+def service(selector=None, targets=("http",), **fields):
+    ports = [{"name": f"p{number}", "port": 80 + number, "targetPort": name} for number, name in enumerate(targets)]
+    return named("Service", spec={"selector": selector or {"tier": "front"}, "ports": ports, **fields})
+
+
+def web(tier="front", template=None, **fields):
+    item = manifest("Deployment", "web", template or spec(), **{"replicas": 1, **fields})
+    return merged(item, {"spec": {"template": {"metadata": {"labels": {"tier": tier}}}}})
+
+
+def application(existing=None, **pod_labels):
+    _, pod = running("Deployment", "web", ["a"], spec())
+    pod = merged(pod, {"metadata": {"labels": {"tier": "front", **pod_labels}}})
+    return [merged(stored(web()), {"status": {"replicas": 1}}), pod, stored(existing or service())]
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("change", "cause"),
+    [
+        ([service({"tier": "back"})], "new selector tier=back"),
+        ([service(targets=["web"])], "TCP port named web"),
+        ([web("back")], "its selector tier=front"),
+        ([web(template=spec("web"))], "TCP port named http"),
+        ([web(template=spec(protocol="UDP"))], "TCP port named http"),
+        ([web(replicas=0)], "its selector tier=front"),
+        ([web("back", paused=True), service({"tier": "back"})], "new selector"),
+    ],
+)
+def test_service_that_loses_its_endpoints_is_unsafe(change, cause):
+    answer = cluster_of(*application()).apply(change)
+    assert answer.verdict == "unsafe"
+    assert cause in found(answer, "no endpoints")["Service default/web"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("existing", "change"),
+    [
+        (None, [web("back"), service({"tier": "back"})]),
+        (None, [web(template=spec("web")), service(targets=["web"])]),
+        (None, [service(targets=[8080]), web(template=spec("web"))]),
+        (None, [service(targets=["http", "metrics"])]),
+        (None, [service({"tier": "back"}, type="ExternalName", externalName="example.com")]),
+        (None, [web("back", paused=True)]),
+        (None, [service({"app": "next"}), manifest("Deployment", "next", spec())]),
+        (None, [merged(service({"app": "later"}), {"metadata": {"name": "new"}})]),
+        (named("Service", spec={"ports": [{"port": 80}]}), [web("back")]),
+        (service({"tier": "none"}), [service({"tier": "other"})]),
+        (service(targets=["absent"]), [web("back")]),
+        (service({"role": "primary"}), [web("back")]),  # An operator has added that label to the pod.
+    ],
+)
+def test_harmless_change_is_safe(existing, change):
+    assert cluster_of(*application(existing, role="primary")).apply(change).verdict == "safe"
+
+
+@pytest.mark.long
+def test_snapshot_shows_that_one_of_two_ports_loses_its_endpoints():
+    cluster = cluster_of(*map(redact, application(service(targets=[9090, "http"]))))
+    assert "port 81" in found(cluster.apply(web(template=spec("web"))), "no endpoints")["Service default/web"]
+
+
+@pytest.mark.long
+def test_pending_pod_is_not_reported_twice():
+    answer = cluster_of(*application()).apply(web(template=spec(cpu="99"), strategy={"type": "Recreate"}))
+    assert (bool(found(answer, "pending")), found(answer, "no endpoints")) == (True, {})
+
+
+@pytest.mark.long
+def test_drain_of_the_only_bare_pod_takes_the_endpoints():
+    cluster = cluster_of(node("b"), live_pod("only", "a", spec(), labels={"tier": "front"}), stored(service()))
+    assert list(found(cluster.drain("a"), "no endpoints")) == ["Service default/web"]
+    assert cluster.change(drain="a", fail_on="-no-endpoints").ok
+
+
+@pytest.mark.long
+def test_service_of_one_stateful_pod_follows_that_pod():
+    of_second = service({"statefulset.kubernetes.io/pod-name": "db-1"}, targets=[5432])
+    controller, *pods = running("StatefulSet", "db", ["a", "a"])
+    for pod in pods:
+        pod["metadata"]["labels"] = {"app": "db", "statefulset.kubernetes.io/pod-name": pod["metadata"]["name"]}
+    cluster = cluster_of(controller, *pods, stored(of_second))
+    assert cluster.apply(manifest("StatefulSet", "db", spec(), replicas=2)).ok
+    assert found(cluster.apply(manifest("StatefulSet", "db", replicas=1)), "no endpoints")
