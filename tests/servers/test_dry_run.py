@@ -340,3 +340,22 @@ def test_documented_role_suffices_and_a_missing_right_is_not_evaluated(lab):
     assert lab.apply(*manifests, kubeconfig=kubeconfig).verdict == "safe"
     answer = lab.apply(custom("Cache", "applied", size=1), kubeconfig=kubeconfig)
     assert (answer.verdict, 'cannot get resource "caches"' in said(answer)) == ("not evaluated", True)
+
+
+def test_namespace_label_is_safe_unless_a_policy_reads_it(lab):
+    namespace = merged(named("Namespace", "shop"), {"metadata": {"labels": {"example.com/team": "payments"}}})
+    assert (lab.cluster.apply(namespace).verdict, lab.apply(namespace).verdict) == ("not evaluated", "safe")
+    spec = {
+        "podSelector": {},
+        "ingress": [{"from": [{"namespaceSelector": {"matchLabels": {"example.com/team": "a"}}}]}],
+    }
+    kubectl(lab.server, "apply", named("NetworkPolicy", "teams", "full", "networking.k8s.io/v1", spec=spec))
+    answer = lab.apply(namespace)
+    assert (answer.accept_to_pass, "NetworkPolicy teams" in said(answer)) == (("Namespace/shop",), True)
+
+
+def test_new_autoscaler_without_replicas_drops_pods(lab):
+    spec = {"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}, "maxReplicas": 4}
+    autoscaler = named("HorizontalPodAutoscaler", "web", "shop", "autoscaling/v2", spec={**spec, "minReplicas": 2})
+    assert [item.finding for item in lab.apply(workload("web"), autoscaler).untested_findings] == ["replica drop"]
+    assert lab.apply(WEB, autoscaler).verdict == "safe"

@@ -9,7 +9,7 @@ from tests.support.kubernetes.applications import autoscaler, cluster_of, scaled
 from tests.support.kubernetes.cluster_objects import running
 from tests.support.kubernetes.parsed import dump_of
 
-pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
 
 WEB = running("Deployment", "web", ["a", "a"])
 OF_KEDA = stored(merged(autoscaler(), {"metadata": {"name": "keda-hpa-web"}}))

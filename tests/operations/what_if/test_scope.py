@@ -9,7 +9,7 @@ from tests.support.kubernetes.applications import cluster_of, named, scaled_obje
 from tests.support.kubernetes.cluster_objects import budget, live_pod, manifest, node, pod_spec, running
 from tests.support.kubernetes.parsed import dump_of
 
-pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
 
 
 def test_scope_follows_the_question_and_the_dump():

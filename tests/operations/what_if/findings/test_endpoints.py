@@ -7,7 +7,7 @@ from k8slab.datasets.kubernetes.pruning import redact
 from tests.support.kubernetes.applications import cluster_of, found, named, stored
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 
-pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
 
 
 def spec(port="http", protocol="TCP", cpu="1"):

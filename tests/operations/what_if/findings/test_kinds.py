@@ -9,7 +9,6 @@ from k8slab.operations.what_if import outcomes
 from k8slab.operations.what_if.findings.kinds import DEFAULT_FAILURES, KINDS, ROWS
 from k8slab.operations.what_if.findings.table import failing_kinds
 from tests.support.documentation import read
-from tests.support.paths import ROOT
 
 
 @pytest.mark.parametrize("kind", ROWS, ids=KINDS)
@@ -17,7 +16,7 @@ def test_kind_can_be_worded_selected_and_looked_up(kind):
     assert "{" not in kind.wording.format(pods="1 pod", nodes="a") + kind.headline.format(names="web")
     assert failing_kinds(kind.option) == (kind.name,)
     assert kind.help in what_if_command.__doc__
-    reference = read(ROOT / "docs/reference/what-if.md")
+    reference = read("docs/reference/what-if.md")
     assert f"| `{kind.name}` | {'Yes' if kind.fails else 'No'} |" in reference
     if kind.module:
         assert kind.headline

@@ -6,7 +6,7 @@ from k8slab.datasets.kubernetes.pruning import redact
 from tests.support.kubernetes.applications import autoscaler, cluster_of, found, scaled_object, stored
 from tests.support.kubernetes.cluster_objects import manifest, running
 
-pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+pytestmark = [pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning"), pytest.mark.usefixtures("one_order")]
 
 
 def web(**spec):
