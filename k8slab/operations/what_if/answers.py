@@ -437,7 +437,7 @@ class ChangeAnswer(Answer):
             sentences.append("The descheduler does not stop evicting.")
         if refused := [item.workload for item in self.untested_findings if item.finding == NOT_ADMITTED]:
             sentences.append(f"Kueue does not admit {_listed(refused)}.")
-        sentences += [*_describe_outcomes(self.pods), *self._describe_other_findings()]
+        sentences += [*self._describe_other_findings(), *_describe_outcomes(self.pods)]
         if self.verdict != SAFE and self.outages:
             sentences.append(f"There is an outage of {_listed(self.outages)}.")
         return " ".join(sentences)
