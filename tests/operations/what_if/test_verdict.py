@@ -206,9 +206,9 @@ def stored(content):
     return {**content, "metadata": {**content["metadata"], "uid": "1"}}
 
 
-def test_changed_metric_of_an_autoscaler_is_unevaluated():
+def test_changed_metric_of_an_autoscaler_is_left_to_the_simulation():
     dump = Dump.read([*OBJECTS, stored(autoscaler(80))])
-    assert "changes metrics" in unevaluated(autoscaler(40), dump)["unsimulated-change"]
+    assert unevaluated(autoscaler(40), dump) == {}
     assert unevaluated(autoscaler(80, maxReplicas=5), dump) == {}
     assert unevaluated(autoscaler(80, metrics=None), dump) == {}
     as_version_1 = {**autoscaler(0, metrics=None, targetCPUUtilizationPercentage=80), "apiVersion": "autoscaling/v1"}

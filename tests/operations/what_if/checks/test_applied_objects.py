@@ -43,7 +43,7 @@ def namespace(labels):
         (top_level("PriorityClass", value=2), [top_level("PriorityClass", value=1)], "(changes value)"),
         (top_level("PriorityClass", value=1, description="a"), [top_level("PriorityClass", value=1)], ""),
         (horizontal(maxReplicas=5, metrics=[CPU_80]), [horizontal()], ""),
-        (horizontal(targetCPUUtilizationPercentage=50), [horizontal()], "changes metrics"),
+        (horizontal(targetCPUUtilizationPercentage=50), [horizontal()], ""),  # test_scalers.py has the rule.
         (parsed(manifest("Deployment", "x", replicas=2)), [manifest("Deployment", "x")], ""),
         (api_object("Pod", **pod_spec("2")), [live_pod("x", "n")], "an existing pod"),
         (api_object("Pod", **pod_spec()), [live_pod("x", "n")], ""),

@@ -178,7 +178,7 @@ def test_resource_is_the_plural_of_the_kind(kind, plural):
 
 def test_snapshot_keeps_what_quotas_count_of_a_service():
     service = api_object("Service", type="NodePort", clusterIP="10.0.0.1", ports=[{"port": 80, "nodePort": 30080}])
-    assert prune(service.content)["spec"] == {"type": "NodePort", "ports": [{"nodePort": 30080}]}
+    assert prune(service.content)["spec"] == {"type": "NodePort", "ports": [{"nodePort": 30080, "port": 80}]}
 
 
 # -- Critical pods and elastic quotas ---------------------------------------------------------
