@@ -103,7 +103,7 @@ class DryRunApi:
         document = self._resources(api_version)
         if document.problem not in (None, Problem.NOT_FOUND):
             return document
-        items = []
+        items: list[Body] = []
         for entry in document.body.get("resources") or ():
             if "/" not in entry["name"] and (kinds is None or entry["kind"] in kinds):
                 reply = self._send("GET", Resource(api_version, entry["name"]).collection_path(), None)

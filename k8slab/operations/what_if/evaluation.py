@@ -252,6 +252,7 @@ class Evaluation:
         self._acceptance = Acceptance()
         self._manifests: Manifests | None = None
         self._retuned: list[Retuned] = []
+        self._is_one_of_all_losses = False
         if change.edits_objects or change.with_autoscalers:
             manifests = change.manifests(baseline.dump, self._schedulers, progress=baseline.progress)
             self._manifests = manifests
@@ -327,6 +328,7 @@ class Evaluation:
             for name, change in changes.items():
                 evaluation = copy(self)  # It shares the edited objects, so manifests are read once.
                 evaluation._change = change
+                evaluation._is_one_of_all_losses = True
                 with hidden_progress():
                     answer = evaluation.change_answer()
                 yield name, answer
@@ -395,6 +397,8 @@ class Evaluation:
 
     def _unrelated(self, names: Iterable[str]) -> dict[Notice, Notice | None]:
         """Return the `unrelated` of an answer that affects these workloads and pods."""
+        if self._is_one_of_all_losses:  # Together, the losses touch every workload.
+            return {}
         is_edited = self._dump is not self._baseline.dump
         edited = (obj.full_name for obj in self._dump.edited_since(self._baseline.dump) if obj.kind in CONTROLLER_KINDS)
         touched = Touched(self._dump, self._adoption, (*names, *edited), drains=bool(self._change.drain))

@@ -61,7 +61,7 @@ def _changed_labels(entry: Manifest, dump: Dump) -> list[str]:
 
 
 def _stored_readers(api: DryRunApi) -> list[ApiObject] | None:
-    readers = []
+    readers: list[ApiObject] = []
     for api_version, kinds in _READERS.items():
         reply = api.list_all(api_version, kinds)
         if reply.problem is not None:

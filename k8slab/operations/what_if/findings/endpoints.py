@@ -110,7 +110,7 @@ def _selected(service: ApiObject, pods: Collection[_Backend]) -> list[_Backend]:
 
 def _running_backends(side: Side, namespaces: Collection[str]) -> Mapping[str, list[_Backend]]:
     """Return the running pods of each namespace."""
-    backends = defaultdict(list)
+    backends: defaultdict[str, list[_Backend]] = defaultdict(list)
     for pod in pods_of(side.steady, side.rows_in(namespaces)).values():
         if pod.status == RUNNING:
             backends[pod.name.partition("/")[0]] += _as_in_dump(pod, side)

@@ -85,7 +85,7 @@ def _source(entry: Manifest, live: ApiObject | None) -> _Source:
 
 def _served(entry: Manifest, content: Body) -> dict[str, str]:
     """Return the key of each hashed reference that a version of an applied object satisfies."""
-    served = {}
+    served: dict[str, str] = {}
     for field in _KEY_FIELDS[entry.kind]:
         keys = content.get(field)
         # The kubelet looks up environment variables only in the data of a ConfigMap.
