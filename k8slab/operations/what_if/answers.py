@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import pandas as pd
 
@@ -20,19 +20,8 @@ from k8slab.files.output import write_text
 from k8slab.operations.what_if import caveats, descheduling, kueue, outcomes
 from k8slab.operations.what_if.autoscaling import Autoscaling
 from k8slab.operations.what_if.checks.verdict import is_refusal
-from k8slab.operations.what_if.findings.table import (
-    DEFAULT_FAILURES,
-    NOT_ADMITTED,
-    OTHER_ARCHITECTURE,
-    OTHER_OS,
-    OUTAGE,
-    UNDRAINABLE,
-    VIRTUAL_NODE,
-    Finding,
-    as_frame,
-    findings_of,
-    outcomes_of,
-)
+from k8slab.operations.what_if.findings.kinds import BY_NAME, DEFAULT_FAILURES, NOT_ADMITTED, OUTAGE, ROWS, Kind
+from k8slab.operations.what_if.findings.table import Finding, as_frame, findings_of, outcomes_of
 from k8slab.operations.what_if.kueue import decisions_table, describe_decisions
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.rollouts import as_table, describe_rollouts
@@ -64,11 +53,6 @@ _SIDE_EFFECTS: Final = {
     Cause.PREEMPTED: "Preempted, and scheduled again",
     Cause.LOSES_LOCAL_DATA: "Local data is lost",
     Cause.TOLERATES_CORDON: "Back on a drained node, because it tolerates the cordon",
-}
-_PLACES: Final = {
-    OTHER_OS: "another operating system",
-    OTHER_ARCHITECTURE: "another architecture",
-    VIRTUAL_NODE: "a virtual node",
 }
 
 
@@ -106,7 +90,17 @@ class Answer(SuggestsNames, ABC):
         The findings that do not follow from the tables, such as a move to another platform, each with its reason.
     accepted : tuple of str, default ()
         The applied objects that `accept` names, as KIND [NAMESPACE/]NAME.
+    scope : str, default ""
+        One line on what was checked and what was not.
+    accept_to_pass : tuple of str, default ()
+        If the verdict is "not evaluated", the further entries of `accept` with which everything counts as evaluated.
+        It is empty if there are none.
+    unrelated : dict, default {}
+        The `notices` that name workloads which the change does not touch, each with its remaining part or None.
     """
+
+    # For the views, whose layer cannot import this package.
+    finding_kinds: ClassVar[Mapping[str, Kind]] = BY_NAME
 
     question: str
     inputs: dict[str, Any]
@@ -114,6 +108,9 @@ class Answer(SuggestsNames, ABC):
     unevaluated: tuple[Notice, ...] = field(default=(), kw_only=True)
     other_findings: Mapping[Finding, Reason] = field(default_factory=dict, kw_only=True)
     accepted: tuple[str, ...] = field(default=(), kw_only=True)
+    scope: str = field(default="", kw_only=True)
+    accept_to_pass: tuple[str, ...] = field(default=(), kw_only=True)
+    unrelated: Mapping[Notice, Notice | None] = field(default_factory=dict, kw_only=True)
 
     @property
     def ok(self) -> bool:
@@ -135,7 +132,7 @@ class Answer(SuggestsNames, ABC):
     @property
     def notes(self) -> list[str]:
         """The sentences that follow the headline and the findings."""
-        return []
+        return self._describe_acceptance()
 
     @property
     def commands(self) -> list[str]:
@@ -145,7 +142,9 @@ class Answer(SuggestsNames, ABC):
     @property
     def caveats(self) -> tuple[Notice, ...]:
         """The notices that could change the verdict, besides those in `unevaluated`."""
-        return tuple(item for item in self.notices if not (caveats.is_routine(item) or item in self.unevaluated))
+        return tuple(
+            item for item in self._related_notices if not (caveats.is_routine(item) or item in self.unevaluated)
+        )
 
     @property
     @abstractmethod
@@ -179,9 +178,10 @@ class Answer(SuggestsNames, ABC):
         -------
         dict
             The keys version, question, ok, answer, summary, unevaluated, notices, inputs, verdict and caveats, and a
-            list of rows per table. The key accepted is present if any object is accepted.
+            list of rows per table. The keys accepted, scope and accept_to_pass are present unless they are empty.
         """
         tables = {name: json.loads(frame.to_json(orient="records")) for name, frame in self.tables.items()}
+        optional = {"accepted": list(self.accepted), "scope": self.scope, "accept_to_pass": list(self.accept_to_pass)}
         return {
             "version": FORMAT_VERSION,
             "question": self.question,
@@ -194,7 +194,7 @@ class Answer(SuggestsNames, ABC):
             "inputs": self.inputs,
             "verdict": self.verdict,
             "caveats": [notice.message for notice in self.caveats],
-            **({"accepted": list(self.accepted)} if self.accepted else {}),
+            **{key: value for key, value in optional.items() if value},
         }
 
     def to_html(self, path: str | Path) -> Path:
@@ -218,29 +218,44 @@ class Answer(SuggestsNames, ABC):
     def _is_refused(self) -> bool:
         return any(is_refusal(notice) for notice in self.unevaluated)
 
+    @property
+    def _related_notices(self) -> list[Notice]:
+        return [part for notice in self.notices if (part := self.unrelated.get(notice, notice)) is not None]
+
+    def _describe_acceptance(self) -> list[str]:
+        """Return how a change that is not evaluated can pass. A plan has no scope, and takes no applied objects."""
+        if self.verdict != NOT_EVALUATED or not self.scope:
+            return []
+        if not self.accept_to_pass:
+            return ["No value of --accept lets it pass."]
+        return [f"To let it pass after a review, add --accept {','.join(self.accept_to_pass)}."]
+
     def _with_verdict(self, text: str) -> str:
         """Return the result of a question that is not about safety, after the verdict if that limits it."""
         return text if self.ok else f"{self.verdict.capitalize()}. Apart from the parts below, {text}"
 
-    def _describe_platforms(self) -> list[str]:
+    def _describe_other_findings(self) -> list[str]:
         sentences = []
-        for kind, place in _PLACES.items():
-            if workloads := [item.workload for item in self.other_findings if item.finding == kind]:
-                sentences.append(f"Pods of {_listed(workloads)} land on {place}.")
+        for kind in ROWS:
+            if names := [item.workload for item in self.other_findings if item.finding == kind.name]:
+                sentences.append(kind.headline.format(names=_listed(names)))
         return sentences
 
     def _caveats(self) -> list[str]:
         """Return the sentences that limit the answer."""
-        sentences = [*self._describe_platforms(), *(notice.message for notice in caveats.among(self.notices))]
+        sentences = [
+            *self._describe_other_findings(),
+            *(notice.message for notice in caveats.among(self._related_notices)),
+        ]
         if self.unevaluated:
             sentences += ["The change is not confirmed as safe.", *map(str, self.unevaluated)]
-        return sentences
+        return [*sentences, *self._describe_acceptance()]
 
     def __repr__(self) -> str:
         return f"<{self.question} {self.text}>"
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        self.__dict__.update({"other_findings": {}, **state})  # Pickles of earlier releases lack that field.
+        self.__dict__.update({"other_findings": {}, "unrelated": {}, **state})  # Earlier releases lack these fields.
 
     def _repr_html_(self) -> str:
         from k8slab.analysis.what_if.report import notebook_view
@@ -322,7 +337,7 @@ class ChangeAnswer(Answer):
     def findings(self) -> pd.DataFrame:
         """One row per workload and kind of harm. The first use runs the simulations that test remedies.
 
-        The columns are workload (or the pod, if it has no controller), finding, pods, nodes (where those pods were),
+        The columns are workload (or a bare pod, or a Service), finding, pods, nodes (where those pods were),
         cause, remedy ("" if none was found), and fails (whether `fail_on` selects the finding).
         """
         found = self.untested_findings
@@ -397,7 +412,6 @@ class ChangeAnswer(Answer):
             sentences.append(f"No pod of {_listed(down)} runs afterward.")
         if interrupted := [name for name in self.outages if name not in down]:
             sentences.append(f"There is an outage, with no ready pod of {_listed(interrupted)}.")
-        sentences += self._describe_undrainable()
         sentences += self._describe_time_and_nodes()
         if self.later_cycles is not None:
             sentences = [*descheduling.describe(self.evictions, self.later_cycles), *sentences]
@@ -423,10 +437,9 @@ class ChangeAnswer(Answer):
             sentences.append("The descheduler does not stop evicting.")
         if refused := [item.workload for item in self.untested_findings if item.finding == NOT_ADMITTED]:
             sentences.append(f"Kueue does not admit {_listed(refused)}.")
-        sentences += [*_describe_outcomes(self.pods), *self._describe_platforms()]
+        sentences += [*self._describe_other_findings(), *_describe_outcomes(self.pods)]
         if self.verdict != SAFE and self.outages:
             sentences.append(f"There is an outage of {_listed(self.outages)}.")
-        sentences += self._describe_undrainable()
         return " ".join(sentences)
 
     @property
@@ -440,8 +453,7 @@ class ChangeAnswer(Answer):
             if pods := [item for item in moved if cause in item.reason.causes]:
                 names = list(dict.fromkeys(item.workload or item.pod for item in pods))
                 sentences.append(f"{what}: {counted(len(pods), 'pod')} of {_listed(names)}.")
-        if any(notice.code == "unknown-kind" for notice in self.unevaluated):
-            sentences.append("To let an object that you have reviewed pass, use --accept KIND/NAME.")
+        sentences += self._describe_acceptance()
         return [*sentences, *self._describe_time_and_nodes(), *caveats.notes(self.notices)]
 
     @property
@@ -452,10 +464,6 @@ class ChangeAnswer(Answer):
     @property
     def _leaves_no_failure(self) -> bool:
         return not self.unevaluated and not any(item.finding in DEFAULT_FAILURES for item in self.untested_findings)
-
-    def _describe_undrainable(self) -> list[str]:
-        names = [item.workload for item in self.untested_findings if item.finding == UNDRAINABLE]
-        return [f"Afterward, a budget blocks every drain of a node with pods of {_listed(names)}."] if names else []
 
     def _describe_stop(self) -> str:
         text = f"The drain stops at node {self.stopped_at}."
@@ -605,7 +613,7 @@ class RemovalAnswer(_PlacementAnswer):
 
     @property
     def text(self) -> str:
-        sentences = [self._count_text, *self._describe_platforms()]
+        sentences = [self._count_text, *self._describe_other_findings()]
         sentences += [notice.message for notice in caveats.among(self.notices)]
         if self.unevaluated:
             sentences.append("Removing a node with pods of the following workloads is not confirmed as safe.")
