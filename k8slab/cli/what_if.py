@@ -22,10 +22,12 @@ from k8slab.cli.options import JsonOption, NoReportOption, PolicyOption, out_opt
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
+from k8slab.units import counted
 
 if TYPE_CHECKING:
     from k8slab.analysis.what_if.text import FindingGroup, Section
     from k8slab.domain.notices import Notice
+    from k8slab.operations.plans.answers import Plan
     from k8slab.operations.what_if.answers import Answer
 
 _MAX_ROWS: Final = 30
@@ -155,7 +157,9 @@ def what_if_command(
             help="The findings that give exit status 1, as in default,outage or default,-terminating. See below.",
         ),
     ] = None,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="List each affected pod.")] = False,
+    verbose: Annotated[
+        bool, typer.Option("--verbose", "-v", help="List each affected pod, or the details of a plan.")
+    ] = False,
     policy: PolicyOption = "kube-default",
     seed: Annotated[int, seed_option("Seed for random ties.")] = 0,
     out: Annotated[Path, out_option("FILE", "The HTML report.")] = _REPORT,
@@ -276,6 +280,7 @@ def what_if_command(
     if report is not None:
         check_output_file(report)
     with importing():
+        from k8slab.operations.plans.answers import Plan
         from k8slab.operations.what_if.findings.table import failing_kinds
         from k8slab.operations.what_if.questions import ClusterWhatIf
         from k8slab.policies.python_file import load_policy
@@ -306,7 +311,10 @@ def what_if_command(
         if as_json:
             print(json.dumps({**document, "report": None if report is None else str(report)}, indent=2))
         else:
-            _print_answer(answer, report, verbose=verbose)
+            if isinstance(answer, Plan):
+                _print_plan(answer, report, verbose=verbose)
+            else:
+                _print_answer(answer, report, verbose=verbose)
             printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
     report_version(cluster.cluster, [chosen])
     if document.get("interrupted"):
@@ -394,12 +402,37 @@ def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None
             _print_section(console, section)
     if notes := answer.notes:
         console.print(plain("\n" + "\n".join(notes)))
-    if commands := answer.commands:
-        console.print("\nCommands (k8slab does not run them)", style="bold", highlight=False)
-        console.print(plain("\n".join(commands)))
     hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
     if report is not None:
         console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold"), hint))
+
+
+def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
+    """Print the overview, every reason for a failure, and the commands. The rest needs `verbose`."""
+    from k8slab.analysis.what_if.text import sections
+
+    console = Console(soft_wrap=True)
+    for line in plan.overview:
+        console.print(plain(line), style=_VERDICT_STYLES[plan.verdict] if line in plan.headline else "")
+    _print_notices(console, "Why the plan fails", [*plan.unevaluated, *plan.explanations])
+    _print_notices(console, "Complete lists", plan.complete_lists)
+    for section in sections(plan):
+        if verbose or not section.is_detail:
+            _print_section(console, section)
+    if verbose:
+        _print_notices(console, "Checks, bounds and alternatives", plan.notes)
+        _print_notices(console, "Notices that could change the plan", plan.caveats)
+    if commands := plan.commands:
+        console.print(
+            "\nCommands (save them as a script for bash; k8slab does not run them)", style="bold", highlight=False
+        )
+        console.print(plain("\n".join(commands)))
+    console.print()
+    if not verbose:
+        notices = counted(len(plan.caveats), "notice")
+        console.print(plain(f"--verbose prints the bounds, the alternatives, the limits and {notices}."), style="dim")
+    if report is not None:
+        console.print(Text.assemble("Report: ", (plain(report).plain, "bold")))
 
 
 def _print_findings(console: Console, title: str, groups: list[FindingGroup], *, verbose: bool) -> None:
@@ -420,7 +453,7 @@ def _print_findings(console: Console, title: str, groups: list[FindingGroup], *,
         console.print(plain(f"  ... and {hidden:,} more with other causes"))
 
 
-def _print_notices(console: Console, title: str, notices: Sequence[Notice]) -> None:
+def _print_notices(console: Console, title: str, notices: Sequence[Notice | str]) -> None:
     if notices:
         console.print(f"\n{title}", style="bold", highlight=False)
     for notice in notices:

@@ -183,26 +183,21 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     found = []
     if (unplaced := tables.get("unplaced")) is not None:
         found.append(table_section("Pods without a new node", unplaced[["pod", "from_node"]], unplaced["reason"]))
-        needed = [tables[name] for name in ("nodes", "spare") if name in tables]
-        found.append(table_section("New nodes by kind", _nodes_by_kind(pd.concat(needed))))
-    moves = table_section("Moves with chosen destinations", tables["moves"][["pod", "from_node", "to_node"]])
+    if (to_create := tables.get("to_create")) is not None:
+        found.append(table_section("Nodes to create", to_create.round(3)))
+    details = [table_section("Node groups", tables["node_groups"])]
+    moves = tables["moves"][["pod", "from_node", "to_node"]]
     if "placements" in tables:
-        found += [moves, table_section("Nodes of the new pods", tables["placements"])]
+        details = [table_section("Moves", moves), table_section("Nodes of the new pods", tables["placements"])]
     if "replay" in tables:
-        found.append(table_section("What the new requests change in the replay", _replay_changes(tables["replay"])))
+        details.append(table_section("What the new requests change in the replay", _replay_changes(tables["replay"])))
     if "resized" in tables:
-        found.append(table_section("New requests", _new_requests(tables["resized"])))
+        details.append(table_section("New requests", _new_requests(tables["resized"])))
     limits = tables["limits"][["nodes", "example_node", "workload", "reason"]]
-    found.append(table_section("What limits the plan with chosen destinations", limits))
-    return found if "placements" in tables else [*found, moves._replace(is_detail=True)]
-
-
-def _nodes_by_kind(nodes: pd.DataFrame) -> pd.DataFrame:
-    groups = nodes.rename(columns={"like": "same_pool_as"}).groupby(["instance_type", "zone", "same_pool_as"])[
-        "price_per_hour"
-    ]
-    kinds = groups.agg(nodes="size", total_per_hour="sum").reset_index().round(3)
-    return kinds[["nodes", "instance_type", "zone", "total_per_hour", "same_pool_as"]]
+    details.append(table_section("What limits the plan", limits))
+    if "placements" not in tables:
+        details.append(table_section("Moves with chosen destinations, for which there are no commands", moves))
+    return [*found, *(section._replace(is_detail=True) for section in details)]
 
 
 def _replay_changes(replay: pd.DataFrame) -> pd.DataFrame:

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import numpy as np
+import pandas as pd
 
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.sources import UNNAMED, Source, name_of, split_sources
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Taint
@@ -17,7 +21,7 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers import PLAN_TAINT, RoomPlan
-from k8slab.operations.plans.answers.room import move_steps
+from k8slab.operations.plans.answers.room import RULED_OUT, move_steps
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.limits import Cause, limits_frame
 from k8slab.operations.plans.model import Problem, read_problem
@@ -25,6 +29,7 @@ from k8slab.operations.plans.rehearsal import Rehearsal, rehearse
 from k8slab.operations.plans.room import Move, RoomSearch
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.simulated_cluster import Harm
+from k8slab.operations.plans.steps import Evict, Matching
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers
@@ -72,15 +77,46 @@ def make_room(
     plan = _Planner(request, effort).plan(baseline)
     if not plan.commands:
         return plan
+    plan = replace(plan, evictions=_evictions(request.cluster, plan.moves))
     rehearsal = effort.verify(lambda: _rehearsed(plan, request, baseline))
     harm = rehearsal.harms[0].text if rehearsal.harms else ""
-    return replace(plan, orders=rehearsal.orders, harm=harm, interrupted=effort.interrupted)
+    plan = replace(plan, orders=rehearsal.orders, harm=harm, disruptions=rehearsal.disruptions)
+    return replace(plan, interrupted=effort.interrupted)
+
+
+def _evictions(cluster: Settled, moves: pd.DataFrame) -> tuple[Evict, ...]:
+    """Return the step of each move, with the pods by which it recognizes the replacement."""
+    dump = cluster.baseline.dump
+    pods = {pod.name: pod for pod in cluster.pods.values()}
+    objects = {name: item for name in pods if (item := dump.get("Pod", name)) is not None}
+    on_node: defaultdict[str, set[str]] = defaultdict(set)
+    for name in objects:
+        on_node[pods[name].node].add(name)
+    steps = []
+    for name, node in zip(moves["pod"], moves["to_node"], strict=True):
+        on_node[pods[name].node].discard(name)
+        on_node[node].add(name)
+        labels = _selector(dump, objects[name])
+        neighbors = [objects[other] for other in on_node[node] if objects[other].namespace == objects[name].namespace]
+        count = sum(labels.items() <= other.labels.items() for other in neighbors)
+        selector = ",".join(f"{key}={value}" for key, value in labels.items())
+        steps.append(Evict(name, node, Matching(count, selector), keeps_name=pods[name].is_stateful))
+    return tuple(steps)
+
+
+def _selector(dump: Dump, pod: ApiObject) -> dict[str, str]:
+    """Return labels that a pod shares with its replacement."""
+    for owner in pod.metadata.items("ownerReferences"):
+        controller = dump.get(owner.text("kind"), f"{pod.namespace}/{owner.text('name')}")
+        if controller is not None and (labels := controller.spec.inside("selector").pairs("matchLabels")):
+            return labels
+    return pod.labels
 
 
 def _rehearsed(plan: RoomPlan, request: _Request, baseline: Baseline) -> Rehearsal:
     """Simulate the moves, after which the new pods must get nodes without preemption."""
     cluster = request.cluster
-    steps = move_steps(plan.moves)
+    steps = move_steps(plan.evictions)
     # Gated pods wait in any case, and the plan says so.
     is_gated = any(notice.code == _GATED for notice in plan.unevaluated)
     names = [] if is_gated else [cluster.pods[row].name for row in request.rows.tolist()]
@@ -96,7 +132,8 @@ def _rehearsed(plan: RoomPlan, request: _Request, baseline: Baseline) -> Rehears
     moves = rehearse(baseline, steps, cluster.fail_on)
     if moves.harms:
         return moves
-    return rehearse(_after_moves(cluster.baseline, plan), [], cluster.fail_on, still_pending)
+    applied = rehearse(_after_moves(cluster.baseline, plan), [], cluster.fail_on, still_pending)
+    return applied._replace(disruptions=moves.disruptions)
 
 
 def _after_moves(baseline: Baseline, plan: RoomPlan) -> Baseline:
@@ -278,10 +315,7 @@ class _Planner:
         pod_class = model.class_of[np.flatnonzero(model.home < 0)[0]]
         allowed = model.allowed[model.mask_of[pod_class]]
         lacking = (model.request[pod_class] > 0) & (model.request[pod_class] > problem.room)
-        causes = dict.fromkeys(
-            np.flatnonzero(~allowed).tolist(),
-            Cause("its selectors, tolerations or volumes exclude the node", self._request.name),
-        )
+        causes = dict.fromkeys(np.flatnonzero(~allowed).tolist(), Cause(RULED_OUT))
         rows = [cluster.nodes.schema.index(problem.resources[resource]) for resource in problem.exact.tolist()]
         is_large_enough = (model.request[pod_class, problem.exact] <= cluster.nodes.allocatable[rows].T).all(axis=1)
         for node in np.flatnonzero(allowed & lacking.any(axis=1)).tolist():

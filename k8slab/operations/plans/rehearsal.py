@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
 from k8slab.experiments.progress import hidden_progress, progress_bar
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.simulated_cluster import Harm, SimulatedCluster
 from k8slab.operations.plans.steps import Drain, Step
 from k8slab.operations.what_if.evaluation import Baseline
@@ -21,11 +22,15 @@ _SHUFFLED_ORDERS: Final = 4
 
 
 class Rehearsal(NamedTuple):
-    """The number of orders that were simulated, and the harm and the cluster at the end of the last one."""
+    """The number of orders that were simulated, and the harm and the cluster at the end of the last one.
+
+    disruptions : those of all orders together
+    """
 
     orders: int
     harms: list[Harm]
     end: SteadyState
+    disruptions: Disruptions
 
 
 def rehearse(
@@ -43,15 +48,17 @@ def rehearse(
     shuffled = _SHUFFLED_ORDERS if baseline.dump.count("Pod") <= _SMALL_CLUSTER else 0
     has_drain = any(isinstance(step, Drain) for step in steps)
     orders = [False] * max(at_least, _FEWEST_ORDERS) + [True] * (shuffled if has_drain else 0)
+    disruptions = Disruptions()
     with progress_bar("simulating the commands", len(orders), show=baseline.progress, announce=False) as bar:
         for order, shuffles in enumerate(orders):
             with hidden_progress():
                 cluster = SimulatedCluster(baseline, order, bar, shuffles=shuffles)
             for step in steps:
                 step.simulate(cluster)
-            end, harms = cluster.finish(fail_on)
+            end, harms, found = cluster.finish(fail_on)
+            disruptions |= found
             harms = harms or check(end)
             if harms:
                 break
             bar.advance()
-    return Rehearsal(order + 1, harms, end)
+    return Rehearsal(order + 1, harms, end, disruptions)

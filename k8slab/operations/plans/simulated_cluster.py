@@ -12,6 +12,8 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Taint
 from k8slab.domain.ports.state import is_terminating
 from k8slab.experiments.progress import ProgressBar
+from k8slab.operations.plans.answers.disruptions import Disruptions
+from k8slab.operations.plans.disruptions import simulated_disruptions
 from k8slab.operations.what_if.answers import PREDICATES
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.platforms import findings_of_change
@@ -32,6 +34,14 @@ class Harm(NamedTuple):
     text: str
     node: str = ""
     lacks_room: bool = False
+
+
+class Finished(NamedTuple):
+    """The cluster at rest after all steps, their harm, and if there is none, what they do to the workloads."""
+
+    end: SteadyState
+    harms: list[Harm]
+    disruptions: Disruptions
 
 
 def harms_of(outcomes: Iterable[Outcome]) -> Iterator[Harm]:
@@ -78,6 +88,7 @@ class SimulatedCluster:
         if _unscheduled(self._steady) != _unscheduled(self._before):
             self._before = baseline.steady_state(order)
         self._drained: list[int] = []
+        self._evicted: set[str] = set()
         self._finished_jobs: set[str] = set()
         self._harms: list[Harm] = []
         self._is_stuck = False
@@ -97,8 +108,10 @@ class SimulatedCluster:
         row = self._state.node_row(node)
         self._drained.append(row)
         pods = self._state.pods_on(row)
+        pods = pods[~node_bound_pods(self._world, pods)]
+        self._evicted.update(map(self._state.pod_name, pods.tolist()))
         if self._random is not None:
-            self._evict_in_turn(self._random.permutation(pods[~node_bound_pods(self._world, pods)]))
+            self._evict_in_turn(self._random.permutation(pods))
         self._evictor.drain(row, _OWNER, self._now(), owner=_OWNER)
         if not run_until_drained(self._world, self._evictor, [row]):
             self._stop(Harm(f"the drain of {node} does not finish", node))
@@ -120,6 +133,7 @@ class SimulatedCluster:
             return
         row = self._state.pod_row(pod)
         first_new = self._state.pod_count
+        self._evicted.add(pod)
         if row < 0 or not self._evictor.evict(np.array([row]), _OWNER, self._now())[0]:
             self._stop(Harm(f"the eviction of {pod} is refused"))
             return
@@ -132,6 +146,7 @@ class SimulatedCluster:
         """Give pods other nodes without regard to budgets. The Jobs among their workloads may end instead."""
         state = self._state
         rows = np.array([row for pod in pods if (row := state.pod_row(pod)) >= 0], dtype=np.int64)
+        self._evicted.update(pods)
         owners = state.pod_owner[rows]
         names = self._world.workloads.names
         self._finished_jobs |= {names[owner] for owner in owners[pods_of_kind(self._world, "Job", rows)].tolist()}
@@ -139,7 +154,7 @@ class SimulatedCluster:
         self._evictor.delete(rows[owners >= 0], _OWNER, self._now())
         self._steady = settle_again(self._steady, self._bar)
 
-    def finish(self, fail_on: Collection[str]) -> tuple[SteadyState, list[Harm]]:
+    def finish(self, fail_on: Collection[str]) -> Finished:
         """Let the cluster come to rest, and return it with all harm. For `fail_on`, see `Settled`."""
         drained = np.array(self._drained, dtype=np.int64)
         end = replace(settle_again(self._steady, self._bar), drained=drained)
@@ -152,7 +167,9 @@ class SimulatedCluster:
                 harms += _misplaced(finding, outcomes)
         if self._before.settled and not end.settled:
             harms.append(Harm("pods keep being evicted or replaced"))
-        return end, harms
+        if harms:
+            return Finished(end, harms, Disruptions())
+        return Finished(end, [], simulated_disruptions(self._before, end, comparison, outcomes, self._evicted))
 
     def _now(self) -> int:
         return self._world.clock.now()

@@ -6,31 +6,50 @@ import json
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from k8slab.domain.columns import Taint
-from k8slab.units import comment
+from k8slab.operations.plans.shell import WIDTH, command, comment_lines, quoted, wrapped
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.simulated_cluster import SimulatedCluster
 
 DRAIN: Final = "kubectl drain --ignore-daemonsets --delete-emptydir-data"
 PLAN_TAINT: Final = "k8slab.io/plan"
+# `kubectl wait` passes for whichever objects exist when it starts, so the loop first waits for their number.
+_WAIT_READY: Final = """\
+wait_ready() {  # Wait until at least $1 objects match the other arguments, and all are Ready.
+  count=$1; shift; tries=0
+  until [ "$(kubectl get "$@" -o name | wc -l)" -ge "$count" ]; do
+    [ $((tries += 1)) -le 900 ] || { echo "Fewer than $count match: $*" >&2; return 1; }
+    sleep 2
+  done
+  kubectl wait --for=condition=Ready --timeout=30m "$@"
+}"""
+# The pod of a Job that finishes is not deleted. It only stops matching, so the wait is repeated.
+_WAIT_GONE: Final = """\
+wait_gone() {  # Wait until pod $2 of namespace $1 has left node $3, or has finished.
+  until kubectl wait --for=delete pods -n "$1" --timeout=1m --field-selector \\
+    "metadata.name=$2,spec.nodeName=$3,status.phase!=Succeeded,status.phase!=Failed"
+  do sleep 2; done
+}"""
 
 
 class Step(Protocol):
     """One step of a plan."""
 
     def lines(self) -> list[str]:
-        """Return the lines of a shell script."""
+        """Return the commands and comments of a shell script. Each is complete, and may span several lines."""
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         """Do what the lines do, and return when they do."""
 
 
 def script(steps: Iterable[Step]) -> list[str]:
-    """Return the lines of all steps."""
-    return [line for step in steps for line in step.lines()]
+    """Return the commands of all steps. The script stops at the first one that fails."""
+    lines = [line for step in steps for line in step.lines()]
+    is_sequence = sum(not line.startswith("#") for line in lines) > 1
+    return ["set -e", *lines] if is_sequence else lines
 
 
 @dataclass(frozen=True)
@@ -40,8 +59,7 @@ class Comment:
     text: str
 
     def lines(self) -> list[str]:
-        """Return the comment as one line, even if a name has a line break."""
-        return [comment(self.text)]
+        return [comment_lines(self.text)]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         """A comment changes nothing."""
@@ -64,9 +82,9 @@ class Patch:
     def lines(self) -> list[str]:
         metadata = self.patch["metadata"]
         target = shlex.join([f"{self.patch['kind'].lower()}/{metadata['name']}", "-n", metadata["namespace"]])
-        body = json.dumps({"spec": self.patch["spec"]}, separators=(",", ":"))
-        waiting = [f"kubectl rollout status {target}"] if self.waits else []
-        return [f"kubectl patch {target} -p {shlex.quote(body)}", *waiting]
+        body = wrapped(json.dumps({"spec": self.patch["spec"]}), WIDTH - len("  '' "), indent="    ")
+        waiting = [command("kubectl rollout status", target)] if self.waits else []
+        return [command("kubectl patch", target, "-p", shlex.quote("\n".join(body))), *waiting]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         """The simulated cluster has the new requests from the start."""
@@ -79,7 +97,7 @@ class Cordon:
     nodes: Sequence[str]
 
     def lines(self) -> list[str]:
-        return [f"kubectl cordon {shlex.join(self.nodes)}"]
+        return [command("kubectl cordon", *quoted(self.nodes))]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         cluster.cordon(self.nodes)
@@ -92,12 +110,49 @@ class Drain:
     nodes: Sequence[str]
 
     def lines(self) -> list[str]:
-        return [f"{DRAIN} {shlex.join(self.nodes)}"]
+        return [command(DRAIN, *quoted(self.nodes))]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         cluster.cordon(self.nodes)
         for node in self.nodes:
             cluster.drain(node)
+
+
+class Matching(NamedTuple):
+    """At least `count` objects that match a label selector and a field selector. Either may be empty."""
+
+    count: int
+    labels: str = ""
+    fields: str = ""
+
+    def wait(self, *kind: str) -> str:
+        """Return the command that waits until these objects exist and are Ready."""
+        selectors = [shlex.join(pair) for pair in (("-l", self.labels), ("--field-selector", self.fields)) if pair[1]]
+        return command(f"wait_ready {self.count}", *quoted(kind), *selectors)
+
+
+@dataclass(frozen=True)
+class AwaitNodes:
+    """Wait for the new nodes. Their names are unknown, so each count includes the existing nodes that match."""
+
+    kinds: Sequence[Matching]
+
+    def lines(self) -> list[str]:
+        return ["\n".join([_WAIT_READY, *(kind.wait("nodes") for kind in self.kinds)])] if self.kinds else []
+
+    def simulate(self, cluster: SimulatedCluster) -> None:
+        """The simulated cluster has the new nodes from the start."""
+
+
+@dataclass(frozen=True)
+class PrepareMoves:
+    """Define the wait of `Evict`, and remove the taint of plans when the script ends, also after a failure."""
+
+    def lines(self) -> list[str]:
+        return [_WAIT_READY, f"trap 'kubectl taint nodes --all {PLAN_TAINT}-' EXIT"]
+
+    def simulate(self, cluster: SimulatedCluster) -> None:
+        """A definition changes nothing."""
 
 
 @dataclass(frozen=True)
@@ -109,7 +164,9 @@ class SetTaint:
 
     def lines(self) -> list[str]:
         nodes = "nodes --all" if self.node is None else f"node {shlex.quote(self.node)}"
-        return [f"kubectl taint {nodes} {PLAN_TAINT}{':NoSchedule' if self.is_present else '-'}"]
+        line = command("kubectl taint", nodes, f"{PLAN_TAINT}{':NoSchedule' if self.is_present else '-'}")
+        is_last = self.node is None and not self.is_present
+        return ["trap - EXIT", line] if is_last else [line]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         cluster.set_taint(self.node, Taint(PLAN_TAINT), is_present=self.is_present)
@@ -117,19 +174,28 @@ class SetTaint:
 
 @dataclass(frozen=True)
 class Evict:
-    """Evict a pod, and wait for its replacement. Unlike `kubectl delete`, an eviction respects disruption budgets."""
+    """Evict a pod, and wait for its replacement. Unlike `kubectl delete`, an eviction respects disruption budgets.
+
+    siblings   : the pods of its controller on `to_node` after the move
+    keeps_name : whether the replacement has the same name, as in a StatefulSet
+    """
 
     pod: str
     to_node: str
+    siblings: Matching = Matching(1)
+    keeps_name: bool = False
 
     def lines(self) -> list[str]:
         namespace, _, name = self.pod.partition("/")
         body = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
-        path = f"/api/v1/namespaces/{namespace}/pods/{name}/eviction"
-        return [
-            f"echo {shlex.quote(body)} | kubectl create --raw {shlex.quote(path)} -f -",
-            *_pause(f"its replacement runs on {self.to_node}"),
-        ]
+        body = "\n".join(wrapped(body, WIDTH - len("echo '' |"), indent="  "))
+        path = shlex.quote(f"/api/v1/namespaces/{namespace}/pods/{name}/eviction")
+        eviction = f"echo {shlex.quote(body)} |\n{command('  kubectl create --raw', path, '-f -')}"
+        fields = f"spec.nodeName={self.to_node},status.phase=Running"
+        if self.keeps_name:  # The old pod is gone before this one is created.
+            return [eviction, Matching(1, fields=f"metadata.name={name},{fields}").wait("pods", "-n", namespace)]
+        deletion = command("kubectl wait --for=delete --timeout=30m", *quoted(["-n", namespace, f"pod/{name}"]))
+        return [eviction, deletion, self.siblings._replace(fields=fields).wait("pods", "-n", namespace)]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         cluster.evict(self.pod)
@@ -137,20 +203,17 @@ class Evict:
 
 @dataclass(frozen=True)
 class MoveByHand:
-    """Wait while the operator moves the pods that a drain would wait for or harm, or lets their Jobs finish."""
+    """Wait while the operator moves the pods that a drain would wait for or harm, or lets their Jobs finish.
 
-    pods: Sequence[str]
+    nodes : the node of each pod, by its name
+    """
+
+    nodes: Mapping[str, str]
 
     def lines(self) -> list[str]:
-        return [
-            *Comment(f"Move these pods yourself, or let their Jobs finish: {' '.join(self.pods)}").lines(),
-            *_pause("these pods have left their nodes"),
-        ]
+        waits = [command("wait_gone", *quoted([*pod.split("/", 1), node])) for pod, node in self.nodes.items()]
+        request = comment_lines("Move the pods below yourself, or let their Jobs finish. The script waits for that.")
+        return [request, "\n".join([_WAIT_GONE, *waits])]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
-        cluster.recreate(self.pods)
-
-
-def _pause(condition: str) -> list[str]:
-    """Return the lines that wait for the operator. `read -p` would fail in zsh and dash, and the script would go on."""
-    return [f"echo {shlex.quote(f'Press Enter when {condition}.')}", "read -r reply"]
+        cluster.recreate(list(self.nodes))

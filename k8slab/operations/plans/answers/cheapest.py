@@ -16,7 +16,7 @@ from k8slab.units import counted
 _TOLERANCE: Final = 1e-6
 
 
-def migration_steps(nodes: Sequence[str], by_hand: Sequence[str]) -> list[Step]:
+def migration_steps(nodes: Sequence[str], by_hand: Mapping[str, str]) -> list[Step]:
     """Return the steps that empty the old nodes, once the new ones are there."""
     return [Cordon(nodes), MoveByHand(by_hand), Drain(nodes)] if by_hand else [Drain(nodes)]
 

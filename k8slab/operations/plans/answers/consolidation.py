@@ -8,7 +8,6 @@ from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.domain.notices import Notice
 from k8slab.operations.plans.answers.plan import Plan, money, some
 from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Drain, Step
 from k8slab.operations.what_if.answers import UNSAFE, ChangeAnswer
@@ -50,8 +49,6 @@ class ConsolidationPlan(Plan):
     stranded : sequence of str, default ()
         With `survive`, the pods that cannot run elsewhere if their node or zone is lost. The drain adds none. If there
         are any, the plan is not `ok`.
-    given_up : tuple of Notice, default ()
-        What the drain gives up although all pods run: zones, on-demand nodes, and room for the next rollout.
     """
 
     removed: list[str]
@@ -65,7 +62,6 @@ class ConsolidationPlan(Plan):
     headroom: float = field(default=0.0, kw_only=True)
     survive: str | None = field(default=None, kw_only=True)
     stranded: Sequence[str] = field(default=(), kw_only=True)
-    given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -100,19 +96,24 @@ class ConsolidationPlan(Plan):
         nodes = counted(self._node_count, "node")
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
         if self.drainable:
-            sentences = [f"{len(self.drainable):,} of {nodes} can be drained together{saving}."]
-        else:
-            sentences = [f"A plain drain can remove none of the {nodes}."]
-        if self.stranded:
-            pods = counted(len(self.stranded), "pod")
-            sentences.append(f"With or without a drain, {pods} cannot move after the loss of a {self.survive}.")
-        return " ".join([*sentences, *(notice.message for notice in self.given_up)])
+            return f"{len(self.drainable):,} of {nodes} can be drained together{saving}."
+        return f"A plain drain can remove none of the {nodes}."
+
+    def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
+        return before[~before["like"].isin(self.drainable)]
+
+    def _failures(self) -> list[str]:
+        if not self.stranded:
+            return []
+        pods = counted(len(self.stranded), "pod")
+        return [f"With or without a drain, {pods} cannot move after the loss of a {self.survive}."]
+
+    def _explanations(self) -> list[str]:
+        return [f"The scheduler finds no other {self.survive} for {some(self.stranded)}."] if self.stranded else []
 
     def _reserves(self) -> list[str]:
         """Return the room that the drain leaves, or how to ask for some."""
-        sentences = []
-        if self.stranded:
-            sentences.append(f"The scheduler finds no other {self.survive} for {some(self.stranded)}.")
+        sentences: list[str] = []
         if not self.drainable:
             return sentences
         if self.headroom:
@@ -133,11 +134,8 @@ class ConsolidationPlan(Plan):
             sentences.append(
                 f"In a simulation of that drain, {counted(len(self.drain.moved), 'evicted pod')} ran again."
             )
-            if outages := self.drain.workloads.loc[self.drain.workloads["outage"], "workload"].tolist():
-                sentences.append(
-                    f"For a moment, {some(outages)} had no ready pod; "
-                    "two replicas and a disruption budget would prevent that."
-                )
+        if self.outages or self.possible_outages:
+            sentences.append("Two replicas and a disruption budget prevent the outage of a workload in a drain.")
         sentences += self._reserves()
         saving = "" if self.saving_per_hour is None else f" and save {money(self.saving_per_hour)}"
         if self._removes_more:
@@ -162,12 +160,12 @@ class ConsolidationPlan(Plan):
         return sentences
 
     def _plotted_usage(self) -> pd.DataFrame:
-        if self.drain is None:
-            return self.usage
+        before = self.usage[self.usage["when"] == "before"]
+        if self.drain is None or not self._has_commands:
+            return before
         nodes = self.drain.nodes[~self.drain.nodes["node"].isin(self.drainable)]
         drained = nodes.rename(columns=lambda name: name.replace("after_", "requested_")).assign(when="after the drain")
-        is_before = self.usage["when"] == "before"
-        return pd.concat([self.usage[is_before], drained, self.usage[~is_before].assign(when="chosen destinations")])
+        return pd.concat([before, drained])
 
     def _lists(self) -> dict[str, list[str]]:
         return {
@@ -175,5 +173,4 @@ class ConsolidationPlan(Plan):
             "removed": self.removed,
             "order_dependent": self.order_dependent,
             "stranded": list(self.stranded),
-            "given_up": [notice.message for notice in self.given_up],
         }

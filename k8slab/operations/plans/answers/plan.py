@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,7 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pandas as pd
 
+from k8slab.domain.notices import Notice
 from k8slab.files.output import write_text
+from k8slab.operations.plans.answers.disruptions import Disruptions
+from k8slab.operations.plans.answers.overview import Fact, Overview, overview, paragraph
 from k8slab.operations.plans.answers.replayed import Replayed
 from k8slab.operations.plans.steps import DRAIN as DRAIN
 from k8slab.operations.plans.steps import Comment, Patch, Step, script
@@ -23,6 +26,18 @@ if TYPE_CHECKING:
 
 _HOURS_PER_MONTH: Final = 730
 _MAX_NAMED: Final = 3
+# The notices about what can make the real commands fail although their simulation passes. The commands repeat them.
+_BEFORE_COMMANDS: Final = (
+    "drain-blocker", "new-accelerators", "new-architecture", "node-autoscaler", "other-pending", "rejected-requests",
+    "several-architectures", "stale-dump",
+)  # fmt: skip
+_WITHOUT_SCRIPT: Final = "See .notes and .caveats for bounds, alternatives and notices."
+# By the code of a notice in `given_up`, its subject in a few words.
+_LOSSES: Final = {
+    "fewer-zones": "zones",
+    "only-spot-nodes": "on-demand nodes",
+    "no-room-for-rollouts": "room for rollouts",
+}
 
 
 def money(per_hour: float) -> str:
@@ -65,6 +80,12 @@ class Plan(Answer):
         With other requests, the source of `patches` and of their commands.
     replayed : object, optional
         With other requests, the source of `replay`.
+    disruptions : object, optional
+        The source of `outages`, `possible_outages`, `restarted_jobs` and `lost_local_data`.
+    given_up : tuple of Notice, default ()
+        What the commands give up although all pods run, such as zones, on-demand nodes and room for the next rollout.
+    group_names : mapping, optional
+        The node group of each existing node whose labels name one.
     """
 
     moves: pd.DataFrame
@@ -77,6 +98,66 @@ class Plan(Answer):
     harm: str = field(default="", kw_only=True)
     resize_steps: tuple[Step, ...] = field(default=(), kw_only=True)
     replayed: Replayed | None = field(default=None, kw_only=True)
+    disruptions: Disruptions = field(default=Disruptions(), kw_only=True)
+    given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
+    group_names: Mapping[str, str] | None = field(default=None, kw_only=True)
+
+    @property
+    def outages(self) -> list[str]:
+        """The workloads that have no ready pod at some time, in any simulation of the commands or in a rollout."""
+        return sorted(self._disruptions.outages)
+
+    @property
+    def possible_outages(self) -> list[str]:
+        """The other workloads whose ready pods are all drained, while no disruption budget keeps one ready.
+
+        Such a workload goes down if its first replacement is not ready when its last pod is evicted.
+        """
+        return sorted(self._disruptions.unguarded - self._disruptions.outages)
+
+    @property
+    def restarted_jobs(self) -> list[str]:
+        """The Jobs of which the commands evict a pod, whose work then starts again."""
+        return sorted(self._disruptions.jobs)
+
+    @property
+    def lost_local_data(self) -> list[str]:
+        """The workloads of which the commands move a pod that has emptyDir or hostPath volumes."""
+        return sorted(self._disruptions.local_data)
+
+    @property
+    def node_groups(self) -> pd.DataFrame:
+        """One row per node group: group, nodes_before and nodes_after the commands. The largest change comes first.
+
+        A node without the label of a node group counts under its instance type. A new node counts for the group of
+        the node that it is `like`.
+        """
+        before = self.usage[self.usage["when"] == "before"].rename(columns={"node": "like"})
+        after = self._nodes_after(before) if self._has_commands else before
+        counts = {"nodes_before": self._count_by_group(before), "nodes_after": self._count_by_group(after)}
+        frame = pd.DataFrame(counts).fillna(0).astype("int64").sort_index().rename_axis("group").reset_index()
+        change = (frame["nodes_after"] - frame["nodes_before"]).abs()
+        return frame.loc[change.sort_values(ascending=False, kind="stable").index].reset_index(drop=True)
+
+    @property
+    def overview(self) -> list[str]:
+        """At most ten lines about the commands: the saving, the node groups, outages, restarts and what is given up."""
+        return self._overview.lines
+
+    @property
+    def complete_lists(self) -> list[str]:
+        """The lines with all items of each list that `overview` shortens."""
+        return [line for fact in self._overview.shortened for line in fact.lines(len(fact.items))]
+
+    @property
+    def explanations(self) -> list[str]:
+        """If the plan is not `ok`, the sentences that explain its headline, besides those in `unevaluated`."""
+        sentences = self._explanations()
+        if self.replayed is not None and self.replayed.harm:
+            sentences.append("More nodes did not prevent that. Try a larger --margin or --percentile.")
+        if self.harm:
+            sentences += [notice.message for notice in self.notices if notice.code in _BEFORE_COMMANDS]
+        return sentences
 
     @property
     def patches(self) -> list[dict[str, Any]]:
@@ -107,15 +188,14 @@ class Plan(Answer):
 
     @property
     def commands(self) -> list[str]:
-        return [] if self._is_harmful else script(self._steps())
+        if not self._has_commands:
+            return []
+        warnings = [Comment(notice.message) for notice in self.notices if notice.code in _BEFORE_COMMANDS]
+        return script([*warnings, *self._steps()])
 
     @property
     def headline(self) -> str:
-        harm = f" There are no commands, because in their simulation {self.harm}." if self.harm else ""
-        doubt = " The plan is not confirmed, because a part of it was not evaluated." if self.unevaluated else ""
-        condition = "" if self.resized is None else "With the new requests: "
-        replay = "" if self.replayed is None else f" {' '.join(self.replayed.sentences)}"
-        return f"{condition}{self._result()}{replay}{harm}{doubt}"
+        return " ".join(self._verdict_lines())
 
     @property
     def notes(self) -> list[str]:
@@ -127,27 +207,25 @@ class Plan(Answer):
                 "and none preempts a pod, fails a Job or leaves a pod Pending.",
             )
         if self.replayed is not None:
-            sentences[:0] = self.replayed.details
-        if len(self.limits):
-            first = self.limits.iloc[0]
-            subject = f"{first['workload']}: " if first["workload"] else ""
-            sentences.append(f"The main limit, on {counted(first['nodes'], 'node')}: {subject}{first['reason']}.")
+            sentences[:0] = [*self.replayed.peaks, self.replayed.verdict, *self.replayed.details]
+        sentences += [*self._main_limit(), *(fact.label for fact in self._losses() if not fact.items)]
         if self.interrupted:
             sentences.append("The search was interrupted, so a better plan may exist.")
         if not self.unevaluated and len(self.moves):
             sentences.append("Every move passes the scheduler's filters.")
-        return sentences
+        shown = {*self.overview, *self.explanations}
+        return [sentence for sentence in sentences if sentence not in shown]
 
     @property
     def text(self) -> str:
-        doubts = [notice.message for notice in (*self.unevaluated, *self.caveats)]
-        return " ".join([self.headline, *self.notes, *doubts])
+        return paragraph(self._facts(), self._losses(), self._brief_losses())
 
     @property
     def tables(self) -> dict[str, pd.DataFrame]:
         tables = {"limits": self.limits, "moves": self.moves, "usage": self.usage}
         optional = {"resized": self.resized, "replay": self.replay}
-        return tables | {name: frame for name, frame in optional.items() if frame is not None}
+        tables |= {name: frame for name, frame in optional.items() if frame is not None}
+        return tables | {"node_groups": self.node_groups}
 
     def to_dict(self) -> dict[str, Any]:
         """Return the plan as `k8slab what-if --json` prints it.
@@ -155,11 +233,21 @@ class Plan(Answer):
         Returns
         -------
         dict
-            The keys of `Answer.to_dict`, and commands, interrupted, orders, harm and the plan's lists of nodes and
-            pods. With other requests, it also has patches.
+            The keys of `Answer.to_dict`, and overview, explanations, notes, commands, interrupted, orders, harm and the
+            plan's lists of nodes, pods and workloads. With other requests, it also has patches.
         """
         document = {**super().to_dict(), **self._lists(), "commands": self.commands, "interrupted": self.interrupted}
         document |= {"orders": self.orders, "harm": self.harm}
+        document |= {
+            "overview": self.overview,
+            "explanations": self.explanations,
+            "notes": self.notes,
+            "outages": self.outages,
+            "possible_outages": self.possible_outages,
+            "restarted_jobs": self.restarted_jobs,
+            "lost_local_data": self.lost_local_data,
+            "given_up": [notice.message for notice in self.given_up],
+        }
         if self.resized is not None:
             document["patches"] = self.patches
         if self.with_current_requests is not None:
@@ -184,7 +272,7 @@ class Plan(Answer):
         return write_text(Path(path), render(self))
 
     def plot(self, ax: Axes | None = None, resource: str = "cpu") -> Axes:
-        """Plot the nodes before and after the plan, each as wide as its capacity and filled by its requests.
+        """Plot the nodes before and after the commands, each as wide as its capacity and filled by its requests.
 
         Parameters
         ----------
@@ -202,13 +290,127 @@ class Plan(Answer):
 
         return plot_nodes(self._plotted_usage(), resource, ax)
 
+    def __str__(self) -> str:
+        failures = [*map(str, self.unevaluated), *self.explanations]
+        rest = "See .commands for the script, and .notes and .caveats for bounds, alternatives and notices."
+        return "\n".join([*self.overview, *failures, rest if self._has_commands else _WITHOUT_SCRIPT])
+
+    def _repr_html_(self) -> str:
+        from k8slab.analysis.plans.report import notebook_view
+
+        return notebook_view(self)
+
+    @property
+    def _has_commands(self) -> bool:
+        return not self._is_harmful and bool(self._steps())
+
+    @property
+    def _disruptions(self) -> Disruptions:
+        return self.disruptions if self._has_commands else Disruptions()
+
+    @property
+    def _overview(self) -> Overview:
+        return overview(self._facts(), self._losses(), self._brief_losses())
+
+    def _verdict_lines(self) -> list[str]:
+        """Return the result of the commands, or why there are none, and then every reason why the plan is not `ok`."""
+        if self.harm:
+            lines = [f"There are no commands, because in their simulation {self.harm}."]
+        elif self.replayed is not None and self.replayed.harm:
+            lines = ["The plan is not confirmed, so there are no commands.", self.replayed.verdict]
+        else:
+            lines = [self._result() if self.resized is None else f"With the new requests: {self._result()}"]
+        lines += self._failures()
+        if self.unevaluated:
+            lines.append("The plan is not confirmed, because a part of it was not evaluated.")
+        return lines
+
+    def _facts(self) -> list[Fact]:
+        facts = [Fact(line) for line in self._verdict_lines()]
+        if self.interrupted:
+            facts.append(Fact("The search was interrupted, so a better plan may exist.", is_optional=True))
+        if not self._has_commands:
+            return facts
+        facts += [*self._changes(), *self._new_requests()]
+        lists = {
+            "Workloads that go down": self.outages,
+            "Workloads that go down if pods start slowly": self.possible_outages,
+            "Jobs that restart": self.restarted_jobs,
+        }
+        facts += [Fact(label, names) for label, names in lists.items() if names]
+        if self.orders and not (self.outages or self.possible_outages):
+            facts.append(Fact(f"No workload goes down{'' if self.restarted_jobs else ', and no Job restarts'}."))
+        return [*facts, *self._manual_work()]
+
+    def _changes(self) -> list[Fact]:
+        """Return what the commands do to the nodes."""
+        groups = self.node_groups
+        rows = groups[groups["nodes_before"] != groups["nodes_after"]].itertuples(index=False)
+        changes = [f"{group} {before:,} -> {after:,}" for group, before, after in rows]
+        return [Fact("Nodes by group", changes)] if changes else [Fact("Each node group keeps its number of nodes.")]
+
+    def _new_requests(self) -> list[Fact]:
+        if self.resized is None:
+            return []
+        count = self.resized["workload"].nunique()
+        patched = sum(isinstance(step, Patch) and step.waits for step in self.resize_steps)
+        manual = f"; you must roll out {count - patched:,} of them yourself" if patched < count else ""
+        facts = [Fact(f"The requests of {counted(count, 'workload')} change{manual}.")]
+        if self.replayed is not None:
+            facts += [Fact(line, is_optional=True) for line in (*self.replayed.peaks, self.replayed.verdict)]
+        return facts
+
+    def _losses(self) -> list[Fact]:
+        """Return what the commands give up."""
+        if not self._has_commands:
+            return []
+        facts = [Fact(notice.message) for notice in self.given_up]
+        if self.lost_local_data:
+            facts.append(Fact("Workloads that lose local data", self.lost_local_data))
+        return facts if self.replayed is None else [*facts, *map(Fact, self.replayed.cpu_shortage)]
+
+    def _brief_losses(self) -> list[Fact]:
+        """Return the subjects of `_losses` in one line."""
+        subjects = [_LOSSES.get(notice.code, notice.code.replace("-", " ")) for notice in self.given_up]
+        if self.lost_local_data:
+            subjects.append("local data")
+        if self.replayed is not None and self.replayed.cpu_shortage:
+            subjects.append("CPU at peaks")
+        return [Fact(f"It gives up {joined(dict.fromkeys(subjects))}.")] if self._losses() else []
+
+    def _count_by_group(self, nodes: pd.DataFrame) -> pd.Series[int]:
+        names = self.group_names or {}
+        pairs = zip(nodes["like"], nodes["instance_type"], strict=True)
+        return pd.Series([names.get(node) or kind or "unnamed" for node, kind in pairs], dtype=object).value_counts()
+
+    def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
+        """Return the nodes after the commands. Like `before`, they have the columns like and instance_type."""
+        return before
+
+    def _failures(self) -> list[str]:
+        """Return at most one further sentence on why the plan is not `ok`."""
+        return []
+
+    def _explanations(self) -> list[str]:
+        return []
+
+    def _manual_work(self) -> list[Fact]:
+        return []
+
+    def _main_limit(self) -> list[str]:
+        if not len(self.limits):
+            return []
+        first = self.limits.iloc[0]
+        subject = f" is {first['workload']}" if first["workload"] else ""
+        return [f"The main limit for {counted(first['nodes'], 'node')}{subject}: {first['reason']}."]
+
     @abstractmethod
     def _result(self) -> str:
         """Return the answer in one sentence."""
 
     @abstractmethod
     def _details(self) -> list[str]:
-        """Return the sentences that follow it."""
+        """Return the bounds, the alternatives and the other sentences of `notes`."""
 
     def _steps(self) -> list[Step]:
         """Return the steps that carry out the plan. They are printed as `commands`, and simulated."""
@@ -225,6 +427,6 @@ class Plan(Answer):
         if self.resized is None:
             return []
         return [
-            Comment("First set the requests in the table `resized`, and let the pods roll out."),
+            Comment("First set the new requests, and let the pods roll out."),
             *self.resize_steps,
         ]

@@ -50,23 +50,18 @@ class Replayed:
         return peaks | {f"added_{name}": self._added(name).sum().item() for name in HARMS}
 
     @property
-    def sentences(self) -> list[str]:
-        """The peak replicas, the verdict, and the CPU that the cut withholds."""
+    def verdict(self) -> str:
+        """What the replay shows, in one sentence."""
         replay = "a simulation of the HPAs"
         if self.duration_ns is not None:
             replay = f"a replay of {format_duration(self.duration_ns)} of usage"
-        verdict = f"In {replay}, the new requests add no wait, eviction or OOM kill."
-        if self.harm:
-            verdict = f"The plan is not confirmed: in {replay}, the new requests add {self.harm}."
-        return [*self._peaks(), verdict, *self._cpu_shortage()]
+        return f"In {replay}, the new requests add {self.harm or 'no wait, eviction or OOM kill'}."
 
     @property
     def details(self) -> list[str]:
         """The nodes that the replay needs, and the HPAs that only the new requests bring to their limit."""
-        sentences = []
-        if self.harm:
-            sentences.append("More nodes did not prevent that. Try a larger --margin or --percentile.")
-        elif self.kept_nodes:
+        sentences = ["A higher CPU percentile reduces the shortage of CPU."] if self.cpu_shortage else []
+        if self.kept_nodes and not self.harm:
             sentences.append(f"The plan has {counted(self.kept_nodes, 'node')} more than the current replicas need.")
         scaled = self._autoscaled
         is_limited = (scaled["peak_replicas"] >= scaled["max_replicas"]) & (
@@ -83,7 +78,8 @@ class Replayed:
     def _added(self, column: str) -> pd.Series[Any]:
         return (self.frame[column] - self.frame[f"old_{column}"]).clip(lower=0)
 
-    def _cpu_shortage(self) -> list[str]:
+    @property
+    def cpu_shortage(self) -> list[str]:
         """A shortage of CPU slows pods down without stopping them, so it is for the user to accept."""
         short = self.frame[self._added("cpu_shortage_percent") >= _LEAST_SHORTAGE_PERCENT]
         if short.empty:
@@ -91,11 +87,13 @@ class Replayed:
         worst = short.nlargest(1, "cpu_shortage_percent").iloc[0]
         others = f" and {counted(len(short) - 1, 'other workload')}" if len(short) > 1 else ""
         return [
-            f"However, full nodes withhold up to {worst['cpu_shortage_percent']:.0f}% of the CPU that pods of "
-            f"{worst['workload']}{others} want. A higher CPU percentile reduces that."
+            f"Full nodes withhold up to {worst['cpu_shortage_percent']:.0f}% of the CPU that pods of "
+            f"{worst['workload']}{others} want."
         ]
 
-    def _peaks(self) -> list[str]:
+    @property
+    def peaks(self) -> list[str]:
+        """The most replicas that the HPAs ask for."""
         scaled = self._autoscaled
         if scaled.empty:
             return []

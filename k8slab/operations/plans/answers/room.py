@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Any, Final
 
 import pandas as pd
 
+from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan
 from k8slab.operations.plans.steps import PLAN_TAINT as PLAN_TAINT
-from k8slab.operations.plans.steps import Comment, Evict, SetTaint, Step
+from k8slab.operations.plans.steps import Comment, Evict, PrepareMoves, SetTaint, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
 # The notices with which the commands would fail, do harm or not help.
 _WITHOUT_COMMANDS: Final = ("tolerates-all-taints", "job-retries", "gang-topology")
+RULED_OUT: Final = "the selectors, tolerations or volumes of the new pods rule out the node"
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -36,6 +39,8 @@ class RoomPlan(Plan):
         Why the scheduler cannot place the pods now, or "" if it can.
     is_manifest : bool, default False
         Whether the pods come from manifests, which are applied after the moves.
+    evictions : tuple, default ()
+        The source of the commands for `moves`.
     """
 
     workload: str
@@ -44,6 +49,7 @@ class RoomPlan(Plan):
     bound: int | None
     reason: str
     is_manifest: bool = field(default=False, kw_only=True)
+    evictions: tuple[Evict, ...] = field(default=(), kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -67,7 +73,7 @@ class RoomPlan(Plan):
     def _steps(self) -> list[Step]:
         if any(notice.code in _WITHOUT_COMMANDS for notice in self.unevaluated):
             return []
-        steps = move_steps(self.moves)
+        steps = move_steps(self.evictions or list(map(Evict, self.moves["pod"], self.moves["to_node"])))
         if steps and self.is_manifest:
             steps.append(Comment(f"Only now apply {self.workload}."))
         return steps
@@ -81,22 +87,37 @@ class RoomPlan(Plan):
         moves = f"after {counted(len(self.moves), 'move')}" if len(self.moves) else "without any move"
         return f"There is room for {subject} {moves}."
 
+    def _changes(self) -> list[Fact]:
+        counts = self.moves["workload"].value_counts(sort=False)
+        moved = [f"{counted(count, 'pod')} of {workload}" for workload, count in counts.items()]
+        return [Fact("Moves", moved), Fact("No node is added or removed.", is_optional=True)]
+
+    def _explanations(self) -> list[str]:
+        return [] if len(self.placements) else [*self._without_moves(), *self._main_limit()]
+
     def _details(self) -> list[str]:
-        sentences = [f"Without moves: {self.reason.rstrip('.')}."] if self.reason else []
-        if self.bound:
-            sentences.append(f"No plan has fewer than {counted(self.bound, 'move')}.")
-        return sentences
+        bound = [f"No plan has fewer than {counted(self.bound, 'move')}."] if self.bound else []
+        return [*self._without_moves(), *bound]
+
+    def _without_moves(self) -> list[str]:
+        return [f"Without moves: {self.reason.rstrip('.')}."] if self.reason else []
+
+    def _main_limit(self) -> list[str]:
+        if len(self.limits) and self.limits["reason"].iloc[0] == RULED_OUT:
+            nodes = counted(self.limits["nodes"].iloc[0], "node")
+            return [f"The selectors, tolerations or volumes of the new pods rule out {nodes}."]
+        return super()._main_limit()
 
 
-def move_steps(moves: pd.DataFrame) -> list[Step]:
-    """Return the steps that move each pod to its entry of the column to_node."""
-    if not len(moves):
+def move_steps(evictions: Sequence[Evict]) -> list[Step]:
+    """Return the steps that give the replacement of each evicted pod its node."""
+    if not evictions:
         return []
     steps: list[Step] = [
-        Comment("kubectl cannot choose a pod's node, so a taint closes all other nodes to new pods during each move."),
-        Comment("An eviction that a budget refuses fails. Repeat it when the workload's pods are ready."),
+        PrepareMoves(),
+        Comment("kubectl cannot choose a pod's node, so a taint closes all other nodes during each move."),
         SetTaint(None, is_present=True),
     ]
-    for node, evictions in groupby(map(Evict, moves["pod"], moves["to_node"]), key=lambda step: step.to_node):
-        steps += [SetTaint(node, is_present=False), *evictions, SetTaint(node, is_present=True)]
+    for node, group in groupby(evictions, key=lambda step: step.to_node):
+        steps += [SetTaint(node, is_present=False), *group, SetTaint(node, is_present=True)]
     return [*steps, SetTaint(None, is_present=False)]

@@ -7,6 +7,8 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from k8slab.operations.plans.answers import Plan
+from k8slab.operations.plans.answers.disruptions import Disruptions
+from k8slab.operations.plans.disruptions import rollout_outages
 from k8slab.operations.plans.sizing.resizing import overcommitted, resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial
@@ -36,5 +38,6 @@ def plan_with_requests(
         unevaluated=(*found.unevaluated, *overcommitted(found.usage), *other.measured.unevaluated),
         resized=other.frame,
         resize_steps=other.steps,
+        disruptions=found.disruptions | Disruptions(outages=rollout_outages(baseline.steady_state(), other.rolling)),
         with_current_requests=None if current is None or current.interrupted else current,
     )

@@ -25,7 +25,7 @@ from k8slab.operations.plans.sizing.caveats import notice_about
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series, measure, running_workloads
 from k8slab.operations.plans.sizing.patches import patched
 from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
-from k8slab.operations.plans.steps import Step
+from k8slab.operations.plans.steps import Patch, Step
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, only_recommends, with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
@@ -45,6 +45,7 @@ class Resized(NamedTuple):
     frame   : the `resized` frame of a plan
     notices : what the input leaves open
     steps   : set the requests in the real cluster
+    rolling : the workloads whose pods the steps replace
     """
 
     baseline: Baseline
@@ -52,6 +53,7 @@ class Resized(NamedTuple):
     notices: list[Notice]
     steps: tuple[Step, ...]
     measured: Measurements
+    rolling: list[str]
 
 
 class _Recommended(NamedTuple):
@@ -76,6 +78,7 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None) -
     steps: list[Step] = []
     rejected = []
     by_hand = []
+    rolling = []
     affected: defaultdict[str, list[str]] = defaultdict(list)
     for name, autoscaler in found.autoscalers.items():
         pods = workloads[name].pods
@@ -90,6 +93,8 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None) -
             rejected.append(f"{name} ({reason})")
         patch = patched(workloads[name].controller, pods[0], example)
         steps += patch.steps
+        if any(isinstance(step, Patch) and step.waits for step in patch.steps):
+            rolling.append(name)
         if not patch.is_complete:
             by_hand.append(name)
         for code in caveats.side_effects(pods[0], example):
@@ -104,7 +109,7 @@ def resized(baseline: Baseline, requests: Any, rule: SizingRule | None = None) -
     frame = pd.DataFrame(rows, columns=_COLUMNS)
     found.measured.unevaluated += caveats.container_metrics(baseline.dump, workloads, set(frame["workload"]))
     changed = replace(baseline, dump=dump, adoption=adopt_without_autoscalers(dump.copy()), steady_states={})
-    return Resized(changed, frame, notices, tuple(steps), found.measured)
+    return Resized(changed, frame, notices, tuple(steps), found.measured, rolling)
 
 
 def _unused(noun: str, names: Sequence[str]) -> list[Notice]:

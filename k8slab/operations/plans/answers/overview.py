@@ -1,0 +1,93 @@
+"""Fit the main facts of a plan into ten lines, or into 80 words."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from k8slab.operations.plans.shell import WIDTH
+
+MAX_LINES: Final = 10
+MAX_WORDS: Final = 80
+_MAX_NAMED_IN_TEXT: Final = 5
+_INDENT: Final = "  "
+
+
+class Fact(NamedTuple):
+    """A sentence, or a label with a list.
+
+    label       : the sentence, or the words before the list
+    items       : the list, whose end is left out where it does not fit
+    is_optional : whether the fact may be left out, because the notes or a table repeat it
+    """
+
+    label: str
+    items: Sequence[str] = ()
+    is_optional: bool = False
+
+    def parts(self, count: int) -> list[str]:
+        """Return the pieces of the sentence that names `count` items. A line may end after each piece."""
+        if not self.items:
+            return [self.label]
+        if not count:
+            return [f"{self.label}: {len(self.items):,}."]
+        *others, last = self.items[:count]
+        rest = len(self.items) - len(others) - 1
+        pieces = [*(f"{item}," for item in others), f"{last} and {rest:,} more." if rest else f"{last}."]
+        return [f"{self.label}: {pieces[0]}", *pieces[1:]]
+
+    def lines(self, count: int) -> list[str]:
+        """Return the lines that name `count` items."""
+        first, *others = self.parts(count)
+        lines = [first]
+        for part in others:
+            if len(f"{lines[-1]} {part}") <= WIDTH:
+                lines[-1] += f" {part}"
+            else:
+                lines.append(f"{_INDENT}{part}")
+        return lines
+
+    def most_items(self, lines: int) -> int:
+        """Return how many items fit into so many lines."""
+        counts = range(min(len(self.items), lines * WIDTH), 1, -1)
+        return next((count for count in counts if len(self.lines(count)) <= lines), 1)
+
+
+class Overview(NamedTuple):
+    """The lines, and the facts of which they name only some items."""
+
+    lines: list[str]
+    shortened: list[Fact]
+
+
+def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> Overview:
+    """Return at most ten lines. `brief_losses` replaces `losses` if those do not fit. Long lists share free lines."""
+    shown = [*facts, *losses]
+    if len(shown) > MAX_LINES:
+        shown = [fact for fact in shown if not fact.is_optional]
+    if len(shown) > MAX_LINES:
+        shown = [fact for fact in (*facts, *brief_losses) if not fact.is_optional]
+    heights = [1] * len(shown)
+    for _ in range(MAX_LINES - len(shown)):
+        cut = [index for index, fact in enumerate(shown) if fact.most_items(heights[index]) < len(fact.items)]
+        if cut:
+            heights[min(cut, key=lambda index: (shown[index].is_optional, heights[index]))] += 1
+    found = Overview([], [])
+    for fact, height in zip(shown, heights, strict=True):
+        count = fact.most_items(height)
+        found.lines.extend(fact.lines(count))
+        if count < len(fact.items) and not fact.is_optional:
+            found.shortened.append(fact)
+    return found
+
+
+def paragraph(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> str:
+    """Return the same facts in at most 80 words, with as many names as fit."""
+    required = [fact for fact in facts if not fact.is_optional]
+    attempts = [(_MAX_NAMED_IN_TEXT, [*facts, *losses]), (3, [*facts, *losses]), (3, [*required, *losses])]
+    attempts += [(1, [*required, *losses]), *((count, [*required, *brief_losses]) for count in (3, 1, 0))]
+    for count, shown in attempts:
+        words = " ".join(part for fact in shown for part in fact.parts(count)).split()
+        if len(words) <= MAX_WORDS:
+            return " ".join(words)
+    return f"{' '.join(words[:MAX_WORDS])}..."

@@ -1,0 +1,76 @@
+"""Find the outages and the restarts in a simulation of a plan's commands, and those of its patches."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+
+import numpy as np
+
+from k8slab.operations.plans.answers.disruptions import Disruptions
+from k8slab.operations.what_if.findings.readiness import Readiness
+from k8slab.operations.what_if.outcomes import Comparison, Outcome, Pod
+from k8slab.operations.what_if.reasons import Cause
+from k8slab.operations.what_if.steady_state import SteadyState
+from k8slab.simulation.disruption.evictor import ensure_evictor
+
+
+def simulated_disruptions(
+    before: SteadyState,
+    after: SteadyState,
+    comparison: Comparison,
+    outcomes: Sequence[Outcome],
+    evicted: Collection[str],
+) -> Disruptions:
+    """Return what one simulation does to the workloads. `evicted` has the pods that its steps remove."""
+    stopped = [pod for name, pod in comparison.pods_before.items() if name in evicted]
+    services = {pod.workload for pod in stopped if not pod.is_batch} - {""}
+    untouched = comparison.untouched_pods(services)
+    pods_before = [*untouched, *comparison.pods_before.values()]
+    old = Readiness(before, pods_before, services)
+    new = Readiness(after, [*untouched, *comparison.pods_after.values()], services)
+    outages = {name for name in services if old.final[name] and new.outages[name] > old.outages[name]}
+    drained = {after.world.state.node_name(row) for row in after.drained.tolist()}
+    with_data = [item for item in outcomes if Cause.LOSES_LOCAL_DATA in item.reason.causes]
+    return Disruptions(
+        outages=frozenset(outages | {pod.name for pod in stopped if not pod.workload}),
+        unguarded=_unguarded(before, [pod for pod in pods_before if pod.workload in services], drained),
+        jobs=frozenset(pod.workload for pod in stopped if pod.is_batch),
+        local_data=frozenset(item.workload or item.pod for item in with_data),
+    )
+
+
+def _unguarded(before: SteadyState, pods: Sequence[Pod], drained: Collection[str]) -> frozenset[str]:
+    """Simulated containers start at once. Real ones may still be starting when kubectl drains the next node."""
+    world = before.world
+    now_ns = world.clock.now()
+    ready: defaultdict[str, list[Pod]] = defaultdict(list)
+    for pod in pods:
+        if world.state.pod_ready_ns[pod.row] <= now_ns:
+            ready[pod.workload].append(pod)
+    _, budgets = ensure_evictor(world)
+
+    def is_guarded(members: list[Pod]) -> bool:
+        covered = budgets.group_by_budget(np.array([pod.row for pod in members], dtype=np.int64))
+        return any(budgets.status(number, now_ns).disruptions_allowed < len(own) for number, own in covered.items())
+
+    emptied = [name for name, members in ready.items() if all(pod.node in drained for pod in members)]
+    return frozenset(name for name in emptied if not is_guarded(ready[name]))
+
+
+def rollout_outages(steady: SteadyState, names: Iterable[str]) -> frozenset[str]:
+    """Return those of some workloads whose rollout stops all their pods before a new one is ready."""
+    workloads = steady.world.workloads
+    state = steady.world.state
+    owners = state.pod_owner[(state.pod_node >= 0) & (state.pod_owner >= 0)]
+    running = np.bincount(owners, minlength=len(workloads.names))
+    found = []
+    for owner in workloads.find_all(names):
+        spec = workloads.spec(owner)
+        desired = int(running[owner]) if spec.kind == "DaemonSet" else workloads.replicas(owner)
+        _, unavailable = spec.strategy.limits(spec.kind, desired)
+        if spec.kind == "StatefulSet":
+            unavailable = max(unavailable, 1)  # It never surges.
+        if running[owner] and (spec.strategy.type == "Recreate" or unavailable >= desired):
+            found.append(spec.name)
+    return frozenset(found)
