@@ -25,6 +25,8 @@ def render(plan: Plan) -> str:
     return template("plan.html").render(
         title=plan.question,
         answer=plan.headline,
+        lead=None,
+        facts=[],
         figures=figures,
         inputs=plan.inputs,
         is_replayed=plan.replay is not None,

@@ -16,6 +16,7 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
 from k8slab.operations.plans.answers import ConsolidationPlan
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.bounds import (
     Solution,
     cheapest_cover,
@@ -149,6 +150,7 @@ class Consolidation:
             drain=drain.answer,
             order_dependent=[],
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
+            disruptions=Disruptions() if drain.rehearsal is None else drain.rehearsal.disruptions,
             rejected_harm=drain.last_harm,
             headroom=reserves.headroom,
             survive=reserves.survive,

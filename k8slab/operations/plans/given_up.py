@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from typing import Final
 
 import numpy as np
 
@@ -17,6 +18,8 @@ from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies.filtering import passing_nodes
 from k8slab.policies.plugins import Decision
 
+_ONLY_SPOT: Final = Notice("only-spot-nodes", "It leaves only spot nodes.")
+
 
 def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -> list[Notice]:
     """Return what the drain that leads to `end` gives up. `rows` has the state row of each pod of the model."""
@@ -26,6 +29,19 @@ def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -
     return [
         *(_lost_zones(cluster, stays) or _workloads_in_one_zone(cluster, after)),
         *_only_spot_nodes(cluster, problem, rows, stays),
+        *_blocked_rollouts(cluster, after),
+    ]
+
+
+def given_up_by_migration(cluster: Settled, after: Settled, end: SteadyState) -> list[Notice]:
+    """Return what a move to new nodes gives up. `after` is the cluster at `end`, which has the old and new nodes."""
+    stays = after.nodes.alive.copy()
+    stays[end.drained] = False
+    had_on_demand = (cluster.workers & ~cluster.spot).any()
+    only_spot = [_ONLY_SPOT] if had_on_demand and after.spot[after.workers & stays].all() else []
+    return [
+        *(_lost_zones(after, stays) or _workloads_in_one_zone(cluster, after)),
+        *only_spot,
         *_blocked_rollouts(cluster, after),
     ]
 
@@ -65,7 +81,7 @@ def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask
         return bool((usable & ~is_spot).any() and (usable & stays).any() and is_spot[usable & stays].all())
 
     if loses_on_demand(cluster.workers):
-        return [Notice("only-spot-nodes", "It leaves only spot nodes.")]
+        return [_ONLY_SPOT]
     model = problem.model
     is_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)
     affected = rows[is_affected[model.mask_of[model.class_of]]].tolist()

@@ -16,6 +16,7 @@ import pandas as pd
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.after_migration import described
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.answers.cheapest import migration_steps
 from k8slab.operations.plans.effort import Effort
@@ -84,11 +85,12 @@ class Migration:
             plan = replace(plan, replayed=replayed)
             if not replayed.harm:
                 spare += more
-        steps = migration_steps(plan.drain_order, plan.by_hand)
+        steps = migration_steps(plan.drain_order, plan.nodes_of_manual_moves)
         for failures in range(_MAX_SIMULATIONS):
             rehearsal = self._effort.verify(partial(rehearse, self._with_nodes(spare), steps, self._cluster.fail_on))
             if not rehearsal.harms:
                 plan = replace(plan, spare=self._spare_frame(spare), orders=rehearsal.orders)
+                plan = described(plan, self._cluster, self._with_nodes(spare), rehearsal)
                 break
             crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
             wanted = [self._suitable[node] for node in crowded if node in self._suitable]

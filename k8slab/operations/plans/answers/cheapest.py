@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import pandas as pd
 
+from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan, money, some
-from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Cordon, Drain, MoveByHand, Step
+from k8slab.operations.plans.steps import REMOVE_DRAINED, AwaitNodes, Comment, Cordon, Drain, Matching, MoveByHand, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
 _TOLERANCE: Final = 1e-6
+_KIND_COLUMNS: Final = ("group", "instance_type", "capacity_type", "zone", "like")
 
 
 def migration_steps(nodes: Sequence[str], by_hand: Mapping[str, str]) -> list[Step]:
-    """Return the steps that empty the old nodes, once the new ones are there."""
+    """Return the steps that empty the old nodes, once the new ones are there. `by_hand` has the node of each pod."""
     return [Cordon(nodes), MoveByHand(by_hand), Drain(nodes)] if by_hand else [Drain(nodes)]
 
 
@@ -59,6 +61,10 @@ class CheapestNodesPlan(Plan):
         The nodes `replaced`, in the order in which the commands drain them.
     by_hand : sequence of str, default ()
         The pods that you must move first, because a drain would refuse them, wait forever, or make their Job fail.
+    awaited : sequence, default ()
+        The source of the commands that wait for the new nodes.
+    drained_usage : pandas.DataFrame, optional
+        The rows of `usage` for the nodes at the end of the last simulation of the commands.
     left_out : pandas.DataFrame, optional
         If types of the catalog were left out, one row per value of `allow` that admits some: allow, types (their
         number), and saving_per_hour, which a shorter search with them finds. It is NaN if it is not known.
@@ -78,6 +84,8 @@ class CheapestNodesPlan(Plan):
     spare: pd.DataFrame | None = field(default=None, kw_only=True)
     drain_order: Sequence[str] = field(default=(), kw_only=True)
     by_hand: Sequence[str] = field(default=(), kw_only=True)
+    awaited: Sequence[Matching] = field(default=(), kw_only=True)
+    drained_usage: pd.DataFrame | None = field(default=None, kw_only=True)
     left_out: pd.DataFrame | None = field(default=None, kw_only=True)
 
     @property
@@ -103,7 +111,19 @@ class CheapestNodesPlan(Plan):
     def tables(self) -> dict[str, pd.DataFrame]:
         spare = {} if self.spare is None else {"spare": self.spare}
         left_out = {} if self.left_out is None else {"left_out": self.left_out}
-        return {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables, **left_out}
+        tables = {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables, **left_out}
+        return tables | {"to_create": self.to_create}
+
+    @property
+    def to_create(self) -> pd.DataFrame:
+        """The nodes that the commands wait for, which are `nodes` and `spare`, with one row per kind.
+
+        The columns are nodes (their number), those of `nodes` that describe a kind, and total_per_hour.
+        """
+        nodes = self._new_nodes if self._has_commands else self._new_nodes[:0]
+        keys = [name for name in _KIND_COLUMNS if name in nodes]
+        kinds = nodes.groupby(keys)["price_per_hour"].agg(nodes="size", total_per_hour="sum").reset_index()
+        return kinds[["nodes", *keys, "total_per_hour"]]
 
     @property
     def drain_cost_per_hour(self) -> float:
@@ -113,15 +133,45 @@ class CheapestNodesPlan(Plan):
     def _steps(self) -> list[Step]:
         if self._left_behind:
             return []
-        tables = "`nodes` and `spare`" if self._spare_count else "`nodes`"
-        nodes = counted(len(self.nodes) + self._spare_count, "new node")
+        nodes = counted(len(self._new_nodes), "node")
         return [
             *self._resize_first(),
-            Comment(f"Create the {nodes} ({tables}) with your provider, and wait until all are Ready."),
-            *(Comment(notice.message) for notice in self.notices if notice.code == "drain-blocker"),
-            *migration_steps(self.drain_order or self.replaced, self.by_hand),
+            Comment(
+                f"Create the {nodes} of the table with your provider, each with the labels and taints of the node that it "
+                "is like. The script waits for them; its counts include the existing nodes of the same type and zone."
+            ),
+            AwaitNodes(self.awaited),
+            *migration_steps(self.drain_order or self.replaced, self.nodes_of_manual_moves),
             REMOVE_DRAINED,
         ]
+
+    @property
+    def nodes_of_manual_moves(self) -> dict[str, str]:
+        """The present node of each pod in `by_hand`."""
+        nodes = dict(zip(self.moves["pod"], self.moves["from_node"], strict=True))
+        return {pod: nodes[pod] for pod in self.by_hand}
+
+    @property
+    def _new_nodes(self) -> pd.DataFrame:
+        return pd.concat([self.nodes, self.spare], ignore_index=True) if self._spare_count else self.nodes
+
+    def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
+        return pd.concat([before[~before["like"].isin(self.replaced)], self._new_nodes], ignore_index=True)
+
+    def _changes(self) -> list[Fact]:
+        if not self.group_names:  # The groups are then the instance types.
+            return super()._changes()
+        types = [f"{count:,} {name}" for name, count in self._new_nodes["instance_type"].value_counts().items()]
+        return [*super()._changes(), Fact("New nodes", types, is_optional=True)]
+
+    def _manual_work(self) -> list[Fact]:
+        return [Fact("Pods that you must move by hand", self.by_hand)] if self.by_hand else []
+
+    def _plotted_usage(self) -> pd.DataFrame:
+        before = self.usage[self.usage["when"] == "before"]
+        if self.drained_usage is None or not self._has_commands:
+            return before
+        return pd.concat([before, self.drained_usage])
 
     @property
     def _spare_count(self) -> int:
