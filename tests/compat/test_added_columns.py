@@ -33,6 +33,7 @@ EXAMPLES = {
     "ENIs": "3",
     "IPs per ENI": "10",
     "Max IPs": "30",
+    "SpotPrice": "0.2",
 }
 # Digests of the headings that each table had in its first release. A new kind of table is added at its release.
 RELEASED_HEADINGS = {

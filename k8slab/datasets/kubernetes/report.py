@@ -247,7 +247,10 @@ _MESSAGES: Final = {
     "unmanaged-node": (
         "node",
         "Karpenter does not manage {0} whose NodePool or instance type is unknown, and its costs leave them out: {1}. "
-        "A spot node needs a type with the label karpenter.sh/capacity-type=spot in the catalog.",
+        "A spot node needs a spot price in the catalog.",
+    ),
+    "group-spot-price": (
+        "node group", "Counted {0} at the on-demand price, because the catalog has none for the capacity type: {1}."
     ),
     "scheduler-alias": (
         "pod", "Treated {0} of {1} as the default scheduler's. Such a profile can prefer other nodes than the policy."

@@ -9,8 +9,9 @@ from decimal import Decimal
 from k8slab.datasets.tables import price_lists
 from k8slab.datasets.tables.amounts import read_quantities
 from k8slab.datasets.tables.cells import cell_text, split_price
-from k8slab.datasets.tables.headings import PRICE, quantity_resource, resource_named_by, squash
+from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, quantity_resource, resource_named_by, squash
 from k8slab.datasets.tables.price_lists import Row
+from k8slab.datasets.tables.spot_column import read_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY, unit_of
@@ -36,6 +37,8 @@ def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
             columns[resource] = [str(quantities[row] or "") for row in range(len(quantities))]
         elif column == table.layout.key or column in table.layout.fields or column in price_lists.COLUMNS:
             columns[column] = [(cell_text(cell) or "").strip() for cell in table.frame[column]]
+        elif column == SPOT_PRICE:
+            columns[column] = read_spot_prices(table)
         else:
             skipped.append(heading)
     table.report_columns(skipped, "Labels belong in the labels column, as key=value.")

@@ -17,6 +17,7 @@ PRICE: Final = "price_per_hour"
 GPU_MODEL: Final = "gpu-model"
 GPU_SPEC: Final = "gpu-spec"
 QOS: Final = "qos"
+SPOT_PRICE: Final = "spot_price_per_hour"
 LIMIT_COLUMNS: Final = {CPU: "cpu_limit", MEMORY: "memory_limit"}
 
 _QUALIFIERS: Final = "requested|requests?|req|resources|allocatable|capacity|size|count|numberof|num|per(?:node|pod)"
@@ -204,6 +205,8 @@ class Layout:
             return 2
         if word == "cores" and PRICE in self.fields:  # A price list has the physical cores beside the vCPUs.
             return 2
+        if column.name == SPOT_PRICE and re.search("min|max", word):  # An extreme yields to the usual price.
+            return 3 if "min" in word else 2
         return 2 + self.name_headings.index(word) if word in self.name_headings else 1
 
 
@@ -233,6 +236,7 @@ _MAX_PODS: Final = "maxpods|podcapacity|podlimit"
 _ON_DEMAND: Final = "(?:linux)?(?:ondemand|payasyougo)(?:linux)?"
 _MONEY: Final = f"(?:in)?(?:{CURRENCY})"
 _PER_HOUR: Final = f"(?:{_MONEY})?(?:(?:per)?(?:hourly|hour|hr|h))?(?:{_MONEY})?"
+_SPOT_WORDS: Final = "(?:linux|hourly|hour|average|avg|mean|current|min|minimum|max|maximum|price|pricing|cost|rate)*"
 _ACCELERATORS: Final = AddedColumn(GPU, _amount_headings(GPU, "accelerators?(?=count)"), GPU)
 _LIMITS: Final = tuple(
     AddedColumn(
@@ -318,6 +322,7 @@ INSTANCE_TYPES: Final = Layout(
         AddedColumn("network_interfaces", "(?:max|maximum)?(?:numberof)?(?:enis?|networkinterfaces)"),
         AddedColumn("ips_per_interface", "(?:max)?(?:ips|ipv4s?|ip(?:v4)?addresses)per(?:eni|interface)|ipv4addr"),
         AddedColumn("max_ips", "maxips"),
+        AddedColumn(SPOT_PRICE, f"{_SPOT_WORDS}(?:spot|preemptible){_SPOT_WORDS}{_PER_HOUR}"),
     ),
     essential=(PRICE,),
 )

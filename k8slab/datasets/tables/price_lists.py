@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from k8slab.datasets.tables.added_cells import skip_unreadable
 from k8slab.datasets.tables.cells import NO_VALUE, cell_text, split_price
-from k8slab.datasets.tables.headings import PRICE, squash
+from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, squash
+from k8slab.datasets.tables.spot_column import merged_spot_prices
 from k8slab.datasets.tables.table import Table
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY, PODS
@@ -161,19 +162,26 @@ def with_standard_cells(row: Row) -> Row:
 
 
 def merge_zones(rows: Iterable[Row], key: str) -> list[Row]:
-    """Return one row for each type of a list that has one for each zone. Raises InputError if they differ otherwise."""
-    merged: dict[str, Row] = {}
+    """Return one row for each type of a list that has one for each zone.
+
+    Raises InputError if the rows of a type differ in more than the zone and the spot price.
+    """
+    by_type: dict[str, list[Row]] = {}
     for row in rows:
-        first = merged.setdefault(row.cells[key], row)
-        if first is row:
-            continue
-        if differing := [name for name, text in row.cells.items() if name != ZONES and text != first.cells.get(name)]:
+        same = by_type.setdefault(row.cells[key], [])
+        same.append(row)
+        differing = [name for name, text in row.cells.items() if text != same[0].cells.get(name)]
+        if differing := [name for name in differing if name not in (ZONES, SPOT_PRICE)]:
             raise InputError(
                 f"{row.where}: {row.cells[key]!r} is listed again, with another {differing[0]}. Keep one row for each "
                 "type, such as that for Linux on demand with shared tenancy, in the cluster's region."
             )
-        first.cells[ZONES] += f" {row.cells[ZONES]}"
-    return list(merged.values())
+    merged = []
+    for same in by_type.values():
+        zones = [row.cells[ZONES] for row in same]
+        spot = merged_spot_prices(zones, [row.cells.get(SPOT_PRICE, "") for row in same])
+        merged.append(Row(same[0].where, {**same[0].cells, ZONES: " ".join(zones), SPOT_PRICE: spot}))
+    return merged
 
 
 def _given_text(cell: object) -> str:

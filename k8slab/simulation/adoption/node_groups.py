@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -22,6 +22,7 @@ from k8slab.simulation.adoption.node_descriptions import as_quantities, node_typ
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType, NodeGroup
 from k8slab.simulation.node_autoscaling.node_labels import TRANSIENT_TAINTS, node_labels
+from k8slab.simulation.node_autoscaling.node_prices import NodePrices
 
 _LABELS_OF_ONE_NODE: Final = (HOSTNAME, SCALE_DOWN_DISABLED, DO_NOT_DISRUPT)
 _READY: Final = NODE_STATES.index(NodeState.READY)
@@ -51,7 +52,7 @@ class GroupReader:
             self._report.add("group-size", f"{listed.name} ({len(nodes)}, not {listed.min_size} to {listed.max_size})")
         return NodeGroup(
             name=listed.name,
-            instance_type=self._priced(self._without_static_pods(observed, rows[0]), observed.name or listed.name),
+            instance_type=self._priced(self._without_static_pods(observed, rows[0]), listed.name, labels),
             min_size=min(listed.min_size, len(nodes)),
             max_size=max(listed.max_size, len(nodes)),
             initial=len(nodes),
@@ -89,11 +90,16 @@ class GroupReader:
                     amounts[name] = max(amounts[name] - request, min(amounts[name], 1))
         return replace(observed, resources=as_quantities(amounts), capacity=observed.capacity or observed.resources)
 
-    def _priced(self, observed: InstanceType, name: str) -> InstanceType:
+    def _priced(self, observed: InstanceType, group: str, labels: Mapping[str, str]) -> InstanceType:
+        name = observed.name or group
         if self._catalogue is None or name not in self._catalogue:
             self._report.add("group-price", name)
             return replace(observed, name=name)
         listed = self._catalogue[name]
+        if price := NodePrices(self._catalogue).of_node({**labels, TYPE_LABEL: name}):
+            listed = replace(listed, price_per_hour=price.per_hour)
+            if not price.is_known:
+                self._report.add("group-spot-price", group)
         return replace(
             listed, resources=observed.resources, capacity=observed.capacity, labels={}, taints=(), limit=None
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -14,6 +14,7 @@ from k8slab.simulation.adoption.node_descriptions import NodeDescriptions, types
 from k8slab.simulation.adoption.provider_labels import with_provider_labels
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, InstanceType
+from k8slab.simulation.node_autoscaling.node_prices import NodePrices
 from k8slab.simulation.node_autoscaling.providers import with_named_hardware
 
 _SPOT_FACTOR: Final = 0.35
@@ -28,16 +29,17 @@ def offered_types(
 ) -> list[InstanceType]:
     """Return the types of the catalog as new nodes have them, with the provider labels among `keys`.
 
-    Without a catalog, they are those of the nodes, or else of the example catalog. Each is then also offered as spot
-    capacity, TYPE-spot.
+    A type with a spot price is also offered as spot capacity, TYPE-spot. Without a catalog, the types are those of the
+    nodes, or else of the example catalog, and their spot prices are estimated.
     """
     if catalogue is not None:
-        return _described(NodeDescriptions(cluster, nodes, catalogue, keys), catalogue, report)
+        types = _described(NodeDescriptions(cluster, nodes, catalogue, keys), catalogue, report)
+        return [*types, *_listed_as_spot(types, catalogue)]
     of_nodes = [item for item in types_of_nodes(cluster, nodes).values() if item.name]
     report.add("estimated-price", "those of the nodes" if of_nodes else "the example catalog")
     listed = of_nodes or InstanceCatalogue.example().values()
     types = [with_provider_labels(with_named_hardware(item), keys) for item in listed]
-    return [*types, *map(_as_spot, types)]
+    return [*types, *(_as_spot(item, item.price_per_hour * _SPOT_FACTOR) for item in types)]
 
 
 def _described(descriptions: NodeDescriptions, catalogue: InstanceCatalogue, report: Report) -> list[InstanceType]:
@@ -53,7 +55,14 @@ def _described(descriptions: NodeDescriptions, catalogue: InstanceCatalogue, rep
     return types
 
 
-def _as_spot(on_demand: InstanceType) -> InstanceType:
+def _listed_as_spot(types: list[InstanceType], catalogue: InstanceCatalogue) -> Iterator[InstanceType]:
+    prices = NodePrices(catalogue)
+    for item in types:
+        price = prices.as_spot(item, {})
+        if price.is_known and not prices.has_spot_entry(item) and f"{item.name}-spot" not in catalogue:
+            yield _as_spot(item, price.per_hour)
+
+
+def _as_spot(on_demand: InstanceType, price: float) -> InstanceType:
     labels = {TYPE_LABEL: on_demand.name, **on_demand.labels, CAPACITY_TYPE: "spot"}
-    price = on_demand.price_per_hour * _SPOT_FACTOR
     return replace(on_demand, name=f"{on_demand.name}-spot", price_per_hour=price, labels=labels)

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any, Final
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.tables.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.files import parse_table, read_table, save_table
-from k8slab.datasets.tables.headings import INSTANCE_TYPES
+from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
 from k8slab.datasets.tables.price_lists import BURSTABLE, ZONES, Row, is_price_list
+from k8slab.datasets.tables.spot_column import parse_spot_cell, spot_cell
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import ZONE
@@ -37,7 +38,7 @@ _FIELDS: Final = (
     "instance_type", "family", "price_per_hour", "boot", "boot_sigma", "launch_failure", "limit", "labels", "taints",
 )  # fmt: skip
 _TOML_FIELDS: Final = ("name", "family", "resources", "price_per_hour", "boot", "launch_failure", "limit", "labels",
-                       "taints", ZONES, BURSTABLE)  # fmt: skip
+                       "taints", ZONES, BURSTABLE, SPOT_PRICE)  # fmt: skip
 
 EXAMPLE_CARD: Final = """\
 Sixteen fictional instance types in four families: general, compute, memory and GPU. Resources are the
@@ -111,6 +112,8 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         - `labels`: key=value pairs, separated by commas
         - `taints`
         - `zones`, separated by commas, and `burstable`, as in `InstanceType`
+        - `spot_price_per_hour`, also under headings such as SpotPrice or Linux Spot Average cost. It may differ between
+          the rows of a type's zones. An empty cell or 0 means that the price is unknown
         - `region` and `arch`
         - `network_interfaces` with `ips_per_interface` or `max_ips`, which give `pods` as on EKS
 
@@ -165,7 +168,7 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
             raise InputError(f"cannot write the catalogue {str(file)!r}: expected a .csv file")
         resources = list(dict.fromkeys(name for entry in self.values() for name in entry.resources))
         rows = [_to_cells(entry) for entry in self.values()]
-        optional = [name for name in (ZONES, BURSTABLE) if any(row[name] for row in rows)]
+        optional = [name for name in (ZONES, BURSTABLE, SPOT_PRICE) if any(row[name] for row in rows)]
         columns = [_FIELDS[0], *resources, *_FIELDS[1:], *optional]
         save_table(pd.DataFrame(rows, columns=columns, dtype=object), file, "catalogue")
 
@@ -310,7 +313,7 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
         raise InputError(f"{where}: instance type {name!r} has no price_per_hour; expected a number, 0 or more")
     arguments: dict[str, Any] = {"name": name, "resources": {}}
     for key, text in cells.items():
-        if key not in (*_FIELDS, ZONES, BURSTABLE) and text:
+        if key not in (*_FIELDS, ZONES, BURSTABLE, SPOT_PRICE) and text:
             arguments["resources"][key] = text
     for key, read in (("price_per_hour", float), ("launch_failure", float), ("limit", int)):
         if cells.get(key):
@@ -320,6 +323,7 @@ def _from_cells(cells: Mapping[str, str], where: str) -> dict[str, Any]:
             arguments[key] = cells[key]
     arguments[ZONES] = tuple(dict.fromkeys(cells[ZONES].split()))
     arguments[BURSTABLE] = bool(cells[BURSTABLE])
+    arguments[SPOT_PRICE] = parse_spot_cell(cells.get(SPOT_PRICE, ""))
     if cells.get("labels"):
         pairs = [item.partition("=") for item in cells["labels"].split(",")]
         for key, equals, _ in pairs:
@@ -355,6 +359,7 @@ def _to_cells(entry: InstanceType) -> dict[str, Any]:
         "taints": taints,
         ZONES: ",".join(entry.zones),
         BURSTABLE: "true" if entry.burstable else "",
+        SPOT_PRICE: spot_cell(entry.spot_price_per_hour),
     }
 
 

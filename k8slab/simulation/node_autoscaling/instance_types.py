@@ -64,6 +64,9 @@ class InstanceType:
     burstable : bool, default False
         Whether the type has only a share of its vCPUs, apart from bursts. Plans leave such types out by default. They
         also know them by their providers' names.
+    spot_price_per_hour : float or mapping of str to float, optional
+        The price of one spot node, or that price by the name or ID of each zone that offers one. Plans and the
+        autoscalers of a dump use it for spot nodes. A NodePool of a dump takes the mean over the zones.
 
     Raises
     ------
@@ -83,6 +86,7 @@ class InstanceType:
     capacity: Mapping[str, Quantity] | None = None
     zones: Sequence[str] = ()
     burstable: bool = False
+    spot_price_per_hour: float | Mapping[str, float] | None = None
 
     def __post_init__(self) -> None:
         check_field_types(self, f"{self}", resources={"cpu": 4, "memory": "16Gi"})
@@ -100,6 +104,7 @@ class InstanceType:
             if amount(name, value, f"{self}, capacity, {name}") < 0:
                 raise InputError(f"{self}: capacity, {name}={value!r}; expected 0 or more")
         check_number(self.price_per_hour, f"{self}: price_per_hour", 0)
+        _check_spot_prices(self.spot_price_per_hour, f"{self}: spot_price_per_hour")
         check_number(self.launch_failure, f"{self}: launch_failure", 0, 1)
         if self.limit is not None:
             check_integer(self.limit, f"{self}: limit", 0)
@@ -343,6 +348,14 @@ def check_groups(groups: Sequence[NodeGroup]) -> None:
 def format_resources(instance_type: InstanceType) -> str:
     """Format a type's allocatable resources for display."""
     return ", ".join(f"{format_amount(name, value)} {name}" for name, value in instance_type.amounts().items())
+
+
+def _check_spot_prices(prices: float | Mapping[str, float] | None, where: str) -> None:
+    if isinstance(prices, Mapping):
+        for zone, price in prices.items():
+            check_number(price, f"{where}, {zone}", 0)
+    elif prices is not None:
+        check_number(prices, where, 0)
 
 
 def _distribution(table: Mapping[str, Any], where: str) -> Distribution:
