@@ -25,7 +25,7 @@ from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalo
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL, InstanceType
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 from k8slab.simulation.node_autoscaling.node_labels import ARCH, LINUX, OS, REGION, node_labels, virtual_nodes
-from k8slab.simulation.node_autoscaling.providers import Machine, Reserved
+from k8slab.simulation.node_autoscaling.providers import HOST_NETWORK_PODS, Machine, Reserved
 from k8slab.units import Quantity
 
 # Prices per hour for types without one, of the order of the example catalog's.
@@ -38,9 +38,8 @@ _HIDDEN_MEMORY: Final = 0.075
 _CPU_TOLERANCE_MILLI: Final = 10
 _MEMORY_TOLERANCE: Final = 0.03
 _MANAGED_GROUP_LABEL: Final = "eks.amazonaws.com/nodegroup"
-# With prefix delegation, each address of an interface stands for this many. The two pods of the host network need none.
+# With prefix delegation, each address of an interface stands for this many.
 _PREFIX_SIZE: Final = 16
-_HOST_NETWORK_PODS: Final = 2
 
 
 class Assumption(Enum):
@@ -48,6 +47,7 @@ class Assumption(Enum):
 
     PODS_BY_INTERFACES = "the pod limit follows from the network interfaces, as on EKS by default"
     PODS_LIKE_NODES = "the pod limit is at most the lowest of the dump's nodes"
+    PODS_BY_FEWER_INTERFACES = "pods cannot use all network interfaces, as on the dump's nodes"
     PODS_AS_LISTED = "the catalog's pod limit holds, although nodes of the dump exceed theirs"
     RESERVED_BY_RULE = "the system reserves CPU and memory by the provider's rule, which reproduces the dump's nodes"
     RESERVED_LIKE_NODES = "the system reserves CPU and memory as on the dump's node of the nearest size"
@@ -73,6 +73,13 @@ class _Sample(NamedTuple):
 class _PodLimit(NamedTuple):
     pods: int
     assumption: Assumption | None
+
+
+class _Shortfall(NamedTuple):
+    """What a node lacks of its type's pod limit: the addresses of some interfaces, and some further pods."""
+
+    interfaces: int
+    pods: int
 
 
 def node_type(cluster: Cluster, row: int, nodes: Mapping[str, ApiObject]) -> InstanceType | None:
@@ -179,9 +186,30 @@ class NodeDescriptions:
         name = providers.type_name(listed)
         amounts = listed.amounts()
         limit = self._listed_pod_limit(amounts[PODS]) if PODS in listed.resources else self._unlisted_pod_limit(name)
-        if providers.provider_of(name) is providers.Provider.AWS and self._has_managed_limits:
+        if providers.provider_of(name) is not providers.Provider.AWS:
+            return limit
+        if full := providers.interface_pod_limit(name) or (PODS in listed.resources and amounts[PODS]):
+            for shortfall in self._shortfalls:
+                pods = max(full - shortfall.interfaces * providers.pods_per_interface(full) - shortfall.pods, 0)
+                if pods < limit.pods:
+                    limit = _PodLimit(pods, Assumption.PODS_BY_FEWER_INTERFACES)
+        if self._has_managed_limits:
             return limit._replace(pods=min(limit.pods, _managed_limit(amounts[CPU])))
         return limit
+
+    @cached_property
+    def _shortfalls(self) -> set[_Shortfall]:
+        """Return what the nodes lack if whole interfaces explain it, as with custom networking or Cilium.
+
+        Any other lower limit is taken as a setting of the kubelet, which is the same for every type.
+        """
+        found = set()
+        for machine, limit in self._interface_limits.items():
+            if machine.pods < min(limit, _managed_limit(machine.cpu_milli)):
+                interfaces, pods = divmod(limit - machine.pods, providers.pods_per_interface(limit))
+                if interfaces and pods <= HOST_NETWORK_PODS:
+                    found.add(_Shortfall(interfaces, pods))
+        return found
 
     def _listed_pod_limit(self, pods: int) -> _PodLimit:
         lower = []
@@ -211,7 +239,7 @@ class NodeDescriptions:
         if all(machine.pods == limit for machine, limit in unexplained.items()):
             return _PodLimit(by_interfaces, Assumption.PODS_BY_INTERFACES)
         if all(machine.pods > limit or machine.pods >= DEFAULT_PODS for machine, limit in known.items()):
-            by_interfaces = (by_interfaces - _HOST_NETWORK_PODS) * _PREFIX_SIZE + _HOST_NETWORK_PODS
+            by_interfaces = (by_interfaces - HOST_NETWORK_PODS) * _PREFIX_SIZE + HOST_NETWORK_PODS
         return _PodLimit(min(lowest, by_interfaces), Assumption.PODS_LIKE_NODES)
 
     @cached_property

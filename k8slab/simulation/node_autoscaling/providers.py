@@ -73,6 +73,13 @@ _POD_LIMITS: Final[Mapping[str, Mapping[str, int | None]]] = {
         "medium": 8, "large": 29, "xlarge": 58, "4xlarge": 234, "16xlarge": 737,
     },
 }  # fmt: skip
+# By number of network interfaces, the pod limits of the types that have as many.
+_INTERFACES: Final = {
+    2: (4, 8, 20, 40), 3: (11, 17, 29, 35, 44, 59), 4: (10, 18, 38, 58, 78, 118, 158), 8: (234, 314, 394),
+    10: (392, 492), 11: (321,), 12: (590, 758), 15: (737,), 16: (1010,), 24: (1514,),
+}  # fmt: skip
+# The pods of the host network, aws-node and kube-proxy, need no address.
+HOST_NETWORK_PODS: Final = 2
 _SMALL_SIZES: Final = {"nano": 1 / 32, "micro": 1 / 16, "small": 1 / 8, "medium": 1 / 4, "large": 1 / 2}
 
 _EBS_DRIVER: Final = "ebs.csi.aws.com"
@@ -149,6 +156,17 @@ def interface_pod_limit(name: str) -> int | None:
     limits = next((steps for pattern, steps in _POD_LIMITS.items() if re.fullmatch(pattern, family)), {})
     reached = [limit for step, limit in limits.items() if _xlarges(step) <= _xlarges(size)]
     return reached[-1] if reached else None
+
+
+def pods_per_interface(limit: int) -> int:
+    """Return the pods that one network interface adds to the pod limit of an EC2 type.
+
+    >>> pods_per_interface(58), pods_per_interface(29)
+    (14, 9)
+    """
+    # With an irregular limit, the fewest interfaces that a type has give the highest value.
+    interfaces = next((count for count, limits in _INTERFACES.items() if limit in limits), min(_INTERFACES))
+    return (limit - HOST_NETWORK_PODS) // interfaces
 
 
 def _xlarges(size: str) -> float:
