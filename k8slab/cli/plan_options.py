@@ -24,7 +24,7 @@ _RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
 _SETTINGS: Final = {
     "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive", "allow", *_SIZING),
-    "cheapest_nodes": ("headroom", "survive", "requests", "effort", "allow", *_SIZING),
+    "cheapest_nodes": ("headroom", "survive", "requests", "effort", "allow", "max_types", *_SIZING),
     "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
@@ -65,6 +65,9 @@ MarginOption = Annotated[
 FloorOption = Annotated[
     str | None, _option("--floor", "Request at least this for a container, as in cpu=10m,memory=64Mi.", "AMOUNTS")
 ]
+MaxTypesOption = Annotated[
+    int | None, _option("--max-types", "Choose at most this many instance types for each node group.", "N")
+]
 MoveLocalDataOption = Annotated[bool, _option("--move-local-data", "Let pods with emptyDir or hostPath volumes move.")]
 AllowOption = Annotated[
     list[str] | None,
@@ -95,6 +98,7 @@ class PlanOptions:
     percentile: str | None = None
     margin: str | None = None
     floor: str | None = None
+    max_types: int | None = None
 
     @property
     def question(self) -> str | None:
@@ -114,6 +118,8 @@ class PlanOptions:
             raise InputError(f"{_flag(self.question)} cannot be combined with {joined(map(_flag, foreign))}")
         if self.survive not in (None, "node", "zone"):
             raise InputError(f"--survive {self.survive}: expected node or zone")
+        if self.max_types is not None and self.max_types < 1:
+            raise InputError(f"--max-types {self.max_types}: expected 1 or more")
         if self.headroom is not None:
             _share(self.headroom)
         for name in _SIZING:

@@ -182,6 +182,7 @@ def what_if_command(
     percentile: plans.PercentileOption = None,
     margin: plans.MarginOption = None,
     floor: plans.FloorOption = None,
+    max_types: plans.MaxTypesOption = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -261,6 +262,7 @@ def what_if_command(
         percentile=percentile,
         margin=margin,
         floor=floor,
+        max_types=max_types,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])

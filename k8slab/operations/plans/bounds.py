@@ -30,7 +30,7 @@ _MAX_INTEGERS: Final = 200
 _MAX_EXACT_VARIABLES: Final = 400
 _MAX_BRANCHES: Final = 300
 # With more new nodes than this, the relaxation is only rounded. The integer program is slow, and gains little.
-_MAX_WHOLE_NODES: Final = 50
+MAX_WHOLE_NODES: Final = 50
 # The share of a cost by which a bound may exceed it. HiGHS accepts errors of 1e-6 in its constraints.
 _ROUNDING_ERROR: Final = 1e-5
 _OPTIMAL: Final = 0
@@ -103,15 +103,15 @@ def cheapest_cover(
     if not supply.shape[1]:
         return Cover(float(cost @ fewest), fewest)
     constraints = [LinearConstraint(sparse.csr_array(supply.T), lb=1 - 1e-9), *limits]
-    relaxed = _solve(cost, constraints, Bounds(fewest, most), 0)
+    relaxed = solve(cost, constraints, Bounds(fewest, most), 0)
     if relaxed.status != _OPTIMAL:
         return Cover(float(cost @ fewest), fewest)
-    if relaxed.x[most > 1].sum() > _MAX_WHOLE_NODES:
-        rounded = _solve(cost, constraints, Bounds(np.floor(relaxed.x + 1e-9), np.ceil(relaxed.x - 1e-9)), 1)
+    if relaxed.x[most > 1].sum() > MAX_WHOLE_NODES:
+        rounded = solve(cost, constraints, Bounds(np.floor(relaxed.x + 1e-9), np.ceil(relaxed.x - 1e-9)), 1)
         if rounded.x is not None:
             return Cover(float(relaxed.fun), rounded.x)
     elif np.count_nonzero(fewest < most) <= _MAX_INTEGERS:
-        whole = _solve(cost, constraints, Bounds(fewest, most), 1)
+        whole = solve(cost, constraints, Bounds(fewest, most), 1)
         if whole.x is not None:
             return Cover(max(float(whole.mip_dual_bound), float(relaxed.fun)), whole.x)
     return Cover(float(relaxed.fun), relaxed.x)
@@ -141,7 +141,7 @@ def exact_removal(problem: Problem, cost: Floats, is_optional: Mask) -> tuple[fl
         used = sparse.kron(model.request[None, :, resource] / unit, each_node)
         constraints.append(LinearConstraint(sparse.hstack([sparse.diags(-spare[:, resource] / unit), used]), ub=0))
     lowest = np.append(~is_optional, np.zeros(most.size))
-    result = _solve(
+    result = solve(
         np.append(cost, np.zeros(most.size)), constraints, Bounds(lowest, np.append(np.ones(nodes), most)), 1
     )
     if result.x is None:
@@ -182,7 +182,8 @@ def _further_pods(problem: Problem, pod_class: int, spare: Ints, at_home: Floats
     return np.where(problem.is_apart[pod_class] & (at_home > 0), 0, problem.most_pods(pod_class, spare))
 
 
-def _solve(cost: Floats, constraints: Any, bounds: Bounds, integrality: int) -> Any:
+def solve(cost: Floats, constraints: Any, bounds: Bounds, integrality: int | Floats) -> Any:
+    """Return SciPy's result for a linear program, with a limit on the branching."""
     options = {"node_limit": _MAX_BRANCHES}
     with _STDOUT_LOCK, _silent_stdout():
         return milp(cost, constraints=constraints, bounds=bounds, integrality=integrality, options=options)

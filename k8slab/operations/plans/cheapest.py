@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from copy import copy
 from dataclasses import replace
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -19,6 +20,7 @@ from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
+from k8slab.operations.plans.current_nodes import or_current_nodes
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.migration import Migration
@@ -26,8 +28,10 @@ from k8slab.operations.plans.model import Problem, read_problem
 from k8slab.operations.plans.node_caveats import node_caveats, price_caveats, type_caveats
 from k8slab.operations.plans.offers import Offers
 from k8slab.operations.plans.settled import Settled, usage, with_pods
+from k8slab.operations.plans.shrinking import Kinds, Layout, shrunk_kinds
 from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.spare_nodes import NodeKind
+from k8slab.operations.plans.type_limit import GroupTypes
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
@@ -77,11 +81,29 @@ class _Candidates(NamedTuple):
 
 
 class _Verified(NamedTuple):
-    """The chosen candidates, their names, and the verifier that has placed the pods on them."""
+    """A placement that has passed the filters.
 
+    chosen   : the candidates that the plan has, which have `names`
+    verifier : has placed the pods on them
+    stranded : the pods that pass the filters on no other node if their node or zone is lost
+    diverged : the candidates that the filters added, or on which they rejected a pod
+    """
+
+    candidates: _Candidates
     chosen: Ints
     names: list[str]
     verifier: Verifier
+    stranded: list[int]
+    diverged: Ints
+
+    def rank(self) -> tuple[int, int, float]:
+        """Return the same as `_Candidates.rank`."""
+        price = self.candidates.fleet.cost[self.chosen].sum()
+        return int((self.verifier.node_of < 0).sum()), len(self.stranded), float(price)
+
+    def node_of(self) -> Ints:
+        """Return the candidate of each pod, or -1."""
+        return np.append(self.chosen, -1)[self.verifier.node_of]
 
 
 class CheapestNodes:
@@ -95,36 +117,102 @@ class CheapestNodes:
         self._headroom = headroom
         self._survive = survive
         self._effort = effort
-        self._kept: dict[str, Cause] = {}
-        self._chosen_kinds: Ints = np.zeros(0, dtype=np.int64)
-        self._kind_economy: Floats = np.zeros(0)
-        self._offers = Offers(cluster, catalogue, headroom)
-        kinds = self._offers.kinds
-        if not kinds:
+        self._limit = np.array([_NO_LIMIT if item.limit is None else item.limit for item in catalogue.values()])
+        offers = Offers(cluster, catalogue, headroom)
+        if not offers.kinds:
             raise InputError(f"no instance type of {catalogue.source} has room for the cluster's DaemonSet pods")
+        if survive is Survive.ZONE and len({kind.zone for kind in offers.kinds}) == 1:
+            raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
+        self._use(offers)
+        self._kept = self._irreplaceable(self._one_of_each)
+        if self._kept:
+            offers.keep(self._kept)
+            self._use(offers)
+
+    def _use(self, offers: Offers) -> None:
+        """Start a search among these offers."""
+        kinds = offers.kinds
+        numbers = {name: number for number, name in enumerate(self._catalogue)}
+        self._offers = offers
         self._price = np.array([float(kind.instance_type.price_per_hour) for kind in kinds])
         self._zone = np.unique([kind.zone for kind in kinds], return_inverse=True)[1]
-        if survive is Survive.ZONE and self._zone.max() == 0:
-            raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
-        numbers = {name: number for number, name in enumerate(catalogue)}
         self._type = np.array([numbers[kind.instance_type.name] for kind in kinds])
-        self._limit = np.array([_NO_LIMIT if item.limit is None else item.limit for item in catalogue.values()])
+        self._one_of_each = self._problem(np.arange(len(kinds)))
+        # What `plan` has found: the kinds of the plan, the candidates of each kind, and each kind's `_economy`.
+        self._chosen_kinds: Ints = np.zeros(0, dtype=np.int64)
+        self._candidate_counts: Ints = np.zeros(0, dtype=np.int64)
+        self._kind_economy: Floats = np.zeros(0)
 
     def plan(self) -> CheapestNodesPlan:
         """Search, and verify the result."""
-        one_of_each = self._problem(np.arange(len(self._price)))
-        self._kept = self._irreplaceable(one_of_each)
-        if self._kept:
-            self._offers.keep(self._kept)
-            one_of_each = self._problem(np.arange(len(self._price)))
-        candidates = self._first_solution(one_of_each)
+        candidates = self._first_solution(self._one_of_each)
         problem = candidates.problem
-        bound = self._bound(candidates, one_of_each)
+        bound = self._bound(candidates, self._one_of_each)
         packing = candidates.packing
         first = candidates.spare[packing.is_open[candidates.spare]][::-1].copy()
         self._effort.improve(problem.model, packing, candidates.fleet, candidates.search, first, bound)
         packing = problem.packing(candidates.search.best_nodes, candidates.search.best_open, self._effort.seed)
-        return self._answer(candidates._replace(packing=packing), bound)
+        return self._answer(self._shrunk_and_verified(candidates._replace(packing=packing)), bound)
+
+    def with_type_limit(self, plan: CheapestNodesPlan, max_types: int, trial: Trial | None) -> CheapestNodesPlan:
+        """Return the best plan with at most so many types in each node group, from the result of `with_migration`."""
+        groups = GroupTypes(self._offers.kinds)
+        used = self._kinds_of(plan)
+        limited = plan
+        if groups.most_types(used) > max_types and not plan.keeps_current:
+            limited, most_types = self._limited(groups, used, max_types, trial)
+            if most_types > max_types and not limited.keeps_current:
+                message = f"The pods need {most_types} types in one node group, although the limit is {max_types}."
+                limited = replace(limited, notices=(*limited.notices, Notice("type-limit", message)))
+        is_comparable = not (plan.unpriced or plan.harm or limited.harm) and len(plan.unplaced) == len(limited.unplaced)
+        cost = max(limited.drain_cost_per_hour - plan.drain_cost_per_hour, 0.0) if is_comparable else None
+        # The bound of a search among fewer types does not hold for all plans.
+        bound = min(plan.bound, limited.cost_per_hour)
+        return replace(limited, bound=bound, max_types=max_types, max_types_cost_per_hour=cost)
+
+    # -- the limit on types ----------------------------------------------------------------------
+
+    def _limited(
+        self, groups: GroupTypes, used: Ints, max_types: int, trial: Trial | None
+    ) -> tuple[CheapestNodesPlan, int]:
+        """Return the best plan of a few choices of types, and the most types that it has in a group."""
+        choices = {mask.tobytes(): mask for mask in self._type_choices(groups, used, max_types)}
+        found = []
+        for is_offered in choices.values():
+            search = copy(self)
+            search._use(self._offers.only(is_offered))
+            plan = search.with_migration(search.plan(), trial)
+            found.append((plan, groups.most_types(self._kinds_of(plan))))
+
+        def rank(item: tuple[CheapestNodesPlan, int]) -> tuple[int, int, bool, int, float]:
+            plan, most_types = item
+            excess = max(most_types, max_types)
+            return len(plan.unplaced), len(plan.stranded), bool(plan.harm), excess, plan.drain_cost_per_hour
+
+        return min(found, key=rank)
+
+    def _type_choices(self, groups: GroupTypes, used: Ints, max_types: int) -> list[Mask]:
+        """Return the best types for the total demand: among those that the plan has, and among all candidates."""
+        problem = self._one_of_each
+        model = problem.model
+        count = len(self._price)
+        allowed = model.allowed[:, :count]
+        supply = supply_matrix(self._first_demands(problem), len(problem.room))[:count]
+        # A kind never needs more nodes than meet each demand alone.
+        most = np.ceil(1 / np.where(supply > 0, supply, 1).min(axis=1, initial=1))
+        most = np.minimum(most, self._limit[self._type])
+        choices = []
+        for kinds in (used, np.append(used, np.flatnonzero(self._candidate_counts))):
+            is_candidate = groups.like(kinds)
+            sets = allowed[(allowed & is_candidate).any(axis=1)]
+            choices.append(groups.cheapest(self._price, supply, most * is_candidate, sets, max_types))
+        return choices
+
+    def _kinds_of(self, plan: CheapestNodesPlan) -> Ints:
+        """Return the kinds of the new and spare nodes of a plan."""
+        frames = [plan.nodes] if plan.spare is None else [plan.nodes, plan.spare]
+        used = {pair for frame in frames for pair in zip(frame["instance_type"], frame["like"], strict=True)}
+        return np.flatnonzero([(kind.instance_type.name, kind.like) in used for kind in self._offers.kinds])
 
     # -- the search ------------------------------------------------------------------------------
 
@@ -132,9 +220,7 @@ class CheapestNodes:
         offers = self._offers
         nodes = offers.nodes(kinds)
         pods = offers.cluster.state.pod_columns(offers.rows)
-        return read_problem(
-            offers.cluster.policy, nodes, pods, np.full(len(pods), -1), np.arange(len(nodes)) < len(kinds)
-        )
+        return read_problem(offers.policy, nodes, pods, np.full(len(pods), -1), np.arange(len(nodes)) < len(kinds))
 
     def _irreplaceable(self, one_of_each: Problem) -> dict[str, Cause]:
         """Return the nodes with a pod that no new node suits, as with a local volume, unless all nodes have one."""
@@ -163,14 +249,21 @@ class CheapestNodes:
         limits = [LinearConstraint((self._type == number)[None] * 1.0, ub=self._limit[number]) for number in limited]
         return cheapest_cover(self._price, supply, np.zeros(count), np.full(count, np.inf), limits)
 
+    def _first_demands(self, one_of_each: Problem) -> list[Demand]:
+        """Return the demands of the pods that some kind admits. Those with one zone need not survive its loss."""
+        model = one_of_each.model
+        allowed = model.allowed[:, : len(self._price)]
+        zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
+        zones_of_pod = zones[model.mask_of[model.class_of]]
+        return self._demands(one_of_each, np.arange(len(self._price)), zones_of_pod > 0, zones_of_pod < 2)
+
     def _first_solution(self, one_of_each: Problem) -> _Candidates:
         """Place the pods on about the nodes that their total demand needs, and on more nodes where that fails."""
         model = one_of_each.model
         kinds = np.arange(len(self._price))
         allowed = model.allowed[:, : len(kinds)]
         can_run = np.asarray(allowed.any(axis=1))[model.mask_of[model.class_of]]
-        zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
-        found = self._demands(one_of_each, kinds, can_run, zones[model.mask_of[model.class_of]] < 2)
+        found = self._first_demands(one_of_each)
         totals = found[: len(one_of_each.exact)]
         if (model.rules[:, RULE_KIND] == SKEW).any():
             found += self._even_shares(one_of_each, totals)
@@ -196,6 +289,7 @@ class CheapestNodes:
             if not is_exhausted.any():
                 break
             counts[is_exhausted] *= 3
+        self._candidate_counts = counts
         return candidates
 
     def _economy(self, one_of_each: Problem, pods: Mask) -> Floats:
@@ -281,17 +375,52 @@ class CheapestNodes:
 
     # -- the verification ------------------------------------------------------------------------
 
+    def _shrunk_and_verified(self, candidates: _Candidates) -> _Verified:
+        """Return the placement on the cheapest kinds with which the filters need no further nodes."""
+        packing = candidates.packing
+        shrunk = self._shrunk(candidates, packing.node_of, np.flatnonzero(packing.is_open))
+        first = self._verified(shrunk)
+        if not len(first.diverged) and not (first.stranded and shrunk is not candidates):
+            return first
+        # The search does not know every filter. Shrink the nodes that they have added, and no node that they reject.
+        plain = first if shrunk is candidates else self._verified(candidates)
+        rejected = first.diverged[shrunk.kinds[first.diverged] != candidates.kinds[first.diverged]]
+        again = self._shrunk(candidates, plain.node_of(), np.setdiff1d(plain.chosen, rejected))
+        last = plain if again is candidates else self._verified(again)
+        return min(plain, first, last, key=_Verified.rank)
+
+    def _shrunk(self, candidates: _Candidates, node_of: Ints, nodes: Ints) -> _Candidates:
+        """Return the candidates with this placement and with cheaper kinds for some nodes, or else `candidates`."""
+        is_open = candidates.packing.is_open
+        fallback = np.where(node_of >= 0, candidates.search.best_fallback, -1)
+        index_of_pod = np.argsort(candidates.problem.order)
+        order = index_of_pod[self._one_of_each.order]
+        layout = Layout(
+            candidates.kinds, np.flatnonzero(is_open), node_of[order], fallback[order], candidates.fleet.failure_domain
+        )
+        pools = np.array([kind.pool for kind in self._offers.kinds])
+        kinds = shrunk_kinds(self._one_of_each, Kinds(self._price, pools, self._type, self._limit), layout, nodes)
+        if (kinds == candidates.kinds).all():
+            return candidates
+        problem = self._problem(kinds)
+        order = index_of_pod[problem.order]
+        packing = problem.packing(node_of[order], is_open, self._effort.seed)
+        fleet = self._new_fleet(problem, kinds)._replace(is_exempt=candidates.fleet.is_exempt[order])
+        search = new_search(fleet, packing)._replace(best_fallback=fallback[order])
+        return _Candidates(kinds, candidates.spare, candidates.rows[order], problem, packing, fleet, search)
+
     def _verified(self, candidates: _Candidates) -> _Verified:
         """Place the pods with the filters, and add nodes for those that they reject, as when GPU shares do not fit."""
         packing = candidates.packing
         search = new_search(candidates.fleet, packing)
         planned = np.flatnonzero(packing.node_of >= 0).tolist()
         pods = self._offers.cluster.state.pod_columns(candidates.rows)
+        was_open = packing.is_open.copy()
         for attempt in range(_MAX_REPAIRS):
             chosen = np.flatnonzero(packing.is_open)
             names = [f"new-node-{number}" for number in range(len(chosen))]
             nodes = self._offers.nodes(candidates.kinds[chosen], names)
-            verifier = Verifier(self._offers.cluster.policy, nodes, pods)
+            verifier = Verifier(self._offers.policy, nodes, pods)
             is_new = np.arange(len(nodes)) < len(chosen)
             rejected = verifier.place(planned, np.searchsorted(chosen, packing.node_of), is_new)
             model = candidates.problem.model
@@ -301,33 +430,36 @@ class CheapestNodes:
             ]
             if max(added, default=-1) < 0:
                 break
-        return _Verified(chosen, names, verifier)
+        diverged = chosen[~was_open[chosen]]
+        if len(diverged) or rejected:
+            has_left = np.append(chosen, -1)[verifier.node_of] != packing.node_of
+            diverged = np.union1d(diverged, packing.node_of[has_left])
+        return _Verified(candidates, chosen, names, verifier, self._stranded(candidates, chosen, verifier), diverged)
 
-    def _stranded(self, candidates: _Candidates, verified: _Verified) -> list[int]:
+    def _stranded(self, candidates: _Candidates, chosen: Ints, verifier: Verifier) -> list[int]:
         """Return the pods that pass the filters on no other node if their node or zone is lost."""
         if self._survive is None:
             return []
-        verifier = verified.verifier
-        domains = np.append(candidates.fleet.failure_domain[verified.chosen], -1)
+        domains = np.append(candidates.fleet.failure_domain[chosen], -1)
         fallback = candidates.search.best_fallback
-        wanted = np.where(fallback >= 0, np.searchsorted(verified.chosen, fallback), -1)
+        wanted = np.where(fallback >= 0, np.searchsorted(chosen, fallback), -1)
         stranded = []
         for domain in np.unique(domains[:-1]).tolist():
             pods = np.flatnonzero(domains[verifier.node_of] == domain).tolist()
             stranded += verifier.rehearse(pods, wanted, np.flatnonzero(domains[:-1] != domain))
         return stranded
 
-    def _answer(self, candidates: _Candidates, bound: float) -> CheapestNodesPlan:
+    def _answer(self, verified: _Verified, bound: float) -> CheapestNodesPlan:
         offers = self._offers
         cluster = offers.cluster
-        verified = self._verified(candidates)
+        candidates = verified.candidates
         verifier = verified.verifier
         kinds = self._chosen_kinds = candidates.kinds[verified.chosen]
         placed = np.array(verifier.sequence, dtype=np.int64)
         rows = candidates.rows[placed]
         moves = cluster.moves(rows, [verified.names[node] for node in verifier.node_of[placed].tolist()])
         unplaced = self._unplaced(candidates, verifier)
-        stranded = [cluster.pods[row].name for row in candidates.rows[self._stranded(candidates, verified)].tolist()]
+        stranded = [cluster.pods[row].name for row in candidates.rows[verified.stranded].tolist()]
         after = offers.nodes(kinds, verified.names, with_headroom=False)
         after = with_pods(after, cluster.state.pod_columns(rows).requests, verifier.node_of[placed])
         causes = why_open(
@@ -341,6 +473,7 @@ class CheapestNodes:
         causes |= dict(enumerate(self._kept.values(), start=len(verified.names)))
         cost = float(self._price[kinds].sum())
         current = float(self._original.prices(self._catalogue)[offers.replaced].sum())
+        unpriced = self._original.unpriced(self._catalogue, np.flatnonzero(offers.replaced))
         return CheapestNodesPlan(
             question="Which new nodes are the cheapest for all pods?",
             inputs=self._original.baseline.inputs()
@@ -359,7 +492,8 @@ class CheapestNodes:
             nodes=self._node_frame(kinds, verified.names),
             cost_per_hour=cost,
             bound=checked_bound(bound, cost),
-            current_cost_per_hour=None if np.isnan(current) else current,
+            current_cost_per_hour=None if unpriced else current,
+            unpriced=unpriced,
             replaced=[self._original.nodes.names[node] for node in np.flatnonzero(offers.replaced).tolist()],
             kept=sorted(self._kept),
             not_recreated=moves.loc[moves["workload"] == "", "pod"].tolist(),
@@ -370,7 +504,10 @@ class CheapestNodes:
         )
 
     def with_migration(self, plan: CheapestNodesPlan, trial: Trial | None = None) -> CheapestNodesPlan:
-        """Simulate the commands of the result of `plan`, and add the spare nodes that they need."""
+        """Simulate the commands of the result of `plan`, and add the spare nodes that they need.
+
+        The result keeps the current nodes if that is no more expensive.
+        """
         offers = self._offers
         chosen = self._chosen_kinds
         allowance = self._limit - np.bincount(self._type[chosen], minlength=len(self._limit))
@@ -389,12 +526,9 @@ class CheapestNodes:
         table = self._node_frame(kinds, names)
         migration = Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, table, self._effort)
         plan = migration.confirmed(trial)
-        spare = (
-            set() if plan.spare is None else set(plan.spare[["instance_type", "zone", "like"]].itertuples(index=False))
-        )
-        added = [item for item in offers.kinds if (item.instance_type.name, item.zone, item.like) in spare]
-        planned = [offers.kinds[kind] for kind in chosen.tolist()]
-        return replace(plan, notices=(*plan.notices, *type_caveats(self._original, [*planned, *added])))
+        used = [offers.kinds[kind] for kind in self._kinds_of(plan).tolist()]
+        plan = replace(plan, notices=(*plan.notices, *type_caveats(self._original, used)))
+        return or_current_nodes(plan, self._original, self._catalogue, self._effort, trial)
 
     def _spare_kinds(self) -> Ints:
         """Return further kinds for spare nodes: in each pool of the plan, the most economical of several sizes."""
@@ -414,6 +548,8 @@ class CheapestNodes:
         frame["zone"] = [offer.zone for offer in offers]
         frame["price_per_hour"] = self._price[kinds]
         frame["like"] = [offer.like for offer in offers]
+        frame["group"] = [offer.group for offer in offers]
+        frame["capacity_type"] = ["spot" if offer.is_spot else "on-demand" for offer in offers]
         return frame
 
     def _unplaced(self, candidates: _Candidates, verifier: Verifier) -> pd.DataFrame:
@@ -425,7 +561,7 @@ class CheapestNodes:
         frame = offers.cluster.moves(rows, [""] * len(rows)).drop(columns="to_node")
         one_of_each = offers.nodes(np.arange(len(offers.kinds)))
         one_of_each = replace(one_of_each, alive=np.arange(len(one_of_each)) < len(offers.kinds))
-        alone = Verifier(offers.cluster.policy, one_of_each, offers.cluster.state.pod_columns(rows))
+        alone = Verifier(offers.policy, one_of_each, offers.cluster.state.pod_columns(rows))
         reasons: dict[int, str] = {}
         for index, pod_class in enumerate(model.class_of[pods].tolist()):
             if pod_class in reasons:

@@ -132,6 +132,8 @@ class Consolidation:
         cost = float(self._cost[~closed].sum())
         bound = saving + (cost - checked_bound(lowest_cost, cost))
         drain_saving = float(self._cost[drain.nodes].sum())
+        unpriced = cluster.unpriced(self._catalogue, np.union1d(np.flatnonzero(closed), drain.nodes))
+        is_priced = ~np.isin(list(names), unpriced)
         return ConsolidationPlan(
             question="Which nodes can go together?",
             inputs=cluster.baseline.inputs() | {"effort": self._effort.factor},
@@ -144,8 +146,9 @@ class Consolidation:
             removed=[names[node] for node in np.flatnonzero(closed).tolist()],
             drainable=[names[node] for node in drain.nodes.tolist()],
             bound=bound if self._has_prices else round(bound),
-            saving_per_hour=saving if self._has_prices else None,
-            drain_saving_per_hour=drain_saving if self._has_prices else None,
+            saving_per_hour=saving if self._has_prices and is_priced[closed].all() else None,
+            drain_saving_per_hour=drain_saving if self._has_prices and is_priced[drain.nodes].all() else None,
+            unpriced=unpriced,
             drain=drain.answer,
             order_dependent=[],
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,

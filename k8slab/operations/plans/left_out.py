@@ -130,6 +130,7 @@ def plan_usual_types(
     survive: Survive | None,
     effort: Effort,
     trial: Trial | None = None,
+    max_types: int | None = None,
 ) -> CheapestNodesPlan:
     """Return the plan of `ClusterWhatIf.cheapest_nodes`."""
     choice = TypeChoice(cluster, catalogue)
@@ -140,7 +141,8 @@ def plan_usual_types(
         return CheapestNodes(settled, choice.catalogue(allowed), headroom, survive, limits)
 
     usual = search(allow, effort)
-    plan = usual.with_migration(usual.plan(), trial)
+    unlimited = usual.with_migration(usual.plan(), trial)
+    plan = unlimited if max_types is None else usual.with_type_limit(unlimited, max_types, trial)
     lacking = [needs - allow for needs in choice.needs.values() if not needs <= allow]
     quick = Effort(effort.factor * _EFFORT_OF_COMPARISON, effort.seed, progress=effort.progress)
     quick.interrupted = effort.interrupted
@@ -151,8 +153,8 @@ def plan_usual_types(
             continue
         saving = math.nan
         with quick.interruptible():
-            if not quick.interrupted:
-                saving = _saving(plan, search(allow | more, quick))
+            if not (quick.interrupted or _has_unknown_prices(plan)):
+                saving = _saving(unlimited, search(allow | more, quick))
         rows.append(LeftOut(",".join(sorted(more)), len(added), saving))
     if count := sum(Allow.SPECIAL in needs for needs in lacking):
         rows.append(LeftOut(Allow.SPECIAL.value, count, math.nan))
@@ -165,7 +167,12 @@ def _saving(plan: CheapestNodesPlan, search: CheapestNodes) -> float:
     other = search.plan()
     if (other.kept, len(other.unplaced), len(other.stranded)) != (plan.kept, len(plan.unplaced), len(plan.stranded)):
         return math.nan
-    return max(plan.cost_per_hour - other.cost_per_hour, 0.0)
+    return max(min(plan.cost_per_hour, plan.drain_cost_per_hour) - other.cost_per_hour, 0.0)
+
+
+def _has_unknown_prices(plan: CheapestNodesPlan) -> bool:
+    """Return whether new spot nodes may have the on-demand price in place of their own."""
+    return bool(plan.unpriced) and bool((plan.nodes["capacity_type"] == "spot").any())
 
 
 def _types_of(cluster: Settled) -> list[str]:

@@ -107,12 +107,24 @@ def type_caveats(original: Settled, chosen: Sequence[Offer]) -> Iterator[Notice]
 
 def price_caveats(cluster: Settled, catalogue: InstanceCatalogue, removed: Ints) -> Iterator[Notice]:
     """Yield the notices about the saving from the removal of some nodes."""
-    if count := int(cluster.spot[removed].sum()):
+    prices = cluster.listed_prices(catalogue)
+    found = {node: price for node in removed.tolist() if (price := prices[node]) is not None}
+    unknown = [node for node, price in found.items() if not price.is_known]
+    if count := int(cluster.spot[unknown].sum()):
         message = (
-            f"The saving counts {counted(count, 'spot node')} at the catalog's price. If that is the on-demand price, "
-            "the real saving is smaller."
+            f"The catalog has no spot price for {counted(count, 'spot node')}, so the saving is unknown. "
+            "Add a column spot_price_per_hour."
         )
         yield Notice("spot-prices", message, count)
+    if count := int((~cluster.spot[unknown]).sum()):
+        message = f"The catalog has no price for {counted(count, 'reserved node')}, so the saving is unknown."
+        yield Notice("reserved-prices", message, count)
+    if count := sum(price.is_mean for price in found.values()):
+        message = (
+            f"The catalog does not name the zone of {counted(count, 'spot node')}, so the plan uses the mean spot "
+            "price of its zones."
+        )
+        yield Notice("mean-spot-prices", message, count)
     listed = _regions(zone for item in catalogue.values() for zone in item.zones)
     own = _regions(cluster.label(ZONE))
     if listed and own and listed.isdisjoint(own):

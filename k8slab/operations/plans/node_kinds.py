@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -15,8 +15,11 @@ from k8slab.domain.claims.subjects import label_keys
 from k8slab.domain.pod_spec import HOSTNAME, ZONE, PodSpec
 from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, is_extended
 from k8slab.domain.selectors import node_value_matches
+from k8slab.domain.spot import is_spot
+from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.new_nodes import attached_copy, lasting_taints, node_copy
+from k8slab.simulation.adoption.group_members import group_name
 from k8slab.simulation.adoption.node_descriptions import (
     Assumption,
     Description,
@@ -28,9 +31,9 @@ from k8slab.simulation.node_autoscaling import providers
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL, InstanceType, NodeGroup
 from k8slab.simulation.node_autoscaling.node_labels import ARCH, LINUX, OS, pod_specs, required_rules
+from k8slab.simulation.node_autoscaling.node_prices import ZONE_ID, NodePrices
 
 _BETA_TYPE_LABEL: Final = "beta.kubernetes.io/instance-type"
-_ZONE_ID: Final = "topology.k8s.aws/zone-id"
 # The labels that describe a machine and not its pool. A new node inherits them only from a node of its own type, and
 # those of devices also from a node of its family with as many devices.
 _DEVICE_PREFIXES: Final = (
@@ -49,13 +52,33 @@ _FEW_TYPES: Final = 50
 
 
 class Offer(NamedTuple):
-    """A kind of new node. `like` is the node whose labels and taints it has."""
+    """A kind of new node.
+
+    instance_type : has the price of the node's capacity type
+    like          : the node whose labels and taints it has
+    pool          : the number of that node's pool
+    group         : the name of that node's group, or ""
+    role          : equal for the pools that differ only in their zone
+    """
 
     instance_type: InstanceType
     zone: str
     like: str
     assumptions: tuple[Assumption, ...] = ()
     is_listed_in_zone: bool = False
+    is_spot: bool = False
+    pool: int = 0
+    group: str = ""
+    role: str = ""
+
+
+class _Pool(NamedTuple):
+    """Nodes in one zone that are alike for the pods. `by_type` has the smallest node of each type."""
+
+    number: int
+    role: str
+    by_type: dict[str, ApiObject]
+    architectures: set[str]
 
 
 class _Candidate(NamedTuple):
@@ -69,7 +92,7 @@ class _Candidate(NamedTuple):
 class NodeKinds:
     """Combines the types of a catalog with the pools of some nodes, bool[N].
 
-    A pool has the nodes that agree in their taints and in the labels that pods depend on.
+    A pool has the nodes that agree in their taints, in their capacity type and in the labels that pods depend on.
     """
 
     def __init__(self, cluster: Settled, replaced: Mask, catalogue: InstanceCatalogue) -> None:
@@ -80,13 +103,17 @@ class NodeKinds:
         self._topology_keys = sorted({ARCH, OS, *_topology_keys(cluster)})
         names = {cluster.nodes.names[row] for row in np.flatnonzero(replaced).tolist()}
         self._nodes = {node.name: node for node in cluster.baseline.dump.of("Node") if node.name in names}
-        self._listed_zones = {zone for item in catalogue.values() for zone in item.zones}
+        self._prices = NodePrices(catalogue)
+        self._architectures = {_architecture(node.labels) for node in self._nodes.values()}
+        self._has_spot_nodes = any(is_spot(node.labels) for node in self._nodes.values())
         self._descriptions: dict[str, list[tuple[Description, dict[str, int]]]] = {}
 
     def offers(self) -> Iterator[Offer]:
         """Yield the kinds, pool by pool."""
         pools = self._pools()
-        devices = [{name for node in pool.values() for name in devices_of(_allocatable(node))} for pool in pools]
+        devices = [
+            {name for node in pool.by_type.values() for name in devices_of(_allocatable(node))} for pool in pools
+        ]
         for pool, own in zip(pools, devices, strict=True):
             # Devices need the image and the plugin of a pool that has them.
             elsewhere = set().union(*devices) - own
@@ -95,16 +122,18 @@ class NodeKinds:
                 candidates = self._unsurpassed(candidates)
             yield from map(self._with_disk, candidates)
 
-    def _pools(self) -> list[dict[str, ApiObject]]:
-        """Return for each pool the smallest node of each of its types."""
+    def _pools(self) -> list[_Pool]:
         keys = sorted(key for key in self._keys if not key.startswith(_HARDWARE_PREFIXES))
-        pools: dict[str, dict[str, ApiObject]] = {}
+        zonal = [key for key in keys if key.endswith(("/zone", ZONE_ID))]
+        pools: dict[str, _Pool] = {}
         for node in self._nodes.values():
             labels = node_copy(node, "")["metadata"]["labels"]
-            pool = repr(([labels.get(key) for key in keys], lasting_taints(node)))
-            by_type = pools.setdefault(pool, {})
+            role = repr(([labels.get(key) for key in keys if key not in zonal], lasting_taints(node), is_spot(labels)))
+            place = repr([labels.get(key) for key in zonal])
+            pool = pools.setdefault(role + place, _Pool(len(pools), role, {}, set()))
             name = labels.get(TYPE_LABEL, "")
-            by_type[name] = min(by_type.get(name, node), node, key=self._size)
+            pool.by_type[name] = min(pool.by_type.get(name, node), node, key=self._size)
+            pool.architectures.add(_architecture(labels))
         return list(pools.values())
 
     def _size(self, node: ApiObject) -> list[int]:
@@ -120,26 +149,60 @@ class NodeKinds:
             self._descriptions[os] = [(item, item.instance_type.amounts()) for item in found]
         return self._descriptions[os]
 
-    def _candidates(self, pool: dict[str, ApiObject]) -> Iterator[_Candidate]:
+    def _candidates(self, pool: _Pool) -> Iterator[_Candidate]:
         cluster = self._cluster.origins.cluster
-        first = next(iter(pool.values()))
-        by_family = {providers.family_of(name): node for name, node in pool.items() if providers.family_of(name)}
-        by_architecture = {node.labels.get(ARCH, PLATFORM_LABELS[ARCH]): node for node in reversed(pool.values())}
+        by_type = pool.by_type
+        first = next(iter(by_type.values()))
+        by_family = {providers.family_of(name): node for name, node in by_type.items() if providers.family_of(name)}
+        by_architecture = {_architecture(node.labels): node for node in reversed(by_type.values())}
+        groups = {node.name: group_name(node) for node in by_type.values()}
         zone = first.labels.get(ZONE, "")
         # A list that lacks the zone altogether, or has it under an unknown ID, says nothing about it.
-        zone_names = {zone, first.labels.get(_ZONE_ID)} & self._listed_zones
+        zone_names = {zone, first.labels.get(ZONE_ID)} & self._prices.zones
         for (described, assumptions), amounts in self._described(first.labels.get(OS, LINUX)):
             name = providers.type_name(described)
             is_listed = not zone_names.isdisjoint(described.zones)
-            is_absent = zone_names and described.zones and not is_listed and name not in pool
-            if is_absent or described.labels.get(ZONE, zone) != zone:
+            is_absent = zone_names and described.zones and not is_listed and name not in by_type
+            price = self._price(described, first, is_in_use=name in by_type)
+            is_elsewhere = is_absent or described.labels.get(ZONE, zone) != zone
+            if price is None or is_elsewhere or not self._suits_architecture(described, pool):
                 continue
-            similar = by_architecture.get(described.labels.get(ARCH, PLATFORM_LABELS[ARCH]), first)
-            like = pool.get(name) or by_family.get(providers.family_of(name), similar)
-            if name in pool and (own := node_type(cluster, cluster.names.row(like.name), self._nodes)):
+            similar = by_architecture.get(_architecture(described.labels), first)
+            like = by_type.get(name) or by_family.get(providers.family_of(name), similar)
+            if name in by_type and (own := node_type(cluster, cluster.names.row(like.name), self._nodes)):
                 described = like_node(providers.with_named_hardware(self._catalogue[described.name]), own, self._keys)
                 amounts = described.amounts()
-            yield _Candidate(Offer(described, zone, like.name, assumptions, is_listed), amounts, like)
+            if price != described.price_per_hour:
+                described = replace(described, price_per_hour=price)
+            offer = Offer(
+                instance_type=described,
+                zone=zone,
+                like=like.name,
+                assumptions=assumptions,
+                is_listed_in_zone=is_listed,
+                is_spot=is_spot(like.labels) or is_spot(described.labels),
+                pool=pool.number,
+                group=groups[like.name],
+                role=pool.role,
+            )
+            yield _Candidate(offer, amounts, like)
+
+    def _suits_architecture(self, described: InstanceType, pool: _Pool) -> bool:
+        """Return whether a pool may get a type. In a drain, its pods would move to a node of any architecture."""
+        architecture = _architecture(described.labels)
+        # The catalog has an architecture that the cluster lacks only if that is allowed, or some pod requires it.
+        is_new = architecture not in self._architectures
+        return is_new or architecture in pool.architectures or Allow.OTHER_ARCHITECTURE in self._cluster.allow
+
+    def _price(self, described: InstanceType, like: ApiObject, *, is_in_use: bool) -> float | None:
+        """Return the price of a type with the capacity type of a node, or None if it is not offered as that."""
+        is_spot_entry = is_spot(described.labels)
+        if not is_spot(like.labels):
+            return None if is_spot_entry and self._has_spot_nodes else described.price_per_hour
+        if self._prices.has_spot_entry(described) and not is_spot_entry:
+            return None
+        price = self._prices.as_spot(described, like.labels)
+        return price.per_hour if price.is_known or is_in_use or not self._prices.has_spot_prices else None
 
     def _unsurpassed(self, candidates: Sequence[_Candidate]) -> list[_Candidate]:
         """Drop each type for which another, without a limit, costs no more and holds all pods that it holds."""
@@ -231,6 +294,10 @@ def _with_limits(item: dict[str, Any], instance_type: InstanceType) -> dict[str,
 def _attach_limit(instance_type: InstanceType, driver: str) -> int | None:
     cores = instance_type.capacity_amounts()[CPU] // 1000
     return providers.attach_limit(providers.type_name(instance_type), cores, driver)
+
+
+def _architecture(labels: Mapping[str, str]) -> str:
+    return labels.get(ARCH, PLATFORM_LABELS[ARCH])
 
 
 def _allocatable(node: ApiObject) -> dict[str, int]:

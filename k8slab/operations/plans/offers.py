@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import replace
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
+from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, Names, NodeColumns, PlacedPods
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.node_kinds import NodeKinds, Offer, node_objects
+from k8slab.operations.plans.same_platform import Needs, with_needs
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.what_if.evaluation import adopt_without_autoscalers
 from k8slab.operations.what_if.new_nodes import attached_objects
+from k8slab.policies import Policy
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 
 
@@ -22,6 +25,7 @@ class Offers:
 
     kinds    : the K kinds on which all DaemonSet pods fit
     cluster  : that cluster
+    policy   : its filters, and one that keeps pods on their capacity type
     replaced : bool[N]  the nodes of the original cluster that the plan replaces: at first, the worker machines
     rows     : the pods of `cluster` that need a new node
     """
@@ -31,6 +35,7 @@ class Offers:
         kinds = NodeKinds(original, self.replaced, catalogue).offers()
         offers = {f"offer-{number}": offer for number, offer in enumerate(kinds)}
         self.cluster = _with_nodes(original, offers)
+        self.policy = _with_capacity_types(self.cluster, original, catalogue)
         row_of = self.cluster.nodes.names.row
         too_small = set(_nodes_of_pending_daemons(self.cluster))
         offers = {name: offer for name, offer in offers.items() if name not in too_small}
@@ -50,6 +55,13 @@ class Offers:
         running = running[~np.isin(self.cluster.state.pod_node[running], self._kept)]
         self.rows = np.concatenate([running, self.cluster.pending])
         self._emptied = self.cluster.without(running)
+
+    def only(self, is_offered: Mask) -> Offers:
+        """Return the offers of some kinds, bool[K]."""
+        fewer = copy(self)
+        fewer.kinds = [self.kinds[kind] for kind in np.flatnonzero(is_offered).tolist()]
+        fewer._kind_nodes = self._kind_nodes[is_offered]
+        return fewer
 
     def model_name(self, kind: int) -> str:
         """Return the name of the node of a kind in `cluster`."""
@@ -87,6 +99,20 @@ class Offers:
         start = np.searchsorted(placed.node_rows[order], np.arange(len(self._emptied) + 1))
         pods = np.concatenate([order[:0], *(order[start[row] : start[row + 1]] for row in rows.tolist())])
         return PlacedPods(placed.pods.take(pods), np.repeat(np.arange(len(rows)), np.diff(start)[rows]))
+
+
+def _with_capacity_types(cluster: Settled, original: Settled, catalogue: InstanceCatalogue) -> Policy:
+    """Return the policy of `cluster`, with which no saving comes from a move of on-demand pods to spot nodes.
+
+    The pods of a spot node may move to on-demand nodes if its price is known, so that the plan counts the difference.
+    """
+    spot = np.flatnonzero(original.spot & original.workers)
+    if not len(spot):
+        return cluster.policy
+    names = original.nodes.names
+    by_node = {names[node]: Needs(is_spot=False) for node in np.flatnonzero(original.workers & ~original.spot).tolist()}
+    by_node |= dict.fromkeys(original.unpriced(catalogue, spot), Needs(is_spot=True))
+    return with_needs(cluster.policy, {pod.name: by_node.get(pod.node, Needs()) for pod in cluster.pods.values()})
 
 
 def _renamed(column: Codes[str], old_names: list[str], new_names: list[str]) -> Codes[str]:

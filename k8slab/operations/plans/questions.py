@@ -16,7 +16,7 @@ from k8slab.operations.plans.sizing.rule import ByResource, Floor, SizingRule
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
-from k8slab.validation import check_number
+from k8slab.validation import check_integer, check_number
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.effort import Effort
@@ -60,7 +60,8 @@ class PlanQuestions(ABC):
         Parameters
         ----------
         catalogue : InstanceCatalogue or path, optional
-            The price of each instance type in use. By default, every node counts the same.
+            The price of each instance type in use. By default, every node counts the same. A spot node without a spot
+            price counts as on-demand in the search, and the saving from its removal is unknown.
         requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
             Other requests for the pods: the recommendations of the dump's VerticalPodAutoscalers, or the usage to
             derive them from. A table has the columns workload or pod, cpu and memory, and optionally time, namespace
@@ -123,16 +124,22 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        max_types: int | None = None,
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
-        A new node has an instance type of the catalog, and the zone, pool labels and taints of an existing node. It
-        runs the DaemonSet pods that select it.
+        A new node has an instance type of the catalog, and the zone, pool labels, taints, architecture and capacity
+        type of an existing node. It runs the DaemonSet pods that select it. The pods of on-demand nodes get room on
+        on-demand nodes.
+
+        The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
+        survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
 
         Parameters
         ----------
         catalogue : InstanceCatalogue or path
-            The instance types, with their allocatable resources, prices and limits.
+            The instance types, with their allocatable resources, prices and limits. A spot node has the spot price of
+            its type and zone. If a current node has no price, the saving is unknown.
         headroom : float, default 0.0
             The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
         survive : {"node", "zone"}, optional
@@ -149,6 +156,10 @@ class PlanQuestions(ABC):
             How usage becomes a request; see `consolidate`.
         floor : mapping, optional
             The smallest new requests; see `consolidate`.
+        max_types : int, optional
+            The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
+            assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
+            types, with a notice, only if its pods need them. The plan says what the limit costs.
 
         Returns
         -------
@@ -167,12 +178,14 @@ class PlanQuestions(ABC):
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
         types = as_catalogue(catalogue, "cheapest_nodes", self._baseline().dump)
         _check_reserves(headroom, survive)
+        if max_types is not None:
+            check_integer(max_types, "max_types", 1)
         allowed = as_allowed(allow, NEW_NODES)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
-            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial)
+            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial, max_types)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 

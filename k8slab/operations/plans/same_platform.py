@@ -1,4 +1,7 @@
-"""The filter with which a plan keeps each pod on its operating system and architecture, and off virtual nodes."""
+"""The filter with which a plan keeps each pod on its operating system and architecture, and off virtual nodes.
+
+On new nodes, a pod also keeps its capacity type.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,10 @@ from typing import ClassVar, NamedTuple
 
 import numpy as np
 
-from k8slab.domain.arrays import Ints
-from k8slab.domain.columns import Codes, PodColumns
+from k8slab.domain.arrays import Ints, Mask
+from k8slab.domain.columns import Codes, NodeColumns, PodColumns
 from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.spot import SPOT_LABELS
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.what_if.checks.platforms import Origins
 from k8slab.operations.what_if.outcomes import Pod
@@ -28,11 +32,12 @@ from k8slab.simulation.node_autoscaling.node_labels import (
 
 
 class Needs(NamedTuple):
-    """What a pod needs of its node. "" stands for any value."""
+    """What a pod needs of its node. "" and None stand for any value."""
 
     os: str = ""
     architecture: str = ""
     is_machine: bool = False
+    is_spot: bool | None = None
 
 
 @dataclass(frozen=True, eq=False)
@@ -55,7 +60,19 @@ class SamePlatform:
             found.append(Rejection(reason, ~with_platform(nodes, ARCH, needs.architecture), final=True))
         if needs.is_machine:
             found.append(Rejection("node(s) were virtual (see --allow virtual-node)", virtual_nodes(nodes), final=True))
+        if needs.is_spot is not None:
+            found.append(Rejection("node(s) had another capacity type", spot_nodes(nodes) != needs.is_spot, final=True))
         return found
+
+
+def spot_nodes(nodes: NodeColumns) -> Mask:
+    """Return bool[N]: the spot nodes."""
+    found = np.zeros(len(nodes), dtype=np.bool_)
+    for key in SPOT_LABELS.keys() & nodes.labels.keys():
+        column = nodes.labels[key]
+        # The last entry is for the nodes without the label.
+        found |= np.array([*(value.lower() == SPOT_LABELS[key] for value in column.values), False])[column.codes]
+    return found
 
 
 def with_same_platform(
@@ -72,16 +89,21 @@ def with_same_platform(
             architecture="" if Allow.OTHER_ARCHITECTURE in allow else architecture,
             is_machine=is_machine and Allow.VIRTUAL_NODE not in allow,
         )
+    return with_needs(policy, needs)
+
+
+def with_needs(policy: Policy, needs: Mapping[str, Needs]) -> Policy:
+    """Return the policy with one more filter, for the needs of each pod."""
     added = SamePlatform(needs)
     return policy.map_profiles(lambda profile: replace(profile, filters=(*profile.filters, added)))
 
 
 def platform_classes(policy: Policy, pods: PodColumns) -> Ints:
     """Return numbers, int64[P], that are equal for the pods which the filter treats alike."""
-    for item in policy.filters:
-        if isinstance(item, SamePlatform):
-            return Codes.of(item.needs[name] for name in pods.names).codes.astype(np.int64)
-    return np.zeros(len(pods), dtype=np.int64)
+    filters = [item for item in policy.filters if isinstance(item, SamePlatform)]
+    if not filters:
+        return np.zeros(len(pods), dtype=np.int64)
+    return Codes.of(tuple(item.needs[name] for item in filters) for name in pods.names).codes.astype(np.int64)
 
 
 def _needs(origins: Origins, pod: Pod, spec: PodSpec) -> Needs:

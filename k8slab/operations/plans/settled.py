@@ -21,9 +21,8 @@ from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
-from k8slab.domain.spot import SPOT_LABELS
 from k8slab.operations.plans.allowances import MOVES, Allow
-from k8slab.operations.plans.same_platform import with_same_platform
+from k8slab.operations.plans.same_platform import spot_nodes, with_same_platform
 from k8slab.operations.removal.drain_blockers import BUDGET, BlockCause, Blocker, DrainBlockers
 from k8slab.operations.what_if.checks.platforms import Origins
 from k8slab.operations.what_if.evaluation import Baseline
@@ -39,7 +38,8 @@ from k8slab.policies.versions import version_notices
 from k8slab.simulation.disruption.evictor import ensure_evictor
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
-from k8slab.simulation.node_autoscaling.node_labels import virtual_nodes
+from k8slab.simulation.node_autoscaling.node_labels import node_labels, virtual_nodes
+from k8slab.simulation.node_autoscaling.node_prices import NodePrices, Price
 from k8slab.units import counted, joined
 
 _MAX_NAMED: Final = 3
@@ -126,8 +126,7 @@ class Settled:
     @cached_property
     def spot(self) -> Mask:
         """bool[N]: the spot nodes."""
-        has_label = [np.char.lower(self.label(key)) == value for key, value in SPOT_LABELS.items()]
-        return np.asarray(np.any(has_label, axis=0))
+        return spot_nodes(self.nodes)
 
     def missing_objects(self, rows: Ints) -> dict[int, str]:
         """Return, for the pods whose claims need objects that the dump lacks, the first such object."""
@@ -201,12 +200,21 @@ class Settled:
         """Return each node's value of a label, or ""."""
         return _label(self.nodes, key)
 
+    def listed_prices(self, catalogue: InstanceCatalogue) -> list[Price | None]:
+        """Return the price of each node by its capacity type, or None if the catalog lacks its instance type."""
+        prices = NodePrices(catalogue)
+        return [prices.of_node(node_labels(self.nodes, row)) for row in range(len(self.nodes))]
+
     def prices(self, catalogue: InstanceCatalogue) -> Floats:
-        """Return the price of each node by its instance type, or NaN if the catalog lacks that."""
-        types = self.label(TYPE_LABEL)
-        return np.array(
-            [catalogue[name].price_per_hour if name in catalogue else np.nan for name in types], dtype=float
-        )
+        """Return `listed_prices` per hour, with NaN for None. A saving may count only the nodes not in `unpriced`."""
+        return np.array([np.nan if item is None else item.per_hour for item in self.listed_prices(catalogue)])
+
+    def unpriced(self, catalogue: InstanceCatalogue | None, nodes: Ints) -> list[str]:
+        """Return the names of those of the nodes whose price a catalog lacks, or none without a catalog."""
+        if catalogue is None:
+            return []
+        prices = self.listed_prices(catalogue)
+        return [self.nodes.names[node] for node in nodes.tolist() if not ((item := prices[node]) and item.is_known)]
 
     def moves(self, rows: Ints, to_nodes: Sequence[str]) -> pd.DataFrame:
         """Return the frame of these moves."""

@@ -46,6 +46,11 @@ def nodes_by_pool(nodes: Iterable[ApiObject]) -> dict[str, list[ApiObject]]:
     return dict(pools)
 
 
+def group_name(node: ApiObject) -> str:
+    """Return the name of a node's NodePool or node group, or "" if no label tells it."""
+    return node.labels.get(POOL_LABEL) or _pool_of(node)
+
+
 def find_members(
     nodes: Iterable[ApiObject], groups: Sequence[ListedGroup], report: Report
 ) -> dict[str, list[ApiObject]]:

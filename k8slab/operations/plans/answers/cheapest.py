@@ -28,14 +28,15 @@ class CheapestNodesPlan(Plan):
     Parameters
     ----------
     nodes : pandas.DataFrame
-        One row per new node: node, instance_type, zone, price_per_hour, and like, the existing node whose pool labels
-        and taints it needs.
+        One row per new node: node, instance_type, zone, price_per_hour, like (the existing node whose pool labels and
+        taints it needs), group (the node group or NodePool of that node, or "") and capacity_type ("spot" or
+        "on-demand"). A spot node whose price is unknown has the on-demand price.
     cost_per_hour : float
         The price of the new nodes.
     bound : float
         A price below which no nodes of the catalog hold the same pods.
     current_cost_per_hour : float or None
-        The price of the nodes `replaced`, or None if the catalog lacks one of their types.
+        The price of the nodes `replaced`, or None if one of them is `unpriced`.
     replaced : list of str
         The existing nodes that go: all but those of the control plane and those in `kept`.
     kept : list of str
@@ -62,6 +63,13 @@ class CheapestNodesPlan(Plan):
     left_out : pandas.DataFrame, optional
         If types of the catalog were left out, one row per value of `allow` that admits some: allow, types (their
         number), and saving_per_hour, which a shorter search with them finds. It is NaN if it is not known.
+    keeps_current : bool, default False
+        Whether the answer is to keep the current nodes, because they meet the requirements and no new nodes that a
+        drain reaches are cheaper. There are then no commands; `nodes` and `moves` are the rejected replacement.
+    max_types : int, optional
+        The limit on the instance types of each node group.
+    max_types_cost_per_hour : float, optional
+        How much `drain_cost_per_hour` would fall without that limit. None if it is not known.
     """
 
     nodes: pd.DataFrame
@@ -79,6 +87,9 @@ class CheapestNodesPlan(Plan):
     drain_order: Sequence[str] = field(default=(), kw_only=True)
     by_hand: Sequence[str] = field(default=(), kw_only=True)
     left_out: pd.DataFrame | None = field(default=None, kw_only=True)
+    keeps_current: bool = field(default=False, kw_only=True)
+    max_types: int | None = field(default=None, kw_only=True)
+    max_types_cost_per_hour: float | None = field(default=None, kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -96,6 +107,8 @@ class CheapestNodesPlan(Plan):
             "unplaced": len(self.unplaced),
             "spare_nodes": self._spare_count,
             "drain_cost_per_hour": self.drain_cost_per_hour,
+            "keeps_current": self.keeps_current,
+            **({} if self.max_types is None else {"max_types_cost_per_hour": self.max_types_cost_per_hour}),
             **self._replay_summary,
         }
 
@@ -107,11 +120,13 @@ class CheapestNodesPlan(Plan):
 
     @property
     def drain_cost_per_hour(self) -> float:
-        """The price of the nodes that the commands need: `nodes` and `spare`."""
+        """The price of the nodes that the commands need: `nodes` and `spare`, or the current nodes if they are kept."""
+        if self.keeps_current and self.current_cost_per_hour is not None:
+            return self.current_cost_per_hour
         return self.cost_per_hour + (0.0 if self.spare is None else float(self.spare["price_per_hour"].sum()))
 
     def _steps(self) -> list[Step]:
-        if self._left_behind:
+        if self._left_behind or self.keeps_current:
             return []
         tables = "`nodes` and `spare`" if self._spare_count else "`nodes`"
         nodes = counted(len(self.nodes) + self._spare_count, "new node")
@@ -132,6 +147,9 @@ class CheapestNodesPlan(Plan):
         return list(self.unplaced.loc[self.unplaced["from_node"] != "", "pod"])
 
     def _result(self) -> str:
+        if self.keeps_current:
+            price = "" if self.current_cost_per_hour is None else f" for {money(self.current_cost_per_hour)}"
+            return f"Keep the current {counted(len(self.replaced), 'node')}{price}: no cheaper nodes were found."
         nodes = f"{counted(len(self.nodes) + self._spare_count, 'new node')} for {money(self.drain_cost_per_hour)}"
         if self.kept:
             nodes += f", plus {counted(len(self.kept), 'kept node')} that this price leaves out"
@@ -147,7 +165,7 @@ class CheapestNodesPlan(Plan):
         if self.harm:
             return f"With chosen destinations, the pods fit on {nodes}."
         if self.current_cost_per_hour is None:
-            return f"The pods fit on {nodes}.{by_hand}"
+            return f"The pods fit on {nodes}. The saving is unknown.{by_hand}"
         saving = self.current_cost_per_hour - self.drain_cost_per_hour
         change = f"saves {money(saving)}" if saving > -_TOLERANCE else f"costs {money(-saving)} more"
         return f"The pods fit on {nodes}. Compared with the current {len(self.replaced):,}, that {change}.{by_hand}"
@@ -162,7 +180,10 @@ class CheapestNodesPlan(Plan):
                 "would hold them, but there are no commands for that.",
             )
         if self.current_cost_per_hour is None:
-            sentences.append("The catalog lacks types of the current nodes, so the saving is unknown.")
+            sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
+        if self.max_types is not None and self.max_types_cost_per_hour is not None:
+            limit = counted(self.max_types, "type")
+            sentences.append(f"The limit of {limit} per node group costs {money(self.max_types_cost_per_hour)}.")
         if self.kept:
             sentences.append(
                 f"The plan and its costs leave out {counted(len(self.kept), 'node')} whose pods no new node suits: "

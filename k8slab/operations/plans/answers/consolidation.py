@@ -36,7 +36,7 @@ class ConsolidationPlan(Plan):
     bound : int or float
         The most nodes that any plan removes, or with prices the most that it saves per hour.
     saving_per_hour, drain_saving_per_hour : float or None
-        The price of the nodes `removed` and `drainable`. None without prices.
+        The price of the nodes `removed` and `drainable`. None without prices, or if one of these nodes is `unpriced`.
     drain : ChangeAnswer or None
         The simultaneous drain of `drainable`, unless that is empty.
     order_dependent : list of str
@@ -79,7 +79,7 @@ class ConsolidationPlan(Plan):
             "removed": len(self.removed),
         }
         summary |= {"bound": self.bound, "moves": len(self.moves)}
-        if self.saving_per_hour is not None:
+        if self.saving_per_hour is not None or self.unpriced:
             summary |= {"drain_saving_per_hour": self.drain_saving_per_hour, "saving_per_hour": self.saving_per_hour}
         return summary | self._replay_summary
 
@@ -147,7 +147,7 @@ class ConsolidationPlan(Plan):
             )
             if self.rejected_harm:
                 sentences.append(f"Another drain was rejected, because in its simulation {self.rejected_harm}.")
-        if self.saving_per_hour is None:
+        if self.saving_per_hour is None and not self.unpriced:
             is_best = self.bound == len(self.removed)
             sentences.append("No plan removes more." if is_best else f"The upper bound for any plan is {self.bound:,}.")
         else:

@@ -65,6 +65,9 @@ class Plan(Answer):
         With other requests, the source of `patches` and of their commands.
     replayed : object, optional
         With other requests, the source of `replay`.
+    unpriced : sequence of str, default ()
+        The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
+        or a saving that includes one of them is None.
     """
 
     moves: pd.DataFrame
@@ -77,6 +80,7 @@ class Plan(Answer):
     harm: str = field(default="", kw_only=True)
     resize_steps: tuple[Step, ...] = field(default=(), kw_only=True)
     replayed: Replayed | None = field(default=None, kw_only=True)
+    unpriced: Sequence[str] = field(default=(), kw_only=True)
 
     @property
     def patches(self) -> list[dict[str, Any]]:
@@ -155,11 +159,11 @@ class Plan(Answer):
         Returns
         -------
         dict
-            The keys of `Answer.to_dict`, and commands, interrupted, orders, harm and the plan's lists of nodes and
-            pods. With other requests, it also has patches.
+            The keys of `Answer.to_dict`, and commands, interrupted, orders, harm, unpriced and the plan's lists of
+            nodes and pods. With other requests, it also has patches.
         """
         document = {**super().to_dict(), **self._lists(), "commands": self.commands, "interrupted": self.interrupted}
-        document |= {"orders": self.orders, "harm": self.harm}
+        document |= {"orders": self.orders, "harm": self.harm, "unpriced": list(self.unpriced)}
         if self.resized is not None:
             document["patches"] = self.patches
         if self.with_current_requests is not None:
