@@ -22,7 +22,7 @@ from k8slab.cli.options import JsonOption, NoReportOption, PolicyOption, out_opt
 from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
-from k8slab.units import counted
+from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.what_if.text import FindingGroup, Section
@@ -186,6 +186,7 @@ def what_if_command(
     percentile: plans.PercentileOption = None,
     margin: plans.MarginOption = None,
     floor: plans.FloorOption = None,
+    max_types: plans.MaxTypesOption = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -265,6 +266,7 @@ def what_if_command(
         percentile=percentile,
         margin=margin,
         floor=floor,
+        max_types=max_types,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])
@@ -429,8 +431,9 @@ def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
         console.print(plain("\n".join(commands)))
     console.print()
     if not verbose:
-        notices = counted(len(plan.caveats), "notice")
-        console.print(plain(f"--verbose prints the bounds, the alternatives, the limits and {notices}."), style="dim")
+        notices = [counted(len(plan.caveats), "notice")] if plan.caveats else []
+        hidden = joined(["the bounds", "the alternatives", "the limits", *notices])
+        console.print(plain(f"--verbose prints {hidden}."), style="dim")
     if report is not None:
         console.print(Text.assemble("Report: ", (plain(report).plain, "bold")))
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.allowances import MOVES, NEW_NODES, as_allowed
@@ -15,8 +17,9 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.rule import ByResource, Floor, SizingRule
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.simulation.adoption.group_members import group_name
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
-from k8slab.validation import check_number
+from k8slab.validation import check_integer, check_number
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.effort import Effort
@@ -27,12 +30,24 @@ Requests: TypeAlias = "UsageLike | Mapping[str, Any]"
 Catalogue = InstanceCatalogue | str | PathLike[str]
 P = TypeVar("P", bound=Plan)
 
+_GROUP_WORDS: Final = ("pool", "nodepool", "node-pool", "nodegroup", "node-group")
+
 
 def _check_reserves(headroom: float, survive: str | None) -> None:
     if check_number(headroom, "headroom", 0) >= 1:
         raise InputError(f"headroom={headroom!r}; expected a share below 1, such as 0.2 for 20%")
     if survive not in (None, "node", "zone"):
         raise UnknownName("value of survive", str(survive), ["node", "zone"])
+
+
+def _group_names(dump: Dump) -> dict[str, str]:
+    """Return the node group of each node that has one. Without a provider's label, a label such as pool names it."""
+    names = {}
+    for node in dump.of("Node"):
+        own = [value for key, value in node.labels.items() if key.rpartition("/")[2] in _GROUP_WORDS]
+        if name := group_name(node) or next(iter(own), ""):
+            names[node.name] = name
+    return names
 
 
 class PlanQuestions(ABC):
@@ -60,7 +75,8 @@ class PlanQuestions(ABC):
         Parameters
         ----------
         catalogue : InstanceCatalogue or path, optional
-            The price of each instance type in use. By default, every node counts the same.
+            The price of each instance type in use. By default, every node counts the same. A spot node without a spot
+            price counts as on-demand in the search, and the saving from its removal is unknown.
         requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
             Other requests for the pods: the recommendations of the dump's VerticalPodAutoscalers, or the usage to
             derive them from. A table has the columns workload or pod, cpu and memory, and optionally time, namespace
@@ -123,16 +139,22 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        max_types: int | None = None,
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
-        A new node has an instance type of the catalog, and the zone, pool labels and taints of an existing node. It
-        runs the DaemonSet pods that select it.
+        A new node has an instance type of the catalog, and the zone, pool labels, taints, architecture and capacity
+        type of an existing node. It runs the DaemonSet pods that select it. The pods of on-demand nodes get room on
+        on-demand nodes.
+
+        The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
+        survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
 
         Parameters
         ----------
         catalogue : InstanceCatalogue or path
-            The instance types, with their allocatable resources, prices and limits.
+            The instance types, with their allocatable resources, prices and limits. A spot node has the spot price of
+            its type and zone. If a current node has no price, the saving is unknown.
         headroom : float, default 0.0
             The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
         survive : {"node", "zone"}, optional
@@ -149,6 +171,10 @@ class PlanQuestions(ABC):
             How usage becomes a request; see `consolidate`.
         floor : mapping, optional
             The smallest new requests; see `consolidate`.
+        max_types : int, optional
+            The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
+            assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
+            types, with a notice, only if its pods need them. The plan says what the limit costs.
 
         Returns
         -------
@@ -167,12 +193,14 @@ class PlanQuestions(ABC):
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
         types = as_catalogue(catalogue, "cheapest_nodes", self._baseline().dump)
         _check_reserves(headroom, survive)
+        if max_types is not None:
+            check_integer(max_types, "max_types", 1)
         allowed = as_allowed(allow, NEW_NODES)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
-            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial)
+            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial, max_types)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
@@ -238,8 +266,8 @@ class PlanQuestions(ABC):
     ) -> P:
         from k8slab.operations.plans.sizing.question import plan_with_requests
 
-        if requests is not None:
-            return plan_with_requests(plan, self._baseline(), requests, rule)
-        if rule != SizingRule.of():
+        if requests is None and rule != SizingRule.of():
             raise InputError("percentile, margin and floor require requests, the usage that they apply to")
-        return plan(self._baseline(), None)
+        baseline = self._baseline()
+        found = plan(baseline, None) if requests is None else plan_with_requests(plan, baseline, requests, rule)
+        return replace(found, group_names=_group_names(baseline.dump))

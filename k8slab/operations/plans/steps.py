@@ -119,16 +119,19 @@ class Drain:
 
 
 class Matching(NamedTuple):
-    """At least `count` objects that match a label selector and a field selector. Either may be empty."""
+    """Objects that match a label selector and a field selector. Either may be empty."""
 
-    count: int
+    at_least: int
     labels: str = ""
     fields: str = ""
 
     def wait(self, *kind: str) -> str:
         """Return the command that waits until these objects exist and are Ready."""
         selectors = [shlex.join(pair) for pair in (("-l", self.labels), ("--field-selector", self.fields)) if pair[1]]
-        return command(f"wait_ready {self.count}", *quoted(kind), *selectors)
+        return command(f"wait_ready {self.at_least}", *quoted(kind), *selectors)
+
+
+_ANY_POD: Final = Matching(1)
 
 
 @dataclass(frozen=True)
@@ -182,7 +185,7 @@ class Evict:
 
     pod: str
     to_node: str
-    siblings: Matching = Matching(1)
+    siblings: Matching = _ANY_POD
     keeps_name: bool = False
 
     def lines(self) -> list[str]:

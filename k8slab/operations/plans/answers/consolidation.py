@@ -35,7 +35,7 @@ class ConsolidationPlan(Plan):
     bound : int or float
         The most nodes that any plan removes, or with prices the most that it saves per hour.
     saving_per_hour, drain_saving_per_hour : float or None
-        The price of the nodes `removed` and `drainable`. None without prices.
+        The price of the nodes `removed` and `drainable`. None without prices, or if one of these nodes is `unpriced`.
     drain : ChangeAnswer or None
         The simultaneous drain of `drainable`, unless that is empty.
     order_dependent : list of str
@@ -75,7 +75,7 @@ class ConsolidationPlan(Plan):
             "removed": len(self.removed),
         }
         summary |= {"bound": self.bound, "moves": len(self.moves)}
-        if self.saving_per_hour is not None:
+        if self.saving_per_hour is not None or self.unpriced:
             summary |= {"drain_saving_per_hour": self.drain_saving_per_hour, "saving_per_hour": self.saving_per_hour}
         return summary | self._replay_summary
 
@@ -95,6 +95,8 @@ class ConsolidationPlan(Plan):
     def _result(self) -> str:
         nodes = counted(self._node_count, "node")
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
+        if self.unpriced and self.drain_saving_per_hour is None:
+            saving = ". The saving is unknown, because the catalog lacks prices"
         if self.drainable:
             return f"{len(self.drainable):,} of {nodes} can be drained together{saving}."
         return f"A plain drain can remove none of the {nodes}."
@@ -137,6 +139,8 @@ class ConsolidationPlan(Plan):
         if self.outages or self.possible_outages:
             sentences.append("Two replicas and a disruption budget prevent the outage of a workload in a drain.")
         sentences += self._reserves()
+        if self.unpriced:
+            sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
         saving = "" if self.saving_per_hour is None else f" and save {money(self.saving_per_hour)}"
         if self._removes_more:
             sentences.append(
@@ -145,7 +149,7 @@ class ConsolidationPlan(Plan):
             )
             if self.rejected_harm:
                 sentences.append(f"Another drain was rejected, because in its simulation {self.rejected_harm}.")
-        if self.saving_per_hour is None:
+        if self.saving_per_hour is None and not self.unpriced:
             is_best = self.bound == len(self.removed)
             sentences.append("No plan removes more." if is_best else f"The upper bound for any plan is {self.bound:,}.")
         else:

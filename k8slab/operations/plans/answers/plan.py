@@ -80,6 +80,9 @@ class Plan(Answer):
         With other requests, the source of `patches` and of their commands.
     replayed : object, optional
         With other requests, the source of `replay`.
+    unpriced : sequence of str, default ()
+        The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
+        or a saving that includes one of them is None.
     disruptions : object, optional
         The source of `outages`, `possible_outages`, `restarted_jobs` and `lost_local_data`.
     given_up : tuple of Notice, default ()
@@ -98,6 +101,7 @@ class Plan(Answer):
     harm: str = field(default="", kw_only=True)
     resize_steps: tuple[Step, ...] = field(default=(), kw_only=True)
     replayed: Replayed | None = field(default=None, kw_only=True)
+    unpriced: Sequence[str] = field(default=(), kw_only=True)
     disruptions: Disruptions = field(default=Disruptions(), kw_only=True)
     given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
     group_names: Mapping[str, str] | None = field(default=None, kw_only=True)
@@ -237,7 +241,7 @@ class Plan(Answer):
             plan's lists of nodes, pods and workloads. With other requests, it also has patches.
         """
         document = {**super().to_dict(), **self._lists(), "commands": self.commands, "interrupted": self.interrupted}
-        document |= {"orders": self.orders, "harm": self.harm}
+        document |= {"orders": self.orders, "harm": self.harm, "unpriced": list(self.unpriced)}
         document |= {
             "overview": self.overview,
             "explanations": self.explanations,
