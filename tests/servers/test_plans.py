@@ -1,9 +1,12 @@
 """Run the commands that plans print on a real control plane."""
 
 import json
+import os
 import shlex
+import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
@@ -58,16 +61,34 @@ def wait_for_pods(kubelets, count):
     wait_until(lambda: len(running_nodes(kubelets)) == count, f"{count} pods to run", timeout=240)
 
 
-def carry_out(plan, server, kubelets):
-    """Run each line in a shell whose kubectl has the server's kubeconfig. A prompt waits for the pods to settle."""
+def start(plan, server):
+    """Start the script in a shell whose kubectl has the server's kubeconfig."""
     kubectl = [program("kubectl"), "--kubeconfig", str(server.kubeconfig), "--cache-dir", str(server.folder / "cache")]
-    for line in plan.commands:
-        if line.startswith("read "):
-            kubelets.settle(1)
-        else:
-            script = f'kubectl() {{ {shlex.join(kubectl)} "$@"; }}\n{line}'
-            done = subprocess.run(["bash", "-c", script], capture_output=True, text=True, timeout=600)
-            assert done.returncode == 0, done.stderr
+    script = "\n".join([f'kubectl() {{ {shlex.join(kubectl)} "$@"; }}', *plan.commands])
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": subprocess.PIPE}
+    return subprocess.Popen(["bash", "-c", script], text=True, start_new_session=True, **pipes)
+
+
+@contextmanager
+def running_script(plan, server):
+    """Run the script during the block, and wait for its success afterward."""
+    with start(plan, server) as script:
+        try:
+            yield script
+            errors = script.communicate(timeout=600)[1]
+            assert script.returncode == 0, errors
+        finally:
+            if script.poll() is None:
+                os.killpg(script.pid, signal.SIGKILL)
+
+
+def carry_out(plan, server):
+    with running_script(plan, server):
+        pass
+
+
+def cordoned(server):
+    return {item["metadata"]["name"] for item in server.list("Node", "v1") if item["spec"].get("unschedulable")}
 
 
 def plan_for(pool, items):
@@ -95,7 +116,7 @@ def test_planned_drains_preempt_no_pod_fail_no_job_and_leave_no_pod_pending(tmp_
             assert plan.ok, plan.text
             assert len(plan.drainable) >= 0.4 * size
         with ThreadPoolExecutor(len(plans)) as pool:
-            list(pool.map(lambda plan: carry_out(plan, server, kubelets), plans))
+            list(pool.map(lambda plan: carry_out(plan, server), plans))
         wait_for_pods(kubelets, pod_count(objects))
         assert not preempted_namespaces(server)
         assert [job["status"].get("conditions") for job in server.list("Job", "batch/v1")] == [None] * 2 * len(POOLS)
@@ -112,21 +133,49 @@ def test_commands_make_room_and_then_move_all_pods_to_the_cheapest_nodes(tmp_pat
         kubelets.settle(1)
         room = k8slab.ClusterWhatIf(dump_of(server), progress=False).make_room("big")
         assert (room.ok, len(room.moves)) == (True, 1)
-        carry_out(room, server, kubelets)
+        carry_out(room, server)
         wait_for_pods(kubelets, 7)
+        assert not any(item["spec"].get("taints") for item in server.list("Node", "v1"))
+
+        shell = {"apiVersion": "v1", "kind": "Pod", **template("shop", "shell", "0")}
+        shell["metadata"] |= {"name": "shell", "namespace": "shop"}
+        create(server, shell)
+        wait_for_pods(kubelets, 8)
 
         catalogue = InstanceCatalogue(
             [InstanceType(name="five", resources={"cpu": "5", "memory": "64Gi"}, price_per_hour=1)]
         )
         cheapest = k8slab.ClusterWhatIf(dump_of(server), progress=False).cheapest_nodes(catalogue, effort=0.1)
-        assert cheapest.ok
-        for number, zone in enumerate([*cheapest.nodes["zone"], *cheapest.spare["zone"]], start=3):
-            new = node("shop", number, 5)
-            new["metadata"]["labels"][ZONE] = zone
-            create(server, new)
-        carry_out(cheapest, server, kubelets)
+        assert (cheapest.ok, cheapest.by_hand) == (True, ["shop/shell"])
+        with running_script(cheapest, server):
+            for number, zone in enumerate([*cheapest.nodes["zone"], *cheapest.spare["zone"]], start=3):
+                kubelets.settle(1)
+                assert not cordoned(server)
+                new = node("shop", number, 5)
+                new["metadata"]["labels"][ZONE] = zone
+                create(server, new)
+            wait_until(lambda: cordoned(server) == set(cheapest.replaced), "the cordon")
+            kubelets.settle(2)
+            assert set(running_nodes(kubelets)) <= set(cheapest.replaced)
+            server.kubectl("delete", "pod", "shell", "-n", "shop")
         wait_for_pods(kubelets, 7)
         assert set(cheapest.replaced).isdisjoint(running_nodes(kubelets))
+
+
+def test_refused_eviction_stops_the_moves_and_leaves_no_taint(tmp_path):
+    with ControlPlane(tmp_path) as server:
+        kubelets = Kubelets(server)
+        web = controller("Deployment", "shop", 6, template("shop", "web", "1"))
+        create(server, namespace("shop"), *(node("shop", number, 4) for number in range(3)), web)
+        wait_for_pods(kubelets, 6)
+        create(server, single_pod("shop", "big", 3))
+        kubelets.settle(1)
+        room = k8slab.ClusterWhatIf(dump_of(server), progress=False).make_room("big")
+        server.kubectl("create", "pdb", "web", "-n", "shop", "--selector=app=web", "--max-unavailable=0")
+        with start(room, server) as script:
+            assert "disruption budget" in script.communicate(timeout=120)[1]
+        assert script.returncode == 1
+        assert not any(item["spec"].get("taints") for item in server.list("Node", "v1"))
 
 
 def test_order_of_the_nodes_decides_whether_a_drain_succeeds(tmp_path):

@@ -54,6 +54,7 @@ def or_current_nodes(
         spare=None,
         drain_order=(),
         by_hand=(),
+        given_up=(),
         orders=0,
         harm="",
         replayed=replayed,

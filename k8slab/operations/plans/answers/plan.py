@@ -29,7 +29,7 @@ _MAX_NAMED: Final = 3
 # The notices about what can make the real commands fail although their simulation passes. The commands repeat them.
 _BEFORE_COMMANDS: Final = (
     "drain-blocker", "new-accelerators", "new-architecture", "node-autoscaler", "other-pending", "rejected-requests",
-    "several-architectures", "stale-dump",
+    "several-architectures", "stale-dump", "type-limit",
 )  # fmt: skip
 _WITHOUT_SCRIPT: Final = "See .notes and .caveats for bounds, alternatives and notices."
 # By the code of a notice in `given_up`, its subject in a few words.
