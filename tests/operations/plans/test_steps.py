@@ -16,8 +16,8 @@ SPEC = {"containers": [{"name": f"c{number}", "resources": {"requests": {"cpu": 
 PATCH = {"kind": "Deployment", "metadata": {"name": "web", "namespace": "shop"}, "spec": SPEC}
 
 
-def run(steps, kubectl, shell="sh"):
-    text = "\n".join(["sleep() { :; }", f"kubectl() {{ {kubectl}; }}", *script(steps)])
+def run(steps, kubectl, shell="sh", sleep=":"):
+    text = "\n".join([f"sleep() {{ {sleep}; }}", f"kubectl() {{ {kubectl}; }}", *script(steps)])
     return subprocess.run([shell, "-c", text], capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
 
 
@@ -46,9 +46,8 @@ def test_drain_does_not_start_if_the_new_nodes_do_not_become_ready():
     assert (done.returncode, done.stdout) == (1, "wait\n")
 
 
-@pytest.mark.long
 def test_drain_does_not_start_if_the_new_nodes_never_appear():
-    done = run([AwaitNodes([Matching(1, "zone=a")]), Drain("a")], '[ "$1" != get ] && echo "$1"')
+    done = run([AwaitNodes([Matching(1, "zone=a")]), Drain("a")], '[ "$1" != get ] && echo "$1"', sleep="tries=900")
     assert (done.returncode, done.stdout, done.stderr) == (1, "", "Fewer than 1 match: nodes -l zone=a\n")
 
 

@@ -49,8 +49,12 @@ class Fact(NamedTuple):
 
     def most_items(self, lines: int) -> int:
         """Return how many items fit into so many lines."""
-        counts = range(min(len(self.items), lines * WIDTH), 1, -1)
-        return next((count for count in counts if len(self.lines(count)) <= lines), 1)
+        if len(self.lines(len(self.items))) <= lines:
+            return len(self.items)
+        count = 1
+        while count < len(self.items) and len(self.lines(count + 1)) <= lines:
+            count += 1
+        return count
 
 
 class Overview(NamedTuple):
