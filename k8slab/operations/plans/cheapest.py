@@ -434,15 +434,17 @@ class CheapestNodes:
         if len(diverged) or rejected:
             has_left = np.append(chosen, -1)[verifier.node_of] != packing.node_of
             diverged = np.union1d(diverged, packing.node_of[has_left])
-        return _Verified(candidates, chosen, names, verifier, self._stranded(candidates, chosen, verifier), diverged)
+        verified = _Verified(candidates, chosen, names, verifier, [], diverged)
+        return verified._replace(stranded=self._stranded(candidates, verified))
 
-    def _stranded(self, candidates: _Candidates, chosen: Ints, verifier: Verifier) -> list[int]:
+    def _stranded(self, candidates: _Candidates, verified: _Verified) -> list[int]:
         """Return the pods that pass the filters on no other node if their node or zone is lost."""
         if self._survive is None:
             return []
-        domains = np.append(candidates.fleet.failure_domain[chosen], -1)
+        verifier = verified.verifier
+        domains = np.append(candidates.fleet.failure_domain[verified.chosen], -1)
         fallback = candidates.search.best_fallback
-        wanted = np.where(fallback >= 0, np.searchsorted(chosen, fallback), -1)
+        wanted = np.where(fallback >= 0, np.searchsorted(verified.chosen, fallback), -1)
         stranded = []
         for domain in np.unique(domains[:-1]).tolist():
             pods = np.flatnonzero(domains[verifier.node_of] == domain).tolist()

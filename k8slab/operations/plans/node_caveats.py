@@ -109,14 +109,14 @@ def price_caveats(cluster: Settled, catalogue: InstanceCatalogue, removed: Ints)
     """Yield the notices about the saving from the removal of some nodes."""
     prices = cluster.listed_prices(catalogue)
     found = {node: price for node in removed.tolist() if (price := prices[node]) is not None}
-    unknown = [node for node, price in found.items() if not price.is_known]
-    if count := int(cluster.spot[unknown].sum()):
+    known = [node for node, price in found.items() if price.is_known]
+    if count := int(cluster.spot[np.setdiff1d(removed, known)].sum()):
         message = (
             f"The catalog has no spot price for {counted(count, 'spot node')}, so the saving is unknown. "
             "Add a column spot_price_per_hour."
         )
         yield Notice("spot-prices", message, count)
-    if count := int((~cluster.spot[unknown]).sum()):
+    if count := sum(not (price.is_known or cluster.spot[node]) for node, price in found.items()):
         message = f"The catalog has no price for {counted(count, 'reserved node')}, so the saving is unknown."
         yield Notice("reserved-prices", message, count)
     if count := sum(price.is_mean for price in found.values()):

@@ -80,6 +80,10 @@ class _Pool(NamedTuple):
     by_type: dict[str, ApiObject]
     architectures: set[str]
 
+    def devices(self) -> set[str]:
+        """Return the extended resources of the nodes."""
+        return {name for node in self.by_type.values() for name in devices_of(_allocatable(node))}
+
 
 class _Candidate(NamedTuple):
     """An offer, with the amounts of its type and the node `offer.like`."""
@@ -111,9 +115,7 @@ class NodeKinds:
     def offers(self) -> Iterator[Offer]:
         """Yield the kinds, pool by pool."""
         pools = self._pools()
-        devices = [
-            {name for node in pool.by_type.values() for name in devices_of(_allocatable(node))} for pool in pools
-        ]
+        devices = [pool.devices() for pool in pools]
         for pool, own in zip(pools, devices, strict=True):
             # Devices need the image and the plugin of a pool that has them.
             elsewhere = set().union(*devices) - own

@@ -83,11 +83,11 @@ def with_same_platform(
         return policy
     needs = {}
     for index, pod in enumerate(pods):
-        os, architecture, is_machine = _needs(origins, pod, columns.spec(index))
+        own = _needs(origins, pod, columns.spec(index))
         needs[pod.name] = Needs(
-            os="" if Allow.OTHER_OS in allow else os,
-            architecture="" if Allow.OTHER_ARCHITECTURE in allow else architecture,
-            is_machine=is_machine and Allow.VIRTUAL_NODE not in allow,
+            os="" if Allow.OTHER_OS in allow else own.os,
+            architecture="" if Allow.OTHER_ARCHITECTURE in allow else own.architecture,
+            is_machine=own.is_machine and Allow.VIRTUAL_NODE not in allow,
         )
     return with_needs(policy, needs)
 

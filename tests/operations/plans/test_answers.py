@@ -94,7 +94,7 @@ def test_headline_of_cheapest_nodes(fields, ending, ok):
     ("fields", "notes"),
     [
         ({}, []),
-        ({"current_cost_per_hour": None}, ["The catalog lacks types of the current nodes, so the saving is unknown."]),
+        ({"current_cost_per_hour": None}, ["The catalog lacks prices of the current nodes, so the saving is unknown."]),
         ({"kept": ["k"]}, ["The plan and its costs leave out 1 node whose pods no new node suits: k."]),
         ({"headroom": 0.25}, ["Each node keeps 25% of its CPU and memory free."]),
         ({"survive": "node"}, ["If any one node is lost, its pods fit on the remaining new nodes."]),

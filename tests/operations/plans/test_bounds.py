@@ -27,14 +27,14 @@ def test_larger_difference_is_an_error(bound):
 @pytest.mark.long
 @pytest.mark.parametrize("question", ["consolidate", "cheapest_nodes"])
 def test_plan_does_not_hide_a_wrong_bound(question, monkeypatch):
-    solve = bounds._solve
+    solve = bounds.solve
 
     def overestimate(*arguments):
         result = solve(*arguments)
         result.mip_dual_bound = result.fun = 1.5 * result.fun
         return result
 
-    monkeypatch.setattr(bounds, "_solve", overestimate)
+    monkeypatch.setattr(bounds, "solve", overestimate)
     # Both nodes stay, which costs 2 against a bound of 3. New nodes cost at most 0.38 against a bound of 0.54.
     case = case_of("xx", app("web", 3000, "a"), app("api", 3000, "b"))
     arguments = [catalogue_of(case)] if question == "cheapest_nodes" else []

@@ -47,7 +47,7 @@ def test_saving_names_the_drained_spot_nodes(tmp_path, kept, has_notice):
     pinned = deployment("web", [kept], nodeSelector={"keep": kept})
     cluster = ask(eks_node("a", labels={"keep": "a", **SPOT}), eks_node("b", labels={"keep": "b"}), *pinned)
     plan = cluster.consolidate(price_list(tmp_path), effort=0.01)
-    assert ("The saving counts 1 spot node at the catalog's price." in plan.text) == has_notice
+    assert ("spot-prices" in messages(plan), plan.drain_saving_per_hour is None) == (has_notice, has_notice)
 
 
 @pytest.mark.mostly_long
@@ -63,7 +63,7 @@ def test_plan_says_if_the_prices_are_those_of_another_region(zone, has_notice):
 @pytest.mark.parametrize("labels", [{}, {"karpenter.sh/nodepool": "general"}])
 def test_cheapest_nodes_say_that_the_node_autoscaler_is_left_out(tmp_path, labels):
     cluster = ask(eks_node("a", labels=labels), *deployment("web", ["a"]))
-    plan = cluster.cheapest_nodes(price_list(tmp_path, "m5.xlarge"), effort=0.01)
+    plan = cluster.cheapest_nodes(price_list(tmp_path, "m5.large"), effort=0.01)
     assert ("node-autoscaler" in messages(plan)) == bool(labels)
 
 

@@ -22,7 +22,9 @@ MEDIUM = catalogue_of(UNEVEN)["medium"]
 
 
 def cheapest(case, *more, limit=None):
-    return what_if(case, *more).cheapest_nodes(InstanceCatalogue([replace(MEDIUM, limit=limit)]), effort=0.1)
+    """Return the plan that replaces the nodes, whose own type is too expensive to keep."""
+    types = [replace(MEDIUM, name="new", limit=limit), replace(MEDIUM, price_per_hour=1, limit=0)]
+    return what_if(case, *more).cheapest_nodes(InstanceCatalogue(types), effort=0.1)
 
 
 @pytest.mark.long
@@ -36,7 +38,7 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
     assert (plan.ok, plan.orders, plan.spare["node"].tolist()) == (True, 7, ["new-node-2"])
     assert (plan.cost_per_hour, plan.summary["drain_cost_per_hour"]) == pytest.approx((0.38, 0.57))
     assert plan.headline.startswith("The pods fit on 3 new nodes for 0.570 per hour")
-    assert "that costs 0.190 per hour (139 per month) more" in plan.headline
+    assert "that saves 1.430 per hour" in plan.headline
     assert "2 nodes for 0.380 per hour (277 per month) would hold them, but there are no commands" in plan.text
     assert "`spare`" in plan.commands[0]
     assert plan.commands[0].startswith("# Create the 3 new nodes")

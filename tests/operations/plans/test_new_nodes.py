@@ -47,7 +47,7 @@ def selecting(key, *values, operator="In"):
 
 @pytest.mark.long
 def test_new_nodes_hold_no_more_pods_than_the_nodes_of_their_type(tmp_path):
-    objects = [*(eks_node(name, "t3.medium") for name in "abc"), *deployment("hook", [*"abc"] * 15, "10m")]
+    objects = [*(eks_node(name, "t3.medium") for name in "abcde"), *deployment("hook", [*"abc"] * 15, "10m")]
     plan = cheapest(objects, price_list(tmp_path, "t3.medium"))
     assert (plan.ok, len(plan.nodes), plan.moves["to_node"].value_counts().max() <= 17) == (True, 3, True)
     assert codes(plan) & {"assumed-node", "assumed-zones", "burstable-types"} == {"burstable-types"}

@@ -103,7 +103,7 @@ def test_mac_and_a_machine_that_the_system_fills_are_no_nodes():
         ([eks_node("a", "m5.4xlarge", labels=MANAGED)], [4, 29, 234, 737], True),
         ([eks_node("a", "m5.4xlarge", pods="110")], [4, 29, 110, 250], True),
         ([eks_node("a", pods="110")], [34, 110, 110, 110], False),  # prefix delegation
-        ([eks_node("a", pods="44")], [4, 29, 44, 44], False),  # custom networking
+        ([eks_node("a", pods="50")], [4, 29, 50, 50], False),  # a setting of the kubelet
         ([eks_node("a", pods="110"), eks_node("b", "t3.medium")], [4, 17, 17, 17], False),
     ],
 )
@@ -112,6 +112,19 @@ def test_pod_limits_follow_the_interfaces_only_if_the_nodes_do(nodes, expected, 
     found = [describe(nodes, item) for item in types]
     assert [size(item)[2] for item in found] == expected
     assert found[0].assumptions[0] is (Assumption.PODS_BY_INTERFACES if by_rule else Assumption.PODS_LIKE_NODES)
+
+
+@pytest.mark.parametrize(
+    ("pods", "expected"),
+    [("44", [3, 20, 44]), ("42", [1, 18, 42]), ("30", [2, 11, 30])],
+    ids=["custom networking", "Cilium", "two reserved interfaces"],
+)
+@pytest.mark.parametrize("labels", [{}, MANAGED])
+def test_new_nodes_use_as_few_interfaces_as_the_nodes(pods, expected, labels):
+    types = [listed("t3.micro"), listed("c5.large"), listed("c5.4xlarge", 16)]
+    found = [describe([eks_node("a", pods=pods, labels=labels)], item) for item in types]
+    assert [size(item)[2] for item in found] == expected
+    assert found[1].assumptions[0] is Assumption.PODS_BY_FEWER_INTERFACES
 
 
 @pytest.mark.parametrize(

@@ -165,7 +165,7 @@ class CheapestNodesPlan(Plan):
         if self.harm:
             return f"With chosen destinations, the pods fit on {nodes}."
         if self.current_cost_per_hour is None:
-            return f"The pods fit on {nodes}. The saving is unknown.{by_hand}"
+            return f"The pods fit on {nodes}.{by_hand}"
         saving = self.current_cost_per_hour - self.drain_cost_per_hour
         change = f"saves {money(saving)}" if saving > -_TOLERANCE else f"costs {money(-saving)} more"
         return f"The pods fit on {nodes}. Compared with the current {len(self.replaced):,}, that {change}.{by_hand}"
@@ -180,7 +180,7 @@ class CheapestNodesPlan(Plan):
                 "would hold them, but there are no commands for that.",
             )
         if self.current_cost_per_hour is None:
-            sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
+            sentences.append("The catalog lacks prices of the current nodes, so the saving is unknown.")
         if self.max_types is not None and self.max_types_cost_per_hour is not None:
             limit = counted(self.max_types, "type")
             sentences.append(f"The limit of {limit} per node group costs {money(self.max_types_cost_per_hour)}.")
