@@ -233,7 +233,7 @@ class CheapestNodesPlan(Plan):
                 f"With chosen destinations, {counted(len(self.nodes), 'node')} for {money(self.cost_per_hour)} "
                 "would hold them, but there are no commands for that.",
             )
-        if self.current_cost_per_hour is None:
+        if self.unpriced:
             sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
         if self._has_commands:
             sentences += self._costs()
