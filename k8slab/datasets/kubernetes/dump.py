@@ -357,6 +357,10 @@ class Dump:
         """Return the ConfigMaps that have a name, in input order. They also count among `others`."""
         return [*self._config_maps.values()]
 
+    def cron_jobs(self) -> list[ApiObject]:
+        """Return the CronJobs that have a name, in input order. They also count among `others`."""
+        return [obj for name, obj in self._other_objects.items() if _is_cron_job(obj, name.group)]
+
     def kind_counts(self) -> Counter[str]:
         """Return the number of objects of each kind."""
         return Counter({kind: len(found) for kind, found in self._objects.items()}) + self.others
@@ -402,6 +406,8 @@ class Dump:
             self.report.add("component-settings", f"{obj.metadata.get('name')} ({component})")
         elif is_named_config_map and obj.name in (STATUS_CONFIG_MAP, PRIORITY_CONFIG_MAP):
             pass  # A simulation reads these, and every snapshot of an autoscaled cluster has them.
+        elif _is_cron_job(obj, api_group(api_version)) and entry is None:
+            self.report.add("idle-cron-job", obj.full_name)
         elif is_admission_kind(obj.kind, api_version):
             self.report.add("admission-kind" if may_affect_pods(obj, self._modeled_groups()) else "unused-kind", name)
         elif has_no_effect(obj.kind, api_version) or (entry is not None and not entry["pods"]):
@@ -488,6 +494,10 @@ def _has_name(obj: ApiObject) -> bool:
     if not isinstance(metadata, Mapping):
         return False
     return bool(metadata.get("name")) and all(isinstance(metadata.get(key) or "", str) for key in ("name", "namespace"))
+
+
+def _is_cron_job(obj: ApiObject, group: str) -> bool:
+    return obj.kind == "CronJob" and group in ("", "batch") and _has_name(obj)
 
 
 def _is_read(item: Item) -> bool:

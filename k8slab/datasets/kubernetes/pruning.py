@@ -224,6 +224,10 @@ _RULES: Final = {
     "Pod": _without(metadata=_METADATA, spec=_SPEC_OF_POD, status=_POD_STATUS),
     "Node": _without(metadata=_METADATA, status=_without("addresses daemonEndpoints", conditions=_NODE_CONDITION)),
     **dict.fromkeys(_CONTROLLER_KINDS, _controller(_without(template=_for_objects(_template)))),
+    "CronJob": _without(
+        metadata=_METADATA,
+        spec=_without(jobTemplate=_without(metadata=_METADATA, spec=_without(template=_for_objects(_template)))),
+    ),
     "Workload": _without(
         metadata=_METADATA,
         spec=_without(podSets=_without(template=_without(metadata=_METADATA, spec=_POD_SPEC))),
@@ -240,8 +244,12 @@ _RULES: Final = {
     "ResourceClaim": _without(metadata=_METADATA, spec=_CLAIM_SPEC, status=_without("devices", allocation=_CLAIM_SPEC)),
     "ResourceClaimTemplate": _without(metadata=_METADATA, spec=_without(spec=_CLAIM_SPEC)),
 }
-_RULES_WITH_WHOLE_TEMPLATES: Final = _RULES | dict.fromkeys(_CONTROLLER_KINDS, _controller(_without()))
 _OTHER: Final = _without(metadata=_METADATA)
+_RULES_WITH_WHOLE_TEMPLATES: Final = {
+    **_RULES,
+    **dict.fromkeys(_CONTROLLER_KINDS, _controller(_without())),
+    "CronJob": _OTHER,
+}
 
 
 def prune(body: Body, kind: str = "", *, whole_templates: bool = False) -> dict[str, Any]:

@@ -23,6 +23,7 @@ _MESSAGES: Final = {
     "immovable": ("running pod", "Kept {0} in place: {1}."),
     "unknown-field": ("unknown field", "Ignored {0}: {1}."),
     "unknown-kind": ("object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}."),
+    "idle-cron-job": ("CronJob", "Schedules are not modeled, so no run starts for {0}: {1}."),
     "kueue-object": ("Kueue object", "The {0} in the input affect only Kueue's decisions on applied changes: {1}."),
     "kueue-incomplete": (
         "", "Kueue's admission cannot be evaluated, because the dump lacks {1}. `k8slab snapshot` saves these objects."

@@ -39,7 +39,7 @@ _NOTES: Final = ("unchanged-object", "server-validated")
 # The notices that only say what was done with input that is fully understood. Any other could change a verdict.
 _ROUTINE: Final = IN_ANSWER | {
     "autoscaled", "autoscaler-group", "cron-job", "drifted-node", "finished", "helm-hook", "inactive", "kueue-other",
-    "node-age", "other-file", "resized", "static-node", "unused-kind", "vertical-autoscaler",
+    "idle-cron-job", "node-age", "other-file", "resized", "static-node", "unused-kind", "vertical-autoscaler",
 }  # fmt: skip
 _NODE_POOL_LABEL: Final = "karpenter.sh/nodepool"
 _MAX_NAMED: Final = 3

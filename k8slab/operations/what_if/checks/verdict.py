@@ -15,7 +15,7 @@ IN_ANSWER: Final = frozenset({
 # Notices that describe what the simulation does, or an assumption that the documentation states.
 _DESCRIPTIVE: Final = frozenset({
     "argo-update", "assumed-namespace", "attach-limits", "autoscaled", "cron-job", "descheduler-time",
-    "expanded", "finished", "helm-hook",
+    "expanded", "finished", "helm-hook", "idle-cron-job",
     "inactive", "injected", "kueue-defaults", "kueue-inactive", "kueue-limited",
     "missing-label", "missing-replicas", "new-namespace", "no-controller",
     "not-ready", "not-rolled-out", "other-file", "quota", "removed-field", "reset-replicas", "resized-replacement",
