@@ -19,12 +19,13 @@ if TYPE_CHECKING:
 
 # The options that turn usage into requests.
 _SIZING: Final = ("percentile", "margin", "floor")
+_RESERVES: Final = ("headroom", "survive", "accept")
 _HISTORY: Final = "7d"
 _RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
 _SETTINGS: Final = {
-    "consolidate": ("catalogue", "requests", "move_local_data", "effort", "headroom", "survive", "allow", *_SIZING),
-    "cheapest_nodes": ("headroom", "survive", "requests", "effort", "allow", *_SIZING),
+    "consolidate": ("catalogue", "requests", "move_local_data", "effort", *_RESERVES, "allow", *_SIZING),
+    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", *_SIZING),
     "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
@@ -79,7 +80,7 @@ EffortOption = Annotated[float | None, _option("--effort", "Multiply the length 
 
 @dataclass(frozen=True)
 class PlanOptions:
-    """The values of the options. `catalogue` and `namespace` also apply to other questions."""
+    """The values of the options. `catalogue`, `namespace` and `accept` also apply to other questions."""
 
     consolidate: bool
     cheapest_nodes: Path | None
@@ -95,6 +96,7 @@ class PlanOptions:
     percentile: str | None = None
     margin: str | None = None
     floor: str | None = None
+    accept: list[str] | None = None
 
     @property
     def question(self) -> str | None:
@@ -106,7 +108,7 @@ class PlanOptions:
         given = [name for name in self._given() if name != self.question]
         if self.question is None:
             for name in given:
-                if name not in ("catalogue", "namespace"):
+                if name not in ("catalogue", "namespace", "accept"):
                     takers = [_flag(question) for question, settings in _SETTINGS.items() if name in settings]
                     raise InputError(f"{_flag(name)} requires {' or '.join(takers)}")
             return
@@ -114,6 +116,8 @@ class PlanOptions:
             raise InputError(f"{_flag(self.question)} cannot be combined with {joined(map(_flag, foreign))}")
         if self.survive not in (None, "node", "zone"):
             raise InputError(f"--survive {self.survive}: expected node or zone")
+        if self.accept and self.survive is None:
+            raise InputError("with a plan, --accept requires --survive")
         if self.headroom is not None:
             _share(self.headroom)
         for name in _SIZING:

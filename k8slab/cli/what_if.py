@@ -166,7 +166,8 @@ def what_if_command(
             "--accept",
             metavar="KIND[/NAME]",
             show_default=False,
-            help="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas.",
+            help="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas. "
+            "With --survive, workloads that a loss strands even without the plan, or already-stranded for all.",
         ),
     ] = None,
     server_dry_run: Annotated[
@@ -261,6 +262,7 @@ def what_if_command(
         percentile=percentile,
         margin=margin,
         floor=floor,
+        accept=accept,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])

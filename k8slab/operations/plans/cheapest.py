@@ -19,6 +19,7 @@ from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
+from k8slab.operations.plans.cron_job_nodes import CronJobRoom
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.migration import Migration
@@ -374,7 +375,8 @@ class CheapestNodes:
         offers = self._offers
         chosen = self._chosen_kinds
         allowance = self._limit - np.bincount(self._type[chosen], minlength=len(self._limit))
-        others = self._spare_kinds()
+        room = CronJobRoom(self._original, offers, self._price)
+        others = np.setdiff1d(np.union1d(self._spare_kinds(), room.kinds), chosen)
         kinds = np.append(chosen, others)
         names = [*plan.nodes["node"], *(f"spare-kind-{kind}" for kind in others.tolist())]
         new_nodes = {
@@ -388,7 +390,8 @@ class CheapestNodes:
         }
         table = self._node_frame(kinds, names)
         migration = Migration(self._original, plan, offers.cluster.baseline.dump, new_nodes, table, self._effort)
-        plan = migration.confirmed(trial)
+        by_number = dict(zip(kinds.tolist(), new_nodes.values(), strict=True))
+        plan = migration.confirmed(room, by_number, trial)
         spare = (
             set() if plan.spare is None else set(plan.spare[["instance_type", "zone", "like"]].itertuples(index=False))
         )

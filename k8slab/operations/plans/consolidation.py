@@ -24,7 +24,7 @@ from k8slab.operations.plans.bounds import (
     exact_removal,
     supply_matrix,
 )
-from k8slab.operations.plans.drains import DrainSearch
+from k8slab.operations.plans.drains import ConfirmedDrain, DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.given_up import given_up
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
@@ -36,6 +36,7 @@ from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.operations.what_if import caveats
+from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import counted, joined
@@ -48,6 +49,7 @@ _WEAKER_WITH_PRICES: Final = 10
 # The most rejected pods of one verification whose cause is looked up.
 _MAX_EXPLAINED: Final = 50
 _VIRTUAL: Final = Cause("it is a virtual node")
+_NEEDED_BY_CRON_JOB: Final = "the next run of this CronJob needs the node"
 _NEEDED_IN_REPLAY: Final = Cause("the replay of the new requests needs it")
 
 
@@ -55,6 +57,7 @@ def consolidate(
     cluster: Settled, prices: InstanceCatalogue | None, effort: Effort, reserves: Reserves, trial: Trial | None
 ) -> ConsolidationPlan:
     """Return the plan of `ClusterWhatIf.consolidate`. With a trial, it keeps the nodes that the replay needs."""
+    reserves.require_second_zone()
     plan = first = Consolidation(cluster, prices, effort, reserves).plan()
     if trial is None:
         return plan
@@ -122,10 +125,12 @@ class Consolidation:
             best, moved = min((best, moved), other, key=lambda item: self._cost[item[0].is_open].sum())
         closed = cluster.nodes.alive & ~best.is_open
         reserves = self._reserves
-        # The search for a drain does not know all reserves, but any part of the verified plan leaves more room.
-        may_go = self._is_optional if reserves.is_empty else closed
-        drain = DrainSearch(cluster, self._problem, self._rows, self._cost, may_go, self._effort, reserves).run(closed)
+        search = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort, reserves)
+        drain = search.run(closed)
+        best, moved = self._as_drained(drain, best) or (best, moved)
+        closed = cluster.nodes.alive & ~best.is_open
         end = None if drain.rehearsal is None else drain.rehearsal.end
+        stranded = reserves.stranded(end)
         names = cluster.nodes.names
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
@@ -152,9 +157,38 @@ class Consolidation:
             rejected_harm=drain.last_harm,
             headroom=reserves.headroom,
             survive=reserves.survive,
-            stranded=reserves.stranded(end),
-            given_up=() if end is None else tuple(given_up(cluster, self._problem, self._rows, end)),
+            stranded=stranded,
+            already_stranded=stranded,
+            given_up=() if end is None else self._given_up(end),
         )
+
+    def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> tuple[Solution, Ints] | None:
+        """Return the result of `_verified` for the nodes of the drain, if they are others of the same cost."""
+        cluster = self._cluster
+        is_open = cluster.nodes.alive.copy()
+        is_open[drain.nodes] = False
+        saves_less = self._cost[is_open].sum() > self._cost[best.is_open].sum() + TOLERANCE
+        if drain.answer is None or saves_less or (is_open == best.is_open).all():
+            return None
+        landed = dict(zip(drain.answer.moved["pod"], drain.answer.moved["to_node"], strict=True))
+        pods = [cluster.pods[row] for row in self._rows.tolist()]
+        node_of = np.array([cluster.state.node_row(landed.get(pod.name, pod.node)) for pod in pods], dtype=np.int64)
+        solution, moved = self._verified(Solution(node_of, is_open))
+        return (solution, moved) if (solution.is_open == is_open).all() else None
+
+    def _given_up(self, end: SteadyState) -> tuple[Notice, ...]:
+        cron_jobs = self._reserves.cron_jobs
+        return *given_up(self._cluster, self._problem, self._rows, end), *cron_jobs.notices(cron_jobs.missing_at(end))
+
+    def _kept_for_cron_jobs(self, is_open: Mask) -> dict[int, str]:
+        """Return the optional open nodes without which a CronJob has too little room, each with such a CronJob."""
+        cron_jobs = self._reserves.cron_jobs
+        kept: dict[int, str] = {}
+        for name, count in cron_jobs.needed.items():
+            capacity = cron_jobs.capacity_now[name]
+            is_needed = is_open & self._is_optional & (capacity[is_open].sum() - capacity < count)
+            kept |= dict.fromkeys(np.flatnonzero(is_needed).tolist(), name)
+        return kept
 
     def _without(self, rows: Ints) -> NodeColumns:
         """Return the nodes without these pods, and without the headroom."""
@@ -173,6 +207,7 @@ class Consolidation:
         model = problem.model
         nodes = len(self._cost)
         supply = supply_matrix(demands(problem, np.ones(len(self._rows), dtype=np.bool_)), nodes)
+        supply = np.ascontiguousarray(np.hstack([supply, self._reserves.cron_jobs.supply()]))
         room = np.maximum(problem.room, 0) @ model.scale
         pods = np.bincount(model.home, minlength=nodes)
         preference = _PREFER_LARGE * room / max(room.max(), TOLERANCE) + _PREFER_BUSY * pods / max(pods.max(), 1)
@@ -237,6 +272,10 @@ class Consolidation:
                 verifier = Verifier(cluster.policy, self._without(rows), cluster.state.pod_columns(rows))
                 rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
                 if not rejected:
+                    if for_cron_jobs := self._more_for_cron_jobs(rows, verifier.node_of, is_open):
+                        self._rejections |= for_cron_jobs
+                        is_open[list(for_cron_jobs)] = True
+                        continue
                     node_of = home.copy()
                     node_of[moved] = verifier.node_of
                     return Solution(node_of, is_open), moved[verifier.sequence]
@@ -246,6 +285,22 @@ class Consolidation:
             # Each node that stays also takes the rejected pods of others.
             homes = np.unique(home[moved[rejected]])
             is_open[homes[: (len(homes) + 1) // 2]] = True
+
+    def _more_for_cron_jobs(self, rows: Ints, to_nodes: Ints, is_open: Mask) -> dict[int, Cause]:
+        """Return further nodes to keep, if a CronJob lacks room after some moves. They hold it at the lowest cost."""
+        cron_jobs = self._reserves.cron_jobs
+        closed = np.flatnonzero(self._cluster.nodes.alive & ~is_open)
+        if not cron_jobs.needed or not len(closed):
+            return {}
+        missing = cron_jobs.required(cron_jobs.missing(self._cluster.after_moves(rows, to_nodes), is_open))
+        if not missing:
+            return {}
+        # The nodes for one CronJob may suit the others too.
+        name, count = missing.most_common(1)[0]
+        capacity = np.minimum(cron_jobs.capacity_now[name][closed], count)
+        order = np.argsort((self._cost[closed] + TOLERANCE) / (capacity + TOLERANCE**2), kind="stable")
+        enough = np.searchsorted(np.cumsum(capacity[order]), min(count, capacity.sum())) + 1
+        return dict.fromkeys(closed[order[:enough]].tolist(), Cause(_NEEDED_BY_CRON_JOB, name))
 
     def _with_total_headroom(self, is_open: Mask) -> Mask:
         """Keep the largest nodes too, until the nodes together have the headroom. Full nodes get no pods, but count."""
@@ -266,6 +321,8 @@ class Consolidation:
         unexplained: Mask = best.is_open & self._is_optional
         survives = f" that survives the loss of a {self._reserves.survive}" if self._reserves.survive else ""
         unknown = Cause(f"the search found no verified plan without it{survives}")
+        for node, name in self._kept_for_cron_jobs(best.is_open).items():
+            causes.setdefault(node, Cause(_NEEDED_BY_CRON_JOB, name))
         for node in np.flatnonzero(unexplained).tolist():
             causes.setdefault(node, self._rejections.get(node, unknown))
         causes |= dict.fromkeys(self._needed, _NEEDED_IN_REPLAY)
@@ -285,6 +342,7 @@ class Consolidation:
         if self._reserves.survive and (count := int((cluster.nodes.alive & ~cluster.machines).sum())):
             message = f"The loss of {counted(count, 'virtual node')} is left out, since the provider replaces those."
             found.append(Notice("virtual-nodes", message, count))
+        found += self._reserves.cron_jobs.caveats()
         if self._catalogue is not None:
             found += price_caveats(cluster, self._catalogue, drained)
         return found

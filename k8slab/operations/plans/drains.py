@@ -7,7 +7,7 @@ gets the pods, which follows the order of the nodes.
 from __future__ import annotations
 
 from collections import Counter
-from functools import partial
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -17,6 +17,7 @@ from k8slab.domain.notices import Notice
 from k8slab.experiments.progress import progress_bar
 from k8slab.kernels.plans.drains import Orders
 from k8slab.operations.plans.answers.consolidation import drain_steps
+from k8slab.operations.plans.disturbance import Disturbances, GentleSearch
 from k8slab.operations.plans.drain_estimate import DrainEstimate, shuffle_counts
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.model import Problem
@@ -44,6 +45,10 @@ _MARGIN: Final = 0.01
 _RELIEF: Final = 3
 # After a walk that finds no larger drain, the next one aims at this many times less.
 _STEP_DIVISOR: Final = 4
+# The search for a drain that disturbs less gets the effort of so many walks.
+_GENTLE_WALKS: Final = 8
+# With more failure domains, only the simulation tries their loss after an exchange of nodes.
+_MAX_ESTIMATED_LOSSES: Final = 30
 _CHANCE: Final = "depends-on-order"
 
 
@@ -75,6 +80,16 @@ class _Simulated(NamedTuple):
     rehearsal: Rehearsal | None = None
     answer: ChangeAnswer | None = None
 
+    @property
+    def is_harmless(self) -> bool:
+        """Whether the drain is confirmed."""
+        return self.answer is not None and self.answer.ok and not self.harms
+
+    @property
+    def doubts(self) -> tuple[Notice, ...]:
+        """What could not be evaluated, apart from the order of the pods."""
+        return () if self.answer is None else tuple(item for item in self.answer.unevaluated if item.code != _CHANCE)
+
 
 class DrainSearch:
     """Chooses drains with a fast estimate of the scheduler, and confirms one with simulations.
@@ -104,9 +119,17 @@ class DrainSearch:
         self._effort_per_walk = effort.limit(len(rows)) // _WALKS_PER_LIMIT + 1
         self._shuffles = shuffle_counts(len(rows))
         self._careful_simulations = _CAREFUL_SIMULATIONS if len(cluster.pods) <= _SMALL_CLUSTER else 0
+        # The nodes that may take the place of others of the same cost, if their drain disturbs less.
+        self._is_exchangeable = is_optional.copy()
+        self._disturbances = Disturbances(cluster)
+        # The rows of the pods whose Job survives only so many evictions.
+        self._fragile = rows[np.isfinite(cluster.tolerated_evictions(rows))]
 
     def run(self, closed: Mask) -> ConfirmedDrain:
         """Return the most expensive drain that was found, which costs at most as much as the nodes `closed`."""
+        if not self._reserves.is_empty:
+            # The walks do not know all reserves, but any part of the verified plan leaves more room.
+            self._is_optional &= closed
         ceiling = float(self._cost[closed].sum())
         nodes = self._largest_pods_first(np.flatnonzero(closed))
         self._protect_jobs(closed)
@@ -119,15 +142,15 @@ class DrainSearch:
             nodes = self._promising(nodes[self._is_optional[nodes]], ceiling, walks)
             if not len(nodes):
                 return ConfirmedDrain(nodes, None, None, unevaluated, last_harm)
-            harms, rehearsal, answer = self._effort.verify(partial(self._simulate, nodes))
-            if answer is not None and answer.ok and not harms:
+            nodes, simulated = self._gentlest(nodes)
+            harms, rehearsal, answer = simulated
+            if simulated.is_harmless:
                 return ConfirmedDrain(nodes, rehearsal, answer, unevaluated, last_harm)
             last_harm = harms[0].text if harms else last_harm
             blame = self._blame(harms, nodes)
-            doubts = () if answer is None else tuple(item for item in answer.unevaluated if item.code != _CHANCE)
-            if doubts and not unevaluated:
-                unevaluated = doubts
-                self._exclude_unevaluated()
+            if simulated.doubts and not unevaluated:
+                unevaluated = simulated.doubts
+                self._exclude_unevaluated(self._is_optional)
                 continue
             failures += 1
             # The estimate misses a rule about the pods of a node that fails twice.
@@ -139,6 +162,76 @@ class DrainSearch:
             walks = _LATER_WALKS if excess <= 0 else 0
             if walks:
                 self._orders = self._estimate.with_shuffled(self._orders, failures, by_node=False)
+
+    def _gentlest(self, nodes: Ints) -> tuple[Ints, _Simulated]:
+        """Return a confirmed drain of the same cost that disturbs less, or else this one, and its simulation."""
+        simulate_given = cache(lambda: self._effort.verify(partial(self._simulate, nodes)))
+        is_exchangeable = self._is_exchangeable.copy()
+        for _ in range(1 + self._careful_simulations):
+            gentler = self._exchanged(nodes, is_exchangeable)
+            has_joined = ~np.isin(gentler, nodes)
+            if not has_joined.any():
+                break
+            simulated = self._effort.verify(partial(self._simulate, gentler))
+            if simulated.is_harmless:
+                return gentler, simulated
+            if not simulate_given().is_harmless:  # The saving may be out of reach.
+                break
+            is_blamed = has_joined & (self._blame(simulated.harms, gentler) > 0)
+            if simulated.doubts:
+                self._exclude_unevaluated(is_exchangeable)
+            elif is_blamed.any():
+                is_exchangeable[gentler[is_blamed]] = False
+            else:
+                is_exchangeable[gentler[has_joined][-1]] = False
+        return nodes, simulate_given()
+
+    def _exchanged(self, nodes: Ints, is_exchangeable: Mask) -> Ints:
+        """Return the drain of the same cost that disturbs the least, as far as the estimate and the effort show."""
+        if self._effort.interrupted:
+            return nodes
+        estimate = self._estimate
+        end = estimate.effort + _GENTLE_WALKS * self._effort_per_walk
+        orders = estimate.with_shuffled(self._orders, self._shuffles[-1], by_node=True)
+
+        def feasible(other: Ints) -> Ints | None:
+            if not self._keeps_reserves(other):
+                return None
+            for ordered in (other, self._largest_pods_first(other)):
+                if not estimate.fails(ordered, orders):
+                    return ordered if self._survives_like(ordered, nodes) else None
+            return None
+
+        search = GentleSearch(self._disturbances, self._cost, feasible, lambda: estimate.effort >= end)
+        with self._effort.interruptible():
+            return search.run(nodes, is_exchangeable)
+        return nodes
+
+    def _keeps_reserves(self, nodes: Ints) -> bool:
+        """Return whether a drain fails no Job, and leaves the total headroom and nodes that suit the CronJobs."""
+        cluster = self._cluster
+        is_open = cluster.nodes.alive.copy()
+        is_open[nodes] = False
+        if cluster.beyond_retries(self._fragile[~is_open[cluster.state.pod_node[self._fragile]]]):
+            return False
+        return self._reserves.is_kept_in_total(is_open) and self._reserves.cron_jobs.may_fit(is_open)
+
+    def _survives_like(self, nodes: Ints, original: Ints) -> bool:
+        """Return whether, in the estimate, no loss strands more after a drain than after the original one."""
+        domain_of = self._reserves.domain_of
+        orders = self._estimate.simulated
+
+        def stranded(drained: Ints, domain: int) -> float:
+            lost = np.setdiff1d(np.flatnonzero(domain_of == domain), drained)
+            return float(self._estimate.blame(np.append(drained, lost), orders).sum())
+
+        domains = np.unique(np.delete(domain_of, nodes))
+        if len(domains) > _MAX_ESTIMATED_LOSSES:
+            return True
+        return all(
+            stranded(nodes, domain) <= stranded(original, domain) + TOLERANCE
+            for domain in domains[domains >= 0].tolist()
+        )
 
     def _protect_jobs(self, closed: Mask) -> None:
         """Of a Job that cannot lose all its pods, evict only those that the verified plan moves."""
@@ -226,16 +319,16 @@ class DrainSearch:
         counts = Counter(harm.node for harm in harms)
         return np.array([counts[self._cluster.nodes.names[node]] for node in nodes.tolist()], dtype=np.float64)
 
-    def _exclude_unevaluated(self) -> None:
+    def _exclude_unevaluated(self, may_go: Mask) -> None:
         """Keep the nodes of the workloads whose new pods cannot be evaluated. Halving finds those workloads."""
         subjects = np.unique([self._cluster.subject(row) for row in self._rows.tolist()], return_inverse=True)[1]
         groups = [np.unique(subjects)]
         while groups:
             group = groups.pop()
             pods = np.isin(subjects, group)
-            if not self._is_optional[self._home[pods]].any() or not self._cluster.unevaluated(self._rows[pods]):
+            if not may_go[self._home[pods]].any() or not self._cluster.unevaluated(self._rows[pods]):
                 continue
             if len(group) == 1:
-                self._is_optional[self._home[pods]] = False
+                may_go[self._home[pods]] = False
             else:
                 groups += np.array_split(group, 2)

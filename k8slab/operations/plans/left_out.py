@@ -20,6 +20,7 @@ from k8slab.operations.plans.cheapest import CheapestNodes, Survive
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.trial import Trial
+from k8slab.operations.plans.stranded import already_stranded
 from k8slab.simulation.node_autoscaling import providers
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import PLATFORM_LABELS, TYPE_LABEL, InstanceType
@@ -157,6 +158,7 @@ def plan_usual_types(
     if count := sum(Allow.SPECIAL in needs for needs in lacking):
         rows.append(LeftOut(Allow.SPECIAL.value, count, math.nan))
     left_out = pd.DataFrame(rows, columns=LeftOut._fields) if rows else None
+    plan = replace(plan, already_stranded=already_stranded(cluster, plan.stranded, plan.survive))
     return replace(plan, left_out=left_out, interrupted=plan.interrupted or quick.interrupted)
 
 

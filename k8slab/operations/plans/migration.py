@@ -18,14 +18,19 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.answers.cheapest import migration_steps
+from k8slab.operations.plans.cron_job_nodes import CronJobRoom, Simulated
+from k8slab.operations.plans.cron_jobs import CronJobs
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
+from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.spare_nodes import NodeKind, SpareSearch, within_limits
+from k8slab.operations.plans.steps import Step
 from k8slab.operations.removal.drain_blockers import BlockCause
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.operations.what_if.new_nodes import attached_copy, attached_objects, node_copy
+from k8slab.operations.what_if.steady_state import SteadyState
 
 # A drain waits for these pods forever, refuses them, or makes their Job fail.
 _BY_HAND: Final = (
@@ -69,8 +74,13 @@ class Migration:
         self._attached = {kind: attached_objects(models, kind.model) for kind in set(self._kinds)}
         self._suitable = self._kinds_by_old_node()
 
-    def confirmed(self, trial: Trial | None = None) -> CheapestNodesPlan:
-        """Return the plan with the spare nodes that its commands need, or with the harm that they do in any case."""
+    def confirmed(
+        self, room: CronJobRoom, by_number: Mapping[int, NodeKind], trial: Trial | None = None
+    ) -> CheapestNodesPlan:
+        """Return the plan with the spare nodes that its commands need, or with the harm that they do in any case.
+
+        by_number : the kinds of `room`
+        """
         if not self._plan.commands:
             return self._plan
         order = list(dict.fromkeys([*self._suitable, *self._plan.replaced]))
@@ -85,10 +95,13 @@ class Migration:
             if not replayed.harm:
                 spare += more
         steps = migration_steps(plan.drain_order, plan.by_hand)
+        simulate = partial(self._simulate, steps, room.cron_jobs)
         for failures in range(_MAX_SIMULATIONS):
-            rehearsal = self._effort.verify(partial(rehearse, self._with_nodes(spare), steps, self._cluster.fail_on))
+            rehearsal, missing = simulate(spare)
             if not rehearsal.harms:
-                plan = replace(plan, spare=self._spare_frame(spare), orders=rehearsal.orders)
+                more, notices = room.spare_nodes(missing, spare, by_number, simulate)
+                plan = replace(plan, notices=(*plan.notices, *notices))
+                plan = replace(plan, spare=self._spare_frame([*spare, *more]), orders=rehearsal.orders)
                 break
             crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
             wanted = [self._suitable[node] for node in crowded if node in self._suitable]
@@ -98,6 +111,17 @@ class Migration:
             spare += added
         harm = rehearsal.harms[0].text if rehearsal.harms else ""
         return replace(plan, harm=harm, interrupted=self._effort.interrupted)
+
+    def _simulate(self, steps: list[Step], cron_jobs: CronJobs, spare: list[NodeKind]) -> Simulated:
+        """Simulate the commands with some spare nodes."""
+        missing: Counter[str] = Counter()
+
+        def note_missing(end: SteadyState) -> list[Harm]:
+            missing.update(cron_jobs.missing_at(end) - missing)  # This keeps the most of any order.
+            return []
+
+        run = partial(rehearse, self._with_nodes(spare), steps, self._cluster.fail_on, note_missing)
+        return Simulated(self._effort.verify(run), missing)
 
     def _needed_in_replay(self, trial: Trial, order: list[str], spare: list[NodeKind]) -> list[NodeKind]:
         """Return the further spare nodes that the replay of the new requests needs, the cheapest kinds first."""

@@ -90,10 +90,13 @@ class Problem:
         move_all(self.model, packing, nodes)
         return packing
 
-    def most_pods(self, pod_class: int, room: Ints) -> Ints:
-        """Return an upper bound, int64[N], on the pods of a class that each node takes with this room, int64[N, R]."""
+    def most_pods(self, pod_class: int, room: Ints, limit: int | None = None) -> Ints:
+        """Return an upper bound, int64[N], on the pods of a class that each node takes with this room, int64[N, R].
+
+        limit : the number of pods that there are; by default those of the problem
+        """
         request = self.model.request[pod_class]
-        most = np.full(len(room), 1 if self.is_apart[pod_class] else len(self.order))
+        most = np.full(len(room), 1 if self.is_apart[pod_class] else limit or len(self.order))
         for resource in self.exact[request[self.exact] > 0].tolist():
             most = np.minimum(most, np.maximum(room[:, resource], 0) // request[resource])
         return np.where(self.model.allowed[self.model.mask_of[pod_class]], most, 0)

@@ -51,11 +51,17 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        accept: Names = (),
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
         A node stays if a pod on it may not move, by the rules of `removable_nodes`. Pods are evicted one after
-        another, so a disruption budget keeps a node only if it allows no disruption.
+        another, so a disruption budget keeps a node only if it allows no disruption. Among drains that save the same,
+        the plan prefers the fewest outages, then the fewest restarted Jobs, and then the fewest evicted pods.
+
+        The plan keeps room for the next run of each CronJob, one CronJob at a time: for all its parallel pods, or for
+        one if they do not all fit now. If the dump lacks a CronJob, its latest Job stands for it. A suspended CronJob
+        keeps no node, and `given_up` names it if it loses its room.
 
         Parameters
         ----------
@@ -85,6 +91,10 @@ class PlanQuestions(ABC):
         floor : mapping, optional
             The smallest new request of a container, such as ``{"cpu": "10m", "memory": "64Mi"}``. A request stays at or
             below the container's limit.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded, if a loss strands them without the plan too. Give
+            "already-stranded" for all of them, or workloads or pods as NAMESPACE/NAME, KIND, KIND/NAME or
+            KIND/NAMESPACE/NAME. A pod that only the plan strands is never accepted.
 
         Returns
         -------
@@ -99,15 +109,18 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.consolidation import consolidate
         from k8slab.operations.plans.reserves import Reserves
+        from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         _check_reserves(headroom, survive)
+        accepted = as_accepted(accept, survive)
         prices = None if catalogue is None else as_catalogue(catalogue, "consolidate", self._baseline().dump)
         allowed = as_allowed(allow, MOVES)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> ConsolidationPlan:
             cluster = Settled(baseline, move_local_data=move_local_data, allow=allowed)
-            return consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
+            found = consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
+            return with_accepted(found, cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
@@ -123,11 +136,13 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        accept: Names = (),
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
         A new node has an instance type of the catalog, and the zone, pool labels and taints of an existing node. It
-        runs the DaemonSet pods that select it.
+        runs the DaemonSet pods that select it. If a CronJob would lose the room for its next run (see `consolidate`),
+        the plan adds spare nodes for it, or says that it leaves none.
 
         Parameters
         ----------
@@ -149,6 +164,8 @@ class PlanQuestions(ABC):
             How usage becomes a request; see `consolidate`.
         floor : mapping, optional
             The smallest new requests; see `consolidate`.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded; see `consolidate`.
 
         Returns
         -------
@@ -162,17 +179,20 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.cheapest import Survive
         from k8slab.operations.plans.left_out import plan_usual_types
+        from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
         types = as_catalogue(catalogue, "cheapest_nodes", self._baseline().dump)
         _check_reserves(headroom, survive)
+        accepted = as_accepted(accept, survive)
         allowed = as_allowed(allow, NEW_NODES)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
-            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial)
+            cluster = Settled(baseline, allow=allowed)
+            return with_accepted(plan_usual_types(cluster, types, headroom, lost, limits, trial), cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 

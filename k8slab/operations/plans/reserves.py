@@ -1,4 +1,4 @@
-"""The room that a consolidation must leave: a free share of the nodes, and room for the loss of a node or a zone."""
+"""The room that a consolidation must leave: a free share of the nodes, and room for a loss and for the CronJobs."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
+from k8slab.operations.plans.cron_jobs import CronJobs
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.what_if.steady_state import SteadyState
@@ -28,7 +29,7 @@ class Stranded(NamedTuple):
 
 
 class Reserves:
-    """The requirements `headroom` and `survive` for one cluster. Raises InputError if it has no second zone to keep.
+    """The requirements `headroom` and `survive` for one cluster, and the room for its CronJobs.
 
     amounts   : int64[2, N]  the CPU and memory that must stay free on a node that gets pods
     domain_of : int64[N]     nodes with one number may be lost together; -1 if the node is never lost, or is virtual
@@ -44,14 +45,22 @@ class Reserves:
         self.domain_of = np.arange(len(nodes)) if survive == "node" else np.full(len(nodes), -1)
         if survive == "zone":
             zones = np.array(cluster.label(ZONE))
-            if len(set(zones.tolist()) - {""}) < 2:
-                raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
             self.domain_of = np.where(zones == "", -1, np.unique(zones, return_inverse=True)[1])
         self.domain_of[~cluster.machines] = -1
 
+    def require_second_zone(self) -> None:
+        """Raise InputError if the loss of a zone is to be survived, and there is no other."""
+        if self.survive == "zone" and len(set(self._cluster.label(ZONE)) - {""}) < 2:
+            raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
+
+    @cached_property
+    def cron_jobs(self) -> CronJobs:
+        """The room for the CronJobs."""
+        return CronJobs(self._cluster)
+
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is required."""
+        """Whether neither `headroom` nor `survive` is required."""
         return not (self.headroom or self.survive)
 
     def subtracted_from(self, nodes: NodeColumns) -> NodeColumns:
@@ -73,11 +82,11 @@ class Reserves:
 
     def check(self, end: SteadyState) -> list[Harm]:
         """Return the requirements that the cluster misses after a drain, but did not miss before."""
-        return self._crowded_nodes(end) or self._newly_stranded(end)
+        return self._crowded_nodes(end) or self._newly_stranded(end) or self._cron_jobs_without_room(end)
 
     def stranded(self, end: SteadyState | None) -> list[str]:
         """Return the pods that find no node after a loss now, if their workload still does not after a drain."""
-        now = self._stranded_now
+        now = self.stranded_now
         workloads = {item.workload for item in (now if end is None else self._stranded_after(end))}
         return [item.pod for item in now if item.workload in workloads]
 
@@ -87,7 +96,8 @@ class Reserves:
         return self._stranded_in(self._cluster.at(end), end.drained)
 
     @cached_property
-    def _stranded_now(self) -> list[Stranded]:
+    def stranded_now(self) -> list[Stranded]:
+        """The pods that find no node after a loss in the present cluster."""
         if self.survive is None:
             return []
         return self._stranded_in(self._cluster, np.zeros(0, dtype=np.int64))
@@ -118,10 +128,22 @@ class Reserves:
         crowded = np.flatnonzero(is_crowded.any(axis=0)).tolist()
         return [Harm(f"{nodes.names[node]} has less than the headroom free") for node in crowded]
 
+    def _cron_jobs_without_room(self, end: SteadyState) -> list[Harm]:
+        """Blame the last of the drained nodes with the most room for each CronJob."""
+        cron_jobs = self.cron_jobs
+        if not cron_jobs.needed:
+            return []
+        drained = end.drained[::-1]
+        harms = []
+        for name in cron_jobs.required(cron_jobs.missing_at(end)):
+            node = int(drained[cron_jobs.capacity_now[name][drained].argmax()])
+            harms.append(Harm(f"the next run of CronJob {name} finds no room", self._cluster.nodes.names[node]))
+        return harms
+
     def _newly_stranded(self, end: SteadyState) -> list[Harm]:
         """Blame the last drained node that could have taken a stranded pod."""
         stranded = self._stranded_after(end)
-        more = Counter(item.workload for item in stranded) - Counter(item.workload for item in self._stranded_now)
+        more = Counter(item.workload for item in stranded) - Counter(item.workload for item in self.stranded_now)
         for item in stranded:
             if item.workload in more:
                 others = end.drained[self.domain_of[end.drained] != item.domain].tolist()

@@ -15,7 +15,7 @@ import pandas as pd
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.claims.subjects import claiming_pods
-from k8slab.domain.columns import NodeColumns
+from k8slab.domain.columns import NodeColumns, PlacedPods
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import TOPOLOGY_KEY
 from k8slab.domain.notices import Notice
@@ -192,6 +192,15 @@ class Settled:
         """Return the nodes without these pods."""
         is_removed = np.isin(np.flatnonzero(self.state.pod_node >= 0), rows)
         return without_pods(self.nodes, lambda _: is_removed)
+
+    def after_moves(self, rows: Ints, to_nodes: Ints) -> NodeColumns:
+        """Return the nodes with these pods on other nodes."""
+        nodes = with_pods(self.without(rows), self.state.pod_columns(rows).requests, to_nodes)
+        node_of = self.state.pod_node.copy()
+        node_of[rows] = to_nodes
+        assert self.nodes.bound is not None
+        placed = PlacedPods(self.nodes.bound().pods, node_of[node_of >= 0].astype(np.int64))
+        return replace(nodes, bound=lambda: placed, bound_specs=self.nodes.bound_specs)
 
     def subject(self, row: int) -> str:
         """Return the workload of a pod, or its name if it has none."""

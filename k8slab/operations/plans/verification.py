@@ -84,6 +84,19 @@ class Verifier:
         del self.sequence[placed:]
         return rejected
 
+    def count_fitting(self, pods: Iterable[int], is_open: Mask) -> int:
+        """Return how many of some equal pods without a node fit on the open nodes together. None is placed."""
+        placed = []
+        for pod in pods:
+            node = self._first_feasible(pod, is_open)
+            if node < 0:
+                break
+            self.assume(pod, node)
+            placed.append(pod)
+        for pod in placed:
+            self.assume(pod, -1)
+        return len(placed)
+
     def scheduler_choice(self, pod: int) -> int:
         """Return the node that the policy chooses for a pod that has none, or -1."""
         return self._policy.evaluate_snapshot(self._snapshot, pod).chosen

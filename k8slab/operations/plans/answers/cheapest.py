@@ -46,8 +46,8 @@ class CheapestNodesPlan(Plan):
         One row per pod that gets no new node: pod, from_node, workload and reason. If one of them runs now, the plan
         is not `ok`.
     stranded : list of str
-        With `survive`, the pods that cannot run elsewhere if their node or zone is lost. If there are any, the plan
-        is not `ok`.
+        With `survive`, the pods that cannot run elsewhere if their node or zone is lost. If there are any that are not
+        `accepted`, the plan is not `ok`.
     headroom : float
         The share of each node's CPU and memory that stays free.
     survive : {"node", "zone"} or None
@@ -82,7 +82,7 @@ class CheapestNodesPlan(Plan):
 
     @property
     def verdict(self) -> str:
-        return UNSAFE if self._left_behind or self.stranded else super().verdict
+        return UNSAFE if self._left_behind or set(self.stranded) - set(self.accepted) else super().verdict
 
     @property
     def summary(self) -> dict[str, Any]:
@@ -210,5 +210,6 @@ class CheapestNodesPlan(Plan):
             "kept": self.kept,
             "not_recreated": self.not_recreated,
             "stranded": self.stranded,
+            "already_stranded": list(self.already_stranded),
             "by_hand": list(self.by_hand),
         }

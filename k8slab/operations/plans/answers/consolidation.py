@@ -49,9 +49,10 @@ class ConsolidationPlan(Plan):
         What the plan can lose any one of.
     stranded : sequence of str, default ()
         With `survive`, the pods that cannot run elsewhere if their node or zone is lost. The drain adds none. If there
-        are any, the plan is not `ok`.
+        are any that are not `accepted`, the plan is not `ok`.
     given_up : tuple of Notice, default ()
-        What the drain gives up although all pods run: zones, on-demand nodes, and room for the next rollout.
+        What the drain gives up although all pods run: zones, on-demand nodes, and room for rollouts and
+        suspended CronJobs.
     """
 
     removed: list[str]
@@ -69,7 +70,7 @@ class ConsolidationPlan(Plan):
 
     @property
     def verdict(self) -> str:
-        return UNSAFE if self.stranded else super().verdict
+        return UNSAFE if set(self.stranded) - set(self.accepted) else super().verdict
 
     @property
     def summary(self) -> dict[str, Any]:
@@ -175,5 +176,6 @@ class ConsolidationPlan(Plan):
             "removed": self.removed,
             "order_dependent": self.order_dependent,
             "stranded": list(self.stranded),
+            "already_stranded": list(self.already_stranded),
             "given_up": [notice.message for notice in self.given_up],
         }

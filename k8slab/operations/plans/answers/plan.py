@@ -65,6 +65,9 @@ class Plan(Answer):
         With other requests, the source of `patches` and of their commands.
     replayed : object, optional
         With other requests, the source of `replay`.
+    already_stranded : sequence of str, default ()
+        With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
+        ones that `accept` names.
     """
 
     moves: pd.DataFrame
@@ -77,6 +80,7 @@ class Plan(Answer):
     harm: str = field(default="", kw_only=True)
     resize_steps: tuple[Step, ...] = field(default=(), kw_only=True)
     replayed: Replayed | None = field(default=None, kw_only=True)
+    already_stranded: Sequence[str] = field(default=(), kw_only=True)
 
     @property
     def patches(self) -> list[dict[str, Any]]:
