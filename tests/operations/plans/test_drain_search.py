@@ -173,7 +173,7 @@ def test_first_doubt_other_than_chance_is_reported_and_not_a_failure(doubts, nod
 def test_halving_keeps_only_the_nodes_of_unevaluated_workloads(search, monkeypatch):
     cluster = search._cluster
     monkeypatch.setattr(cluster, "unevaluated", lambda rows: [row for row in rows if cluster.pods[row].node in "bg"])
-    search._exclude_unevaluated()
+    search._exclude_unevaluated(search._is_optional)
     assert search._is_optional.tolist() == mask("1011110").tolist()
 
 
