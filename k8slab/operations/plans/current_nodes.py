@@ -51,6 +51,7 @@ def or_current_nodes(
         not_recreated=[],
         unplaced=plan.unplaced[plan.unplaced["from_node"] == ""],
         stranded=stranded,
+        already_stranded=stranded,
         spare=None,
         drain_order=(),
         by_hand=(),

@@ -66,11 +66,17 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        accept: Names = (),
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
         A node stays if a pod on it may not move, by the rules of `removable_nodes`. Pods are evicted one after
-        another, so a disruption budget keeps a node only if it allows no disruption.
+        another, so a disruption budget keeps a node only if it allows no disruption. Among drains that save the same,
+        the plan prefers the fewest outages, then the fewest restarted Jobs, and then the fewest evicted pods.
+
+        The plan keeps room for the next run of each CronJob, one CronJob at a time: for all its parallel pods, or for
+        one if they do not all fit now. If the dump lacks a CronJob, its latest Job stands for it. A suspended CronJob
+        keeps no node, and `given_up` names it if it loses its room.
 
         Parameters
         ----------
@@ -101,6 +107,10 @@ class PlanQuestions(ABC):
         floor : mapping, optional
             The smallest new request of a container, such as ``{"cpu": "10m", "memory": "64Mi"}``. A request stays at or
             below the container's limit.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded, if a loss strands them without the plan too. Give
+            "already-stranded" for all of them, or workloads or pods as NAMESPACE/NAME, KIND, KIND/NAME or
+            KIND/NAMESPACE/NAME. A pod that only the plan strands is never accepted.
 
         Returns
         -------
@@ -115,15 +125,18 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.consolidation import consolidate
         from k8slab.operations.plans.reserves import Reserves
+        from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         _check_reserves(headroom, survive)
+        accepted = as_accepted(accept, survive)
         prices = None if catalogue is None else as_catalogue(catalogue, "consolidate", self._baseline().dump)
         allowed = as_allowed(allow, MOVES)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> ConsolidationPlan:
             cluster = Settled(baseline, move_local_data=move_local_data, allow=allowed)
-            return consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
+            found = consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
+            return with_accepted(found, cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
@@ -140,12 +153,14 @@ class PlanQuestions(ABC):
         margin: ByResource = 0.0,
         floor: Floor | None = None,
         max_types: int | None = None,
+        accept: Names = (),
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
         A new node has an instance type of the catalog, and the zone, pool labels, taints, architecture and capacity
         type of an existing node. It runs the DaemonSet pods that select it. The pods of on-demand nodes get room on
-        on-demand nodes.
+        on-demand nodes. If a CronJob would lose the room for its next run (see `consolidate`), the plan adds spare
+        nodes for it, or says that it leaves none.
 
         The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
         survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
@@ -175,6 +190,8 @@ class PlanQuestions(ABC):
             The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
             assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
             types, with a notice, only if its pods need them. The plan says what the limit costs.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded; see `consolidate`.
 
         Returns
         -------
@@ -188,6 +205,7 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.cheapest import Survive
         from k8slab.operations.plans.left_out import plan_usual_types
+        from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
@@ -195,12 +213,15 @@ class PlanQuestions(ABC):
         _check_reserves(headroom, survive)
         if max_types is not None:
             check_integer(max_types, "max_types", 1)
+        accepted = as_accepted(accept, survive)
         allowed = as_allowed(allow, NEW_NODES)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
-            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial, max_types)
+            cluster = Settled(baseline, allow=allowed)
+            found = plan_usual_types(cluster, types, headroom, lost, limits, trial, max_types)
+            return with_accepted(found, cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 

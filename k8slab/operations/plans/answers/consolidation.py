@@ -48,7 +48,7 @@ class ConsolidationPlan(Plan):
         What the plan can lose any one of.
     stranded : sequence of str, default ()
         With `survive`, the pods that cannot run elsewhere if their node or zone is lost. The drain adds none. If there
-        are any, the plan is not `ok`.
+        are any that are not `accepted`, the plan is not `ok`.
     """
 
     removed: list[str]
@@ -65,7 +65,7 @@ class ConsolidationPlan(Plan):
 
     @property
     def verdict(self) -> str:
-        return UNSAFE if self.stranded else super().verdict
+        return UNSAFE if set(self.stranded) - set(self.accepted) else super().verdict
 
     @property
     def summary(self) -> dict[str, Any]:
@@ -177,4 +177,5 @@ class ConsolidationPlan(Plan):
             "removed": self.removed,
             "order_dependent": self.order_dependent,
             "stranded": list(self.stranded),
+            "already_stranded": list(self.already_stranded),
         }

@@ -80,6 +80,9 @@ class Plan(Answer):
         With other requests, the source of `patches` and of their commands.
     replayed : object, optional
         With other requests, the source of `replay`.
+    already_stranded : sequence of str, default ()
+        With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
+        ones that `accept` names.
     unpriced : sequence of str, default ()
         The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
         or a saving that includes one of them is None.
@@ -101,6 +104,7 @@ class Plan(Answer):
     harm: str = field(default="", kw_only=True)
     resize_steps: tuple[Step, ...] = field(default=(), kw_only=True)
     replayed: Replayed | None = field(default=None, kw_only=True)
+    already_stranded: Sequence[str] = field(default=(), kw_only=True)
     unpriced: Sequence[str] = field(default=(), kw_only=True)
     disruptions: Disruptions = field(default=Disruptions(), kw_only=True)
     given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
