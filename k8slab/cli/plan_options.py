@@ -25,7 +25,7 @@ _RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
 _SETTINGS: Final = {
     "consolidate": ("catalogue", "requests", "move_local_data", "effort", *_RESERVES, "allow", *_SIZING),
-    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", *_SIZING),
+    "cheapest_nodes": (*_RESERVES, "requests", "effort", "allow", "max_types", *_SIZING),
     "make_room": ("namespace", "move_local_data", "effort", "allow"),
 }
 
@@ -66,6 +66,9 @@ MarginOption = Annotated[
 FloorOption = Annotated[
     str | None, _option("--floor", "Request at least this for a container, as in cpu=10m,memory=64Mi.", "AMOUNTS")
 ]
+MaxTypesOption = Annotated[
+    int | None, _option("--max-types", "Choose at most this many instance types for each node group.", "N")
+]
 MoveLocalDataOption = Annotated[bool, _option("--move-local-data", "Let pods with emptyDir or hostPath volumes move.")]
 AllowOption = Annotated[
     list[str] | None,
@@ -96,6 +99,7 @@ class PlanOptions:
     percentile: str | None = None
     margin: str | None = None
     floor: str | None = None
+    max_types: int | None = None
     accept: list[str] | None = None
 
     @property
@@ -116,6 +120,8 @@ class PlanOptions:
             raise InputError(f"{_flag(self.question)} cannot be combined with {joined(map(_flag, foreign))}")
         if self.survive not in (None, "node", "zone"):
             raise InputError(f"--survive {self.survive}: expected node or zone")
+        if self.max_types is not None and self.max_types < 1:
+            raise InputError(f"--max-types {self.max_types}: expected 1 or more")
         if self.accept and self.survive is None:
             raise InputError("with a plan, --accept requires --survive")
         if self.headroom is not None:

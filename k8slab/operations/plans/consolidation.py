@@ -16,6 +16,7 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
 from k8slab.operations.plans.answers import ConsolidationPlan
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.bounds import (
     Solution,
     cheapest_cover,
@@ -137,6 +138,8 @@ class Consolidation:
         cost = float(self._cost[~closed].sum())
         bound = saving + (cost - checked_bound(lowest_cost, cost))
         drain_saving = float(self._cost[drain.nodes].sum())
+        unpriced = cluster.unpriced(self._catalogue, np.union1d(np.flatnonzero(closed), drain.nodes))
+        is_priced = ~np.isin(list(names), unpriced)
         return ConsolidationPlan(
             question="Which nodes can go together?",
             inputs=cluster.baseline.inputs() | {"effort": self._effort.factor},
@@ -149,11 +152,13 @@ class Consolidation:
             removed=[names[node] for node in np.flatnonzero(closed).tolist()],
             drainable=[names[node] for node in drain.nodes.tolist()],
             bound=bound if self._has_prices else round(bound),
-            saving_per_hour=saving if self._has_prices else None,
-            drain_saving_per_hour=drain_saving if self._has_prices else None,
+            saving_per_hour=saving if self._has_prices and is_priced[closed].all() else None,
+            drain_saving_per_hour=drain_saving if self._has_prices and is_priced[drain.nodes].all() else None,
+            unpriced=unpriced,
             drain=drain.answer,
             order_dependent=[],
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
+            disruptions=Disruptions() if drain.rehearsal is None else drain.rehearsal.disruptions,
             rejected_harm=drain.last_harm,
             headroom=reserves.headroom,
             survive=reserves.survive,
@@ -178,7 +183,7 @@ class Consolidation:
 
     def _given_up(self, end: SteadyState) -> tuple[Notice, ...]:
         cron_jobs = self._reserves.cron_jobs
-        return *given_up(self._cluster, self._problem, self._rows, end), *cron_jobs.notices(cron_jobs.missing_at(end))
+        return *given_up(self._cluster, self._problem, self._rows, end), *cron_jobs.given_up(cron_jobs.missing_at(end))
 
     def _kept_for_cron_jobs(self, is_open: Mask) -> dict[int, str]:
         """Return the optional open nodes without which a CronJob has too little room, each with such a CronJob."""

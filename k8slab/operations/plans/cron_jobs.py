@@ -34,7 +34,7 @@ from k8slab.operations.what_if.outcomes import PENDING, Pod
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies.trials.inputs import filters_only
 
-NO_ROOM: Final = "no-room-for-cron-jobs"
+_NO_ROOM: Final = "no-room-for-cron-jobs"
 
 
 class Run(NamedTuple):
@@ -118,15 +118,15 @@ class CronJobs:
         """Return whether the open nodes of the cluster would hold each run, if they got no other pods."""
         return all(self.capacity_now[name][is_open].sum() >= count for name, count in self.needed.items())
 
-    def notices(self, missing: Collection[str]) -> list[Notice]:
+    def given_up(self, missing: Collection[str]) -> list[Notice]:
         """Return the notices of a plan after which the CronJobs `missing` lack the room that they have now."""
         found = []
         if active := sorted(set(missing) - self._suspended):
             message = f"It leaves no room for the next run of {named(active)}."
-            found.append(Notice(NO_ROOM, message, len(active)))
+            found.append(Notice(_NO_ROOM, message, len(active)))
         if suspended := sorted(self._suspended.intersection(missing)):
             message = f"It leaves no room for the suspended {named(suspended)}."
-            found.append(Notice(NO_ROOM, message, len(suspended)))
+            found.append(Notice(_NO_ROOM, message, len(suspended)))
         return found
 
     def caveats(self) -> list[Notice]:

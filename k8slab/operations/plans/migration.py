@@ -16,6 +16,7 @@ import pandas as pd
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.operations.plans.after_migration import described
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.answers.cheapest import migration_steps
 from k8slab.operations.plans.cron_job_nodes import CronJobRoom, Simulated
@@ -94,14 +95,18 @@ class Migration:
             plan = replace(plan, replayed=replayed)
             if not replayed.harm:
                 spare += more
-        steps = migration_steps(plan.drain_order, plan.by_hand)
+        steps = migration_steps(plan.drain_order, plan.nodes_of_manual_moves)
         simulate = partial(self._simulate, steps, room.cron_jobs)
         for failures in range(_MAX_SIMULATIONS):
-            rehearsal, missing = simulate(spare)
+            simulated = simulate(spare)
+            rehearsal = simulated.rehearsal
             if not rehearsal.harms:
-                more, notices = room.spare_nodes(missing, spare, by_number, simulate)
-                plan = replace(plan, notices=(*plan.notices, *notices))
-                plan = replace(plan, spare=self._spare_frame([*spare, *more]), orders=rehearsal.orders)
+                found = room.spare_nodes(spare, simulated, by_number, simulate)
+                spare += found.nodes
+                plan = replace(plan, spare=self._spare_frame(spare), orders=found.rehearsal.orders)
+                plan = described(plan, self._cluster, self._with_nodes(spare), found.rehearsal)
+                plan = replace(plan, notices=(*plan.notices, *found.notices))
+                plan = replace(plan, given_up=(*plan.given_up, *found.given_up))
                 break
             crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
             wanted = [self._suitable[node] for node in crowded if node in self._suitable]

@@ -8,7 +8,6 @@ from typing import Any, Final
 
 import pandas as pd
 
-from k8slab.domain.notices import Notice
 from k8slab.operations.plans.answers.plan import Plan, money, some
 from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Drain, Step
 from k8slab.operations.what_if.answers import UNSAFE, ChangeAnswer
@@ -36,7 +35,7 @@ class ConsolidationPlan(Plan):
     bound : int or float
         The most nodes that any plan removes, or with prices the most that it saves per hour.
     saving_per_hour, drain_saving_per_hour : float or None
-        The price of the nodes `removed` and `drainable`. None without prices.
+        The price of the nodes `removed` and `drainable`. None without prices, or if one of these nodes is `unpriced`.
     drain : ChangeAnswer or None
         The simultaneous drain of `drainable`, unless that is empty.
     order_dependent : list of str
@@ -50,9 +49,6 @@ class ConsolidationPlan(Plan):
     stranded : sequence of str, default ()
         With `survive`, the pods that cannot run elsewhere if their node or zone is lost. The drain adds none. If there
         are any that are not `accepted`, the plan is not `ok`.
-    given_up : tuple of Notice, default ()
-        What the drain gives up although all pods run: zones, on-demand nodes, and room for rollouts and
-        suspended CronJobs.
     """
 
     removed: list[str]
@@ -66,7 +62,6 @@ class ConsolidationPlan(Plan):
     headroom: float = field(default=0.0, kw_only=True)
     survive: str | None = field(default=None, kw_only=True)
     stranded: Sequence[str] = field(default=(), kw_only=True)
-    given_up: tuple[Notice, ...] = field(default=(), kw_only=True)
 
     @property
     def verdict(self) -> str:
@@ -80,7 +75,7 @@ class ConsolidationPlan(Plan):
             "removed": len(self.removed),
         }
         summary |= {"bound": self.bound, "moves": len(self.moves)}
-        if self.saving_per_hour is not None:
+        if self.saving_per_hour is not None or self.unpriced:
             summary |= {"drain_saving_per_hour": self.drain_saving_per_hour, "saving_per_hour": self.saving_per_hour}
         return summary | self._replay_summary
 
@@ -100,20 +95,27 @@ class ConsolidationPlan(Plan):
     def _result(self) -> str:
         nodes = counted(self._node_count, "node")
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
+        if self.unpriced and self.drain_saving_per_hour is None:
+            saving = ". The saving is unknown, because the catalog lacks prices"
         if self.drainable:
-            sentences = [f"{len(self.drainable):,} of {nodes} can be drained together{saving}."]
-        else:
-            sentences = [f"A plain drain can remove none of the {nodes}."]
-        if self.stranded:
-            pods = counted(len(self.stranded), "pod")
-            sentences.append(f"With or without a drain, {pods} cannot move after the loss of a {self.survive}.")
-        return " ".join([*sentences, *(notice.message for notice in self.given_up)])
+            return f"{len(self.drainable):,} of {nodes} can be drained together{saving}."
+        return f"A plain drain can remove none of the {nodes}."
+
+    def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
+        return before[~before["like"].isin(self.drainable)]
+
+    def _failures(self) -> list[str]:
+        if not self.stranded:
+            return []
+        pods = counted(len(self.stranded), "pod")
+        return [f"With or without a drain, {pods} cannot move after the loss of a {self.survive}."]
+
+    def _explanations(self) -> list[str]:
+        return [f"The scheduler finds no other {self.survive} for {some(self.stranded)}."] if self.stranded else []
 
     def _reserves(self) -> list[str]:
         """Return the room that the drain leaves, or how to ask for some."""
-        sentences = []
-        if self.stranded:
-            sentences.append(f"The scheduler finds no other {self.survive} for {some(self.stranded)}.")
+        sentences: list[str] = []
         if not self.drainable:
             return sentences
         if self.headroom:
@@ -134,12 +136,11 @@ class ConsolidationPlan(Plan):
             sentences.append(
                 f"In a simulation of that drain, {counted(len(self.drain.moved), 'evicted pod')} ran again."
             )
-            if outages := self.drain.workloads.loc[self.drain.workloads["outage"], "workload"].tolist():
-                sentences.append(
-                    f"For a moment, {some(outages)} had no ready pod; "
-                    "two replicas and a disruption budget would prevent that."
-                )
+        if self.outages or self.possible_outages:
+            sentences.append("Two replicas and a disruption budget prevent the outage of a workload in a drain.")
         sentences += self._reserves()
+        if self.unpriced:
+            sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
         saving = "" if self.saving_per_hour is None else f" and save {money(self.saving_per_hour)}"
         if self._removes_more:
             sentences.append(
@@ -148,7 +149,7 @@ class ConsolidationPlan(Plan):
             )
             if self.rejected_harm:
                 sentences.append(f"Another drain was rejected, because in its simulation {self.rejected_harm}.")
-        if self.saving_per_hour is None:
+        if self.saving_per_hour is None and not self.unpriced:
             is_best = self.bound == len(self.removed)
             sentences.append("No plan removes more." if is_best else f"The upper bound for any plan is {self.bound:,}.")
         else:
@@ -163,12 +164,12 @@ class ConsolidationPlan(Plan):
         return sentences
 
     def _plotted_usage(self) -> pd.DataFrame:
-        if self.drain is None:
-            return self.usage
+        before = self.usage[self.usage["when"] == "before"]
+        if self.drain is None or not self._has_commands:
+            return before
         nodes = self.drain.nodes[~self.drain.nodes["node"].isin(self.drainable)]
         drained = nodes.rename(columns=lambda name: name.replace("after_", "requested_")).assign(when="after the drain")
-        is_before = self.usage["when"] == "before"
-        return pd.concat([self.usage[is_before], drained, self.usage[~is_before].assign(when="chosen destinations")])
+        return pd.concat([before, drained])
 
     def _lists(self) -> dict[str, list[str]]:
         return {
@@ -177,5 +178,4 @@ class ConsolidationPlan(Plan):
             "order_dependent": self.order_dependent,
             "stranded": list(self.stranded),
             "already_stranded": list(self.already_stranded),
-            "given_up": [notice.message for notice in self.given_up],
         }
