@@ -51,6 +51,7 @@ _WEAKER_WITH_PRICES: Final = 10
 _MAX_EXPLAINED: Final = 50
 _VIRTUAL: Final = Cause("it is a virtual node")
 _NEEDED_BY_CRON_JOB: Final = "the next run of this CronJob needs the node"
+_NOT_DRAINABLE: Final = Cause("it could go with chosen destinations, but no drain of it was verified")
 _NEEDED_IN_REPLAY: Final = Cause("the replay of the new requests needs it")
 
 
@@ -147,7 +148,7 @@ class Consolidation:
             unevaluated=tuple(dict.fromkeys(cluster.unevaluated(rows) or drain.unevaluated)),
             moves=cluster.moves(rows, [names[node] for node in best.node_of[moved].tolist()]),
             usage=cluster.usage_after(rows, best.node_of[moved], best.is_open),
-            limits=limits_frame(self._causes(best), names),
+            limits=limits_frame(self._causes(self._after(drain), closed), names),
             interrupted=self._effort.interrupted,
             removed=[names[node] for node in np.flatnonzero(closed).tolist()],
             drainable=[names[node] for node in drain.nodes.tolist()],
@@ -169,21 +170,28 @@ class Consolidation:
 
     def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> tuple[Solution, Ints] | None:
         """Return the result of `_verified` for the nodes of the drain, if they are others of the same cost."""
+        after = self._after(drain)
+        saves_less = self._cost[after.is_open].sum() > self._cost[best.is_open].sum() + TOLERANCE
+        if drain.answer is None or saves_less or (after.is_open == best.is_open).all():
+            return None
+        solution, moved = self._verified(after)
+        return (solution, moved) if (solution.is_open == after.is_open).all() else None
+
+    def _after(self, drain: ConfirmedDrain) -> Solution:
+        """Return the nodes that a drain leaves, with the pods where the scheduler puts them."""
         cluster = self._cluster
         is_open = cluster.nodes.alive.copy()
         is_open[drain.nodes] = False
-        saves_less = self._cost[is_open].sum() > self._cost[best.is_open].sum() + TOLERANCE
-        if drain.answer is None or saves_less or (is_open == best.is_open).all():
-            return None
+        if drain.answer is None:
+            return Solution(self._problem.model.home, is_open)
         landed = dict(zip(drain.answer.moved["pod"], drain.answer.moved["to_node"], strict=True))
         pods = [cluster.pods[row] for row in self._rows.tolist()]
         node_of = np.array([cluster.state.node_row(landed.get(pod.name, pod.node)) for pod in pods], dtype=np.int64)
-        solution, moved = self._verified(Solution(node_of, is_open))
-        return (solution, moved) if (solution.is_open == is_open).all() else None
+        return Solution(node_of, is_open)
 
     def _given_up(self, end: SteadyState) -> tuple[Notice, ...]:
         cron_jobs = self._reserves.cron_jobs
-        return *given_up(self._cluster, self._problem, self._rows, end), *cron_jobs.notices(cron_jobs.missing_at(end))
+        return *given_up(self._cluster, self._problem, self._rows, end), *cron_jobs.given_up(cron_jobs.missing_at(end))
 
     def _kept_for_cron_jobs(self, is_open: Mask) -> dict[int, str]:
         """Return the optional open nodes without which a CronJob has too little room, each with such a CronJob."""
@@ -319,17 +327,17 @@ class Consolidation:
             self._rejections[node] = Cause("the other nodes together would have less than the headroom")
         return is_open
 
-    def _causes(self, best: Solution) -> dict[int, Cause]:
+    def _causes(self, after: Solution, removable: Mask) -> dict[int, Cause]:
+        """Return why each node stays after the drain. The nodes `removable` could go with chosen destinations."""
         cluster = self._cluster
-        packing = self._problem.packing(best.node_of, best.is_open, self._effort.seed)
+        packing = self._problem.packing(after.node_of, after.is_open, self._effort.seed)
         causes = why_open(self._problem, packing, self._fleet, lambda pod: cluster.subject(int(self._rows[pod])))
-        unexplained: Mask = best.is_open & self._is_optional
         survives = f" that survives the loss of a {self._reserves.survive}" if self._reserves.survive else ""
         unknown = Cause(f"the search found no verified plan without it{survives}")
-        for node, name in self._kept_for_cron_jobs(best.is_open).items():
+        for node, name in self._kept_for_cron_jobs(after.is_open).items():
             causes.setdefault(node, Cause(_NEEDED_BY_CRON_JOB, name))
-        for node in np.flatnonzero(unexplained).tolist():
-            causes.setdefault(node, self._rejections.get(node, unknown))
+        for node in np.flatnonzero(after.is_open & self._is_optional).tolist():
+            causes.setdefault(node, _NOT_DRAINABLE if removable[node] else self._rejections.get(node, unknown))
         causes |= dict.fromkeys(self._needed, _NEEDED_IN_REPLAY)
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(

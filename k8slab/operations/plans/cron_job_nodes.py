@@ -28,6 +28,15 @@ class Simulated(NamedTuple):
     missing: Counter[str]
 
 
+class NodesForRuns(NamedTuple):
+    """The further spare nodes, the simulations with them, and what the plan says about the CronJobs."""
+
+    nodes: list[NodeKind]
+    rehearsal: Rehearsal
+    notices: list[Notice]
+    given_up: list[Notice]
+
+
 class _Hosts(NamedTuple):
     """The kind of node that holds a run at the lowest price, and the pods that each kind holds, int64[K]."""
 
@@ -66,40 +75,37 @@ class CronJobRoom:
 
     def spare_nodes(
         self,
-        missing: Counter[str],
         spare: list[NodeKind],
+        first: Simulated,
         kinds: Mapping[int, NodeKind],
         simulate: Callable[[list[NodeKind]], Simulated],
-    ) -> tuple[list[NodeKind], list[Notice]]:
-        """Return the nodes to add to `spare`, and the notices about the CronJobs.
-
-        missing : the pods that have lost their room with only `spare`
-        """
+    ) -> NodesForRuns:
+        """Return the nodes to add to `spare`. `first` is the result of `simulate` without them."""
         cron_jobs = self.cron_jobs
-        lacking = cron_jobs.required(missing)
-        best: list[NodeKind] = []
-        tried = [best]
+        lacking = cron_jobs.required(first.missing)
+        best = first
+        added: list[NodeKind] = []
+        tried = [added]
         for hosts in self._attempts:
-            if not hosts.keys() & missing.keys():
-                break
+            remaining = cron_jobs.required(best.missing)
             more = within_limits((kinds[kind] for kind in _cover(lacking, hosts)), spare)
-            if more in tried:
+            if more in tried or not hosts.keys() & remaining.keys():
                 continue
             tried.append(more)
-            rehearsal, still_missing = simulate([*spare, *more])
-            if not rehearsal.harms and len(cron_jobs.required(still_missing)) < len(cron_jobs.required(missing)):
-                best = more
-                missing = still_missing
-        notices = [*cron_jobs.notices(missing), *cron_jobs.caveats()]
-        if best:
-            served = sorted(lacking.keys() - missing.keys())
-            message = f"The plan has {counted(len(best), 'spare node')} for the next run of {named(served)}."
-            notices.append(Notice("nodes-for-cron-jobs", message, len(best)))
-        return best, notices
+            other = simulate([*spare, *more])
+            if not other.rehearsal.harms and len(cron_jobs.required(other.missing)) < len(remaining):
+                best = other
+                added = more
+        notices = cron_jobs.caveats()
+        if added:
+            served = sorted(lacking.keys() - best.missing.keys())
+            message = f"The plan has {counted(len(added), 'spare node')} for the next run of {named(served)}."
+            notices.append(Notice("nodes-for-cron-jobs", message, len(added)))
+        return NodesForRuns(added, best.rehearsal, notices, cron_jobs.given_up(best.missing))
 
 
 def _cover(missing: Counter[str], hosts: Mapping[str, _Hosts]) -> list[int]:
-    """Return the kinds of nodes that hold the missing pods of any one CronJob. The most demanding ones choose first."""
+    """Return the kinds of nodes that hold the missing pods of any one CronJob. Those that suit few kinds go first."""
     chosen: list[int] = []
     for name in sorted(missing.keys() & hosts.keys(), key=lambda name: (hosts[name].capacity.astype(bool).sum(), name)):
         kind, capacity = hosts[name]

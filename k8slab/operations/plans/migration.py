@@ -100,12 +100,22 @@ class Migration:
         steps = migration_steps(plan.drain_order, plan.nodes_of_manual_moves)
         simulate = partial(self._simulate, steps, room.cron_jobs)
         for failures in range(_MAX_SIMULATIONS):
-            rehearsal, missing = simulate(spare)
+            simulated = simulate(spare)
+            rehearsal = simulated.rehearsal
             if not rehearsal.harms:
+<<<<<<< HEAD
                 more, notices = room.spare_nodes(missing, spare, by_number, simulate)
                 plan = replace(plan, notices=(*plan.notices, *notices))
                 plan = replace(plan, spare=self._spare_frame([*spare, *more]), orders=rehearsal.orders)
                 plan = described(plan, self._cluster, *self._passed[(*spare, *more)])
+=======
+                found = room.spare_nodes(spare, simulated, by_number, simulate)
+                spare += found.nodes
+                plan = replace(plan, spare=self._spare_frame(spare), orders=found.rehearsal.orders)
+                plan = described(plan, self._cluster, self._with_nodes(spare), found.rehearsal)
+                plan = replace(plan, notices=(*plan.notices, *found.notices))
+                plan = replace(plan, given_up=(*plan.given_up, *found.given_up))
+>>>>>>> rules
                 break
             crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
             wanted = [self._suitable[node] for node in crowded if node in self._suitable]

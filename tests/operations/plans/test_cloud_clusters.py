@@ -6,6 +6,7 @@ import k8slab
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, node
 from tests.support.kubernetes.eks import deployment, eks_node, price_list
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
@@ -55,7 +56,7 @@ def test_saving_names_the_drained_spot_nodes(tmp_path, kept, has_notice):
 def test_plan_says_if_the_prices_are_those_of_another_region(zone, has_notice):
     listed = InstanceType(name="m5.xlarge", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, zones=[zone])
     plan = ask(eks_node("a"), *deployment("web", ["a"])).consolidate(InstanceCatalogue([listed]), effort=0.01)
-    assert ("lists zones of us-east-1, but the nodes are in eu-west-1" in plan.text) == has_notice
+    assert ("lists zones of us-east-1, but the nodes are in eu-west-1" in said(plan)) == has_notice
     assert ("other-region" in messages(plan)) == has_notice
 
 

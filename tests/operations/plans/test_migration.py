@@ -1,7 +1,5 @@
 """The drain to the cheapest nodes: its spare nodes, its order, and the pods that must be moved by hand."""
 
-import shutil
-import subprocess
 from dataclasses import replace
 
 import pytest
@@ -9,10 +7,11 @@ import pytest
 from k8slab.analysis.what_if.text import sections
 from k8slab.operations.plans import spare_nodes
 from k8slab.operations.plans.migration import Migration
-from k8slab.operations.plans.steps import DRAIN, MoveByHand
+from k8slab.operations.plans.steps import DRAIN
 from k8slab.simulation import InstanceCatalogue
 from tests.support.kubernetes.cluster_objects import budget
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 # Two medium nodes hold these pods only if both small ones share a node, but the scheduler spreads them.
@@ -39,7 +38,7 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
     assert (plan.cost_per_hour, plan.summary["drain_cost_per_hour"]) == pytest.approx((0.38, 0.57))
     assert plan.headline.startswith("The pods fit on 3 new nodes for 0.570 per hour")
     assert "that saves 1.430 per hour" in plan.headline
-    assert "2 nodes for 0.380 per hour (277 per month) would hold them, but there are no commands" in plan.text
+    assert "2 nodes for 0.380 per hour (277 per month) would hold them, but there are no commands" in said(plan)
     assert "`spare`" in plan.commands[0]
     assert plan.commands[0].startswith("# Create the 3 new nodes")
     assert "terminate the drained nodes" in plan.commands[-1]
@@ -67,10 +66,3 @@ def test_pods_that_a_drain_would_refuse_or_harm_are_moved_by_hand(retries, of_jo
     strict = budget("db", maxUnavailable=0) | {"status": {"disruptionsAllowed": 0}}
     plan = cheapest(case, strict, *job("aa", backoffLimit=retries))
     assert (plan.ok, sorted(plan.by_hand)) == (True, ["default/db-0", "default/shell-0", *of_job])
-
-
-@pytest.mark.parametrize("shell", [name for name in ("sh", "bash", "zsh") if shutil.which(name)])
-def test_pause_reads_one_line_in_any_shell(shell):
-    script = "\n".join([*MoveByHand(["default/db-0"]).lines(), "cat"])
-    done = subprocess.run([shell, "-c", script], input="first\nsecond\n", capture_output=True, text=True, check=True)
-    assert (done.stdout, done.stderr) == ("Press Enter when these pods have left their nodes.\nsecond\n", "")

@@ -3,7 +3,6 @@
 import gzip
 import json
 
-import pandas as pd
 import pytest
 
 import k8slab
@@ -13,11 +12,12 @@ from k8slab.operations.plans.answers.room import move_steps
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.simulated_cluster import Harm, SimulatedCluster, harms_of
-from k8slab.operations.plans.steps import Comment, Cordon, Drain, MoveByHand
+from k8slab.operations.plans.steps import Comment, Cordon, Drain, Evict, MoveByHand
 from k8slab.operations.what_if.outcomes import MOVED, Outcome
 from k8slab.operations.what_if.reasons import Cause, Reason
 from tests.support.kubernetes.cluster_objects import budget, pod_spec, running
 from tests.support.kubernetes.packed import app, case_of, job, objects_of, what_if
+from tests.support.kubernetes.plan_text import said
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
@@ -37,7 +37,7 @@ def rehearsed(cluster, *steps, **settings):
 
 
 def moves(**to_nodes):
-    return move_steps(pd.DataFrame({"pod": [f"default/{name}-0" for name in to_nodes], "to_node": to_nodes.values()}))
+    return move_steps([Evict(f"default/{name}-0", node) for name, node in to_nodes.items()])
 
 
 @pytest.mark.long
@@ -124,7 +124,7 @@ def test_pod_that_is_pending_anyway_is_no_harm():
 def test_pods_that_are_moved_by_hand_need_room_but_no_permission(cpu, harms):
     case = case_of("xx", app("shell", cpu, "a", bare=True), app("web", 50, "a"), app("other", 200, "b"))
     cluster = what_if(case, budget("web", maxUnavailable=0), *job("a", 50, backoffLimit=0))
-    pods = [f"default/{name}-0" for name in ("shell", "web", "train")]
+    pods = {f"default/{name}-0": "a" for name in ("shell", "web", "train")}
     assert [harm.text for harm in rehearsed(cluster, Cordon("a"), MoveByHand(pods), Drain("a")).harms] == harms
 
 
@@ -183,7 +183,7 @@ def test_printed_drain_of_a_mixed_cluster_fails_no_job():
     plan = k8slab.ClusterWhatIf(objects, progress=False).consolidate()
     assert (plan.ok, plan.to_dict()["orders"]) == (True, 7)
     assert len(plan.drainable) >= 16
-    assert "one order" not in plan.text
+    assert "one order" not in said(plan)
     for seed in range(8, 11):
         cluster = k8slab.ClusterWhatIf(objects, seed=seed, progress=False)
         answer = cluster.change(cordon=plan.drainable, drain=plan.drainable, one_by_one=True)

@@ -11,6 +11,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.steps import Drain
 from tests.support.kubernetes.cluster_objects import live_pod, node, pod_spec, running
 from tests.support.kubernetes.packed import app, case_of, what_if
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
@@ -48,7 +49,7 @@ def test_headline_names_the_zones_that_lose_all_nodes():
     objects.append(node("boss", "west", labels={"node-role.kubernetes.io/control-plane": ""}))
     plan = consolidated([*objects, *running("Deployment", "cart", ["ash", "elm", "oak"], pod_spec("500m"))])
     assert plan.headline == "2 of 4 nodes can be drained together. It leaves no worker node in zones north and west."
-    assert "use --headroom or --survive" in plan.text
+    assert "use --headroom or --survive" in said(plan)
 
 
 @pytest.mark.long
@@ -103,7 +104,7 @@ def test_rollout_that_has_no_room_now_is_not_blamed_on_the_plan():
 def test_nodes_that_get_pods_keep_the_headroom(headroom, count):
     plan = what_if(case_of("xxx", app("web", 1300, "abc"))).consolidate(effort=0.1, headroom=headroom)
     assert (len(plan.drainable), len(plan.removed), plan.bound, plan.ok) == (count, count, count, True)
-    assert (f"keeps {100 * headroom:g}% of its CPU" in plan.text) == bool(count)
+    assert (f"keeps {100 * headroom:g}% of its CPU" in said(plan)) == bool(count)
 
 
 @pytest.mark.mostly_long
@@ -137,7 +138,7 @@ def test_remaining_nodes_hold_all_pods_after_any_loss(survive, zones, count):
     assert (len(plan.drainable), len(plan.removed), plan.ok) == (count, count, True)
     if survive:
         assert cluster.lose_any(survive, drain=plan.drainable).ok
-        assert f"If any one {survive} is lost afterward, its pods fit" in plan.text
+        assert f"If any one {survive} is lost afterward, its pods fit" in said(plan)
 
 
 @pytest.mark.long

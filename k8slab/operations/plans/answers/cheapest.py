@@ -15,6 +15,7 @@ from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
 _TOLERANCE: Final = 1e-6
+_MAX_REASONS: Final = 3
 _KIND_COLUMNS: Final = ("group", "instance_type", "capacity_type", "zone", "like")
 
 
@@ -212,6 +213,14 @@ class CheapestNodesPlan(Plan):
             return f"{change} saves {money(max(saving, 0))}."
         return f"{change} costs {money(-saving)} more."
 
+    def _failures(self) -> list[str]:
+        return self._stranded_failure(self.stranded, self.survive)
+
+    def _explanations(self) -> list[str]:
+        left = self.unplaced[self.unplaced["from_node"] != ""].drop_duplicates("reason")[:_MAX_REASONS]
+        reasons = [f"{pod}: {reason}" for pod, reason in zip(left["pod"], left["reason"], strict=True)]
+        return [*reasons, *self._stranded_pods(self.stranded)]
+
     def _costs(self) -> list[str]:
         """Return the price of the new nodes, and what the limit on their types adds to it."""
         current = "" if self.current_cost_per_hour is None else f" instead of {self.current_cost_per_hour:,.3f}"
@@ -227,13 +236,19 @@ class CheapestNodesPlan(Plan):
     def _details(self) -> list[str]:
         scope = "" if self.left_out is None else "with the allowed types "
         sentences = [f"No plan {scope}costs less than {self.bound:,.3f} per hour."]
+        if self.keeps_current:
+            return [*sentences, *self._describe_left_out()]
         if self._spare_count or self.harm:
             sentences.insert(
                 0,
                 f"With chosen destinations, {counted(len(self.nodes), 'node')} for {money(self.cost_per_hour)} "
                 "would hold them, but there are no commands for that.",
             )
+<<<<<<< HEAD
         if self.unpriced:
+=======
+        if self.current_cost_per_hour is None:
+>>>>>>> rules
             sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
         if self._has_commands:
             sentences += self._costs()

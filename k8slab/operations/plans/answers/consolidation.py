@@ -105,13 +105,10 @@ class ConsolidationPlan(Plan):
         return before[~before["like"].isin(self.drainable)]
 
     def _failures(self) -> list[str]:
-        if not self.stranded:
-            return []
-        pods = counted(len(self.stranded), "pod")
-        return [f"With or without a drain, {pods} cannot move after the loss of a {self.survive}."]
+        return self._stranded_failure(self.stranded, self.survive)
 
     def _explanations(self) -> list[str]:
-        return [f"The scheduler finds no other {self.survive} for {some(self.stranded)}."] if self.stranded else []
+        return self._stranded_pods(self.stranded)
 
     def _reserves(self) -> list[str]:
         """Return the room that the drain leaves, or how to ask for some."""

@@ -37,6 +37,7 @@ _LOSSES: Final = {
     "fewer-zones": "zones",
     "only-spot-nodes": "on-demand nodes",
     "no-room-for-rollouts": "room for rollouts",
+    "no-room-for-cron-jobs": "room for CronJobs",
 }
 
 
@@ -55,43 +56,53 @@ def some(names: Sequence[str]) -> str:
 class Plan(Answer):
     """What all plans have in common. See `Answer` for the first three parameters.
 
-    Parameters
-    ----------
-    moves : pandas.DataFrame
-        One row per pod that moves, in an order in which each passes the filters: pod, from_node, to_node and workload.
-        DaemonSet pods are left out.
-    usage : pandas.DataFrame
-        One row per node before and after the plan: when, node, instance_type, zone, and the CPU and memory that is
-        allocatable and requested.
-    limits : pandas.DataFrame
-        One row per cause that limits the plan, with the most nodes first: nodes, workload, reason and example_node.
-    interrupted : bool
-        Whether Ctrl-C ended the search. The plan is verified all the same.
-    resized : pandas.DataFrame, optional
-        With other requests, one row per container that gets them: workload, container, pods, and the old and new
-        CPU and memory.
-    with_current_requests : Plan, optional
-        With other requests, the plan without them.
-    orders : int, default 0
-        In how many orders of placement the commands were simulated.
-    harm : str, default ""
-        What the commands would do in one of these orders. The plan then has no commands, and is not `ok`.
-    resize_steps : tuple, default ()
-        With other requests, the source of `patches` and of their commands.
-    replayed : object, optional
-        With other requests, the source of `replay`.
-    already_stranded : sequence of str, default ()
-        With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
-        ones that `accept` names.
-    unpriced : sequence of str, default ()
-        The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
-        or a saving that includes one of them is None.
-    disruptions : object, optional
-        The source of `outages`, `possible_outages`, `restarted_jobs` and `lost_local_data`.
-    given_up : tuple of Notice, default ()
-        What the commands give up although all pods run, such as zones, on-demand nodes and room for the next rollout.
-    group_names : mapping, optional
-        The node group of each existing node whose labels name one.
+        Parameters
+        ----------
+        moves : pandas.DataFrame
+            One row per pod that moves, in an order in which each passes the filters: pod, from_node, to_node and workload.
+            DaemonSet pods are left out.
+        usage : pandas.DataFrame
+            One row per node before and after the plan: when, node, instance_type, zone, and the CPU and memory that is
+            allocatable and requested.
+        limits : pandas.DataFrame
+            One row per cause that keeps nodes after the commands, or keeps the pods of `make_room` off nodes, with the
+            most nodes first: nodes, workload, reason and example_node.
+        interrupted : bool
+            Whether Ctrl-C ended the search. The plan is verified all the same.
+        resized : pandas.DataFrame, optional
+            With other requests, one row per container that gets them: workload, container, pods, and the old and new
+            CPU and memory.
+        with_current_requests : Plan, optional
+            With other requests, the plan without them.
+        orders : int, default 0
+            In how many orders of placement the commands were simulated.
+        harm : str, default ""
+            What the commands would do in one of these orders. The plan then has no commands, and is not `ok`.
+        resize_steps : tuple, default ()
+            With other requests, the source of `patches` and of their commands.
+        replayed : object, optional
+            With other requests, the source of `replay`.
+    <<<<<<< HEAD
+        already_stranded : sequence of str, default ()
+            With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
+            ones that `accept` names.
+    =======
+    >>>>>>> rules
+        unpriced : sequence of str, default ()
+            The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
+            or a saving that includes one of them is None.
+        disruptions : object, optional
+            The source of `outages`, `possible_outages`, `restarted_jobs` and `lost_local_data`.
+        given_up : tuple of Notice, default ()
+            What the commands give up although all pods run, such as zones, on-demand nodes and room for the next rollout.
+        group_names : mapping, optional
+            The node group of each existing node whose labels name one.
+    <<<<<<< HEAD
+    =======
+        already_stranded : sequence of str, default ()
+            With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
+            ones that `accept` names.
+    >>>>>>> rules
     """
 
     moves: pd.DataFrame
@@ -217,6 +228,8 @@ class Plan(Answer):
         if self.replayed is not None:
             sentences[:0] = [*self.replayed.peaks, self.replayed.verdict, *self.replayed.details]
         sentences += [*self._main_limit(), *(fact.label for fact in self._losses() if not fact.items)]
+        if self.accepted:
+            sentences.append(f"Accepted as stranded with or without the plan: {some(self.accepted)}.")
         if self.interrupted:
             sentences.append("The search was interrupted, so a better plan may exist.")
         if not self.unevaluated and len(self.moves):
@@ -398,6 +411,27 @@ class Plan(Answer):
     def _failures(self) -> list[str]:
         """Return at most one further sentence on why the plan is not `ok`."""
         return []
+
+    def _stranded_failure(self, stranded: Sequence[str], survive: str | None) -> list[str]:
+        """Return the sentence on the stranded pods that are not accepted."""
+        failing = set(stranded) - set(self.accepted)
+        already = failing.intersection(self.already_stranded)
+        if not failing:
+            return []
+        loss = f"{counted(len(failing), 'pod')} cannot move after the loss of a {survive}"
+        if already == failing:
+            return [f"With or without the plan, {loss}."]
+        return [f"{loss}, {len(already):,} of them also without the plan." if already else f"{loss}."]
+
+    def _stranded_pods(self, stranded: Sequence[str]) -> list[str]:
+        """Return the sentences that name these pods."""
+        sentences = []
+        if new := sorted(set(stranded) - set(self.already_stranded)):
+            sentences.append(f"Only the plan strands {some(new)}.")
+        if already := sorted(set(self.already_stranded) - set(self.accepted)):
+            sentences.append(f"Stranded with or without the plan: {some(already)}.")
+            sentences.append("To let those pods pass, use --accept already-stranded, or name their workloads.")
+        return sentences
 
     def _explanations(self) -> list[str]:
         return []

@@ -14,6 +14,7 @@ from k8slab.operations.plans.sizing.resizing import resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial
 from tests.support.kubernetes.cluster_objects import quota
+from tests.support.kubernetes.plan_text import said
 from tests.support.simulation.measured_usage import GIB, autoscaler, container, deployment, node, reply, series
 
 pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.long]
@@ -128,7 +129,7 @@ def test_rounding_among_containers_leaves_a_plan_confirmed():
     cluster = k8slab.ClusterWhatIf(objects, progress=False)
     plan = cluster.consolidate(requests=ONE_CORE.assign(memory="1000Mi"), effort=0.05)
     assert (len(plan.drainable), plan.ok, plan.replay) == (3, True, None)
-    assert "than their template" not in plan.text
+    assert "than their template" not in said(plan)
 
 
 @pytest.mark.parametrize(("gone", "expected"), [(HOSTS[:3], 67), (HOSTS[:2], 33), ([], 0)])
