@@ -9,7 +9,6 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.operations.plans.answers import CheapestNodesPlan
-from k8slab.operations.plans.cron_jobs import NO_ROOM
 from k8slab.operations.plans.given_up import given_up_by_migration
 from k8slab.operations.plans.rehearsal import Rehearsal
 from k8slab.operations.plans.settled import Settled, usage
@@ -22,11 +21,10 @@ def described(plan: CheapestNodesPlan, cluster: Settled, enlarged: Baseline, reh
     """Return the plan with the results of its rehearsal. `enlarged` is the cluster with the new nodes."""
     after = Settled(replace(enlarged, steady_states={0: rehearsal.end}), allow=cluster.allow)
     nodes = usage(after.nodes, "after the drain")
-    lost_room = [notice for notice in plan.notices if notice.code == NO_ROOM]
     return replace(
         plan,
         disruptions=rehearsal.disruptions,
-        given_up=(*given_up_by_migration(cluster, after, rehearsal.end), *lost_room),
+        given_up=tuple(given_up_by_migration(cluster, after, rehearsal.end)),
         awaited=_awaited(cluster.baseline.dump, enlarged.dump),
         drained_usage=nodes[~nodes["node"].isin(plan.replaced)],
     )

@@ -22,7 +22,7 @@ from k8slab.operations.plans.answers.cheapest import migration_steps
 from k8slab.operations.plans.cron_job_nodes import CronJobRoom, Simulated
 from k8slab.operations.plans.cron_jobs import CronJobs
 from k8slab.operations.plans.effort import Effort
-from k8slab.operations.plans.rehearsal import Rehearsal, rehearse
+from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.plans.sizing.trial import Trial
@@ -74,8 +74,6 @@ class Migration:
         self._effort = effort
         self._attached = {kind: attached_objects(models, kind.model) for kind in set(self._kinds)}
         self._suitable = self._kinds_by_old_node()
-        # By their spare nodes, the clusters in which the commands do no harm, and these simulations.
-        self._passed: dict[tuple[NodeKind, ...], tuple[Baseline, Rehearsal]] = {}
 
     def confirmed(
         self, room: CronJobRoom, by_number: Mapping[int, NodeKind], trial: Trial | None = None
@@ -103,19 +101,12 @@ class Migration:
             simulated = simulate(spare)
             rehearsal = simulated.rehearsal
             if not rehearsal.harms:
-<<<<<<< HEAD
-                more, notices = room.spare_nodes(missing, spare, by_number, simulate)
-                plan = replace(plan, notices=(*plan.notices, *notices))
-                plan = replace(plan, spare=self._spare_frame([*spare, *more]), orders=rehearsal.orders)
-                plan = described(plan, self._cluster, *self._passed[(*spare, *more)])
-=======
                 found = room.spare_nodes(spare, simulated, by_number, simulate)
                 spare += found.nodes
                 plan = replace(plan, spare=self._spare_frame(spare), orders=found.rehearsal.orders)
                 plan = described(plan, self._cluster, self._with_nodes(spare), found.rehearsal)
                 plan = replace(plan, notices=(*plan.notices, *found.notices))
                 plan = replace(plan, given_up=(*plan.given_up, *found.given_up))
->>>>>>> rules
                 break
             crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
             wanted = [self._suitable[node] for node in crowded if node in self._suitable]
@@ -134,11 +125,8 @@ class Migration:
             missing.update(cron_jobs.missing_at(end) - missing)  # This keeps the most of any order.
             return []
 
-        enlarged = self._with_nodes(spare)
-        rehearsal = self._effort.verify(partial(rehearse, enlarged, steps, self._cluster.fail_on, note_missing))
-        if not rehearsal.harms:
-            self._passed[tuple(spare)] = enlarged, rehearsal
-        return Simulated(rehearsal, missing)
+        run = partial(rehearse, self._with_nodes(spare), steps, self._cluster.fail_on, note_missing)
+        return Simulated(self._effort.verify(run), missing)
 
     def _needed_in_replay(self, trial: Trial, order: list[str], spare: list[NodeKind]) -> list[NodeKind]:
         """Return the further spare nodes that the replay of the new requests needs, the cheapest kinds first."""

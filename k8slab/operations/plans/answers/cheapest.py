@@ -244,11 +244,7 @@ class CheapestNodesPlan(Plan):
                 f"With chosen destinations, {counted(len(self.nodes), 'node')} for {money(self.cost_per_hour)} "
                 "would hold them, but there are no commands for that.",
             )
-<<<<<<< HEAD
         if self.unpriced:
-=======
-        if self.current_cost_per_hour is None:
->>>>>>> rules
             sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
         if self._has_commands:
             sentences += self._costs()

@@ -56,53 +56,44 @@ def some(names: Sequence[str]) -> str:
 class Plan(Answer):
     """What all plans have in common. See `Answer` for the first three parameters.
 
-        Parameters
-        ----------
-        moves : pandas.DataFrame
-            One row per pod that moves, in an order in which each passes the filters: pod, from_node, to_node and workload.
-            DaemonSet pods are left out.
-        usage : pandas.DataFrame
-            One row per node before and after the plan: when, node, instance_type, zone, and the CPU and memory that is
-            allocatable and requested.
-        limits : pandas.DataFrame
-            One row per cause that keeps nodes after the commands, or keeps the pods of `make_room` off nodes, with the
-            most nodes first: nodes, workload, reason and example_node.
-        interrupted : bool
-            Whether Ctrl-C ended the search. The plan is verified all the same.
-        resized : pandas.DataFrame, optional
-            With other requests, one row per container that gets them: workload, container, pods, and the old and new
-            CPU and memory.
-        with_current_requests : Plan, optional
-            With other requests, the plan without them.
-        orders : int, default 0
-            In how many orders of placement the commands were simulated.
-        harm : str, default ""
-            What the commands would do in one of these orders. The plan then has no commands, and is not `ok`.
-        resize_steps : tuple, default ()
-            With other requests, the source of `patches` and of their commands.
-        replayed : object, optional
-            With other requests, the source of `replay`.
-    <<<<<<< HEAD
-        already_stranded : sequence of str, default ()
-            With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
-            ones that `accept` names.
-    =======
-    >>>>>>> rules
-        unpriced : sequence of str, default ()
-            The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
-            or a saving that includes one of them is None.
-        disruptions : object, optional
-            The source of `outages`, `possible_outages`, `restarted_jobs` and `lost_local_data`.
-        given_up : tuple of Notice, default ()
-            What the commands give up although all pods run, such as zones, on-demand nodes and room for the next rollout.
-        group_names : mapping, optional
-            The node group of each existing node whose labels name one.
-    <<<<<<< HEAD
-    =======
-        already_stranded : sequence of str, default ()
-            With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
-            ones that `accept` names.
-    >>>>>>> rules
+    Parameters
+    ----------
+    moves : pandas.DataFrame
+        One row per pod that moves, in an order in which each passes the filters: pod, from_node, to_node and workload.
+        DaemonSet pods are left out.
+    usage : pandas.DataFrame
+        One row per node before and after the plan: when, node, instance_type, zone, and the CPU and memory that is
+        allocatable and requested.
+    limits : pandas.DataFrame
+        One row per cause that keeps nodes after the commands, or keeps the pods of `make_room` off nodes, with the
+        most nodes first: nodes, workload, reason and example_node.
+    interrupted : bool
+        Whether Ctrl-C ended the search. The plan is verified all the same.
+    resized : pandas.DataFrame, optional
+        With other requests, one row per container that gets them: workload, container, pods, and the old and new
+        CPU and memory.
+    with_current_requests : Plan, optional
+        With other requests, the plan without them.
+    orders : int, default 0
+        In how many orders of placement the commands were simulated.
+    harm : str, default ""
+        What the commands would do in one of these orders. The plan then has no commands, and is not `ok`.
+    resize_steps : tuple, default ()
+        With other requests, the source of `patches` and of their commands.
+    replayed : object, optional
+        With other requests, the source of `replay`.
+    already_stranded : sequence of str, default ()
+        With `survive`, the pods of `stranded` that a loss takes down with or without the plan. `accepted` lists the
+        ones that `accept` names.
+    unpriced : sequence of str, default ()
+        The nodes that the plan removes whose price the catalog lacks, such as spot nodes without a spot price. A cost
+        or a saving that includes one of them is None.
+    disruptions : object, optional
+        The source of `outages`, `possible_outages`, `restarted_jobs` and `lost_local_data`.
+    given_up : tuple of Notice, default ()
+        What the commands give up although all pods run, such as zones, on-demand nodes and room for the next rollout.
+    group_names : mapping, optional
+        The node group of each existing node whose labels name one.
     """
 
     moves: pd.DataFrame
