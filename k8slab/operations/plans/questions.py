@@ -157,57 +157,54 @@ class PlanQuestions(ABC):
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
-                A new node has an instance type of the catalog, and the zone, pool labels, taints, architecture and capacity
-                type of an existing node. It runs the DaemonSet pods that select it. The pods of on-demand nodes get room on
-                on-demand nodes. If a CronJob would lose the room for its next run (see `consolidate`), the plan adds spare
-                nodes for it, or says that it leaves none.
+        A new node has an instance type of the catalog, and the zone, pool labels, taints, architecture and capacity
+        type of an existing node. It runs the DaemonSet pods that select it. The pods of on-demand nodes get room on
+        on-demand nodes. As in Karpenter, a hard spread over hosts allows `maxSkew` pods on each new node. A type with
+        devices goes only to pools that have such devices, and Mac types are never used.
 
-                The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
-                survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
-        <<<<<<< HEAD
-        =======
+        The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
+        survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
 
-                If a CronJob would lose the room for its next run (see `consolidate`), the plan adds spare nodes for it. If that
-                fails, `given_up` names the CronJob.
-        >>>>>>> rules
+        If a CronJob would lose the room for its next run (see `consolidate`), the plan adds spare nodes for it. If that
+        fails, `given_up` names the CronJob.
 
-                Parameters
-                ----------
-                catalogue : InstanceCatalogue or path
-                    The instance types, with their allocatable resources, prices and limits. A spot node has the spot price of
-                    its type and zone. If a current node has no price, the saving is unknown.
-                headroom : float, default 0.0
-                    The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
-                survive : {"node", "zone"}, optional
-                    Require that the pods of any one node, or of any one zone, fit on the other nodes.
-                requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
-                    Other requests for the pods; see `consolidate`.
-                effort : float, default 1.0
-                    Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
-                allow : str or sequence of str, optional
-                    The types to consider although the cluster has none like them: "burstable", "other-architecture", and
-                    "special" for those with accelerators, bare metal, HPC and earlier generations. With "other-architecture"
-                    or "other-os", pods may also move to such nodes.
-                percentile, margin : float or mapping, default 100 and 0.0
-                    How usage becomes a request; see `consolidate`.
-                floor : mapping, optional
-                    The smallest new requests; see `consolidate`.
-                max_types : int, optional
-                    The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
-                    assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
-                    types, with a notice, only if its pods need them. The plan says what the limit costs.
-                accept : str or sequence of str, default ()
-                    With `survive`, the pods that may be stranded; see `consolidate`.
+        Parameters
+        ----------
+        catalogue : InstanceCatalogue or path
+            The instance types, with their allocatable resources, prices and limits. A spot node has the spot price of
+            its type and zone. If a current node has no price, the saving is unknown.
+        headroom : float, default 0.0
+            The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
+        survive : {"node", "zone"}, optional
+            Require that the pods of any one node, or of any one zone, fit on the other nodes.
+        requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
+            Other requests for the pods; see `consolidate`.
+        effort : float, default 1.0
+            Multiplies the length of the search. Ctrl-C ends it early, with the best plan so far.
+        allow : str or sequence of str, optional
+            The types to consider although the cluster has none like them: "burstable", "other-architecture", and
+            "special" for those with accelerators, bare metal, HPC and earlier generations. With "other-architecture"
+            or "other-os", pods may also move to such nodes.
+        percentile, margin : float or mapping, default 100 and 0.0
+            How usage becomes a request; see `consolidate`.
+        floor : mapping, optional
+            The smallest new requests; see `consolidate`.
+        max_types : int, optional
+            The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
+            assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
+            types, with a notice, only if its pods need them. The plan says what the limit costs.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded; see `consolidate`.
 
-                Returns
-                -------
-                CheapestNodesPlan
-                    The nodes, the node of each pod, the price and a lower bound.
+        Returns
+        -------
+        CheapestNodesPlan
+            The nodes, the node of each pod, the price and a lower bound.
 
-                Raises
-                ------
-                InputError
-                    If an argument is invalid, or no instance type has room for the DaemonSet pods.
+        Raises
+        ------
+        InputError
+            If an argument is invalid, or no instance type has room for the DaemonSet pods.
         """
         from k8slab.operations.plans.cheapest import Survive
         from k8slab.operations.plans.left_out import plan_usual_types
@@ -243,6 +240,7 @@ class PlanQuestions(ABC):
         """Find the fewest moves after which a Pending pod, a gang or a manifest fits without preemption.
 
         Pods move one at a time, each to a node that has room for it. Those that `consolidate` may not move stay.
+        Pods never swap places. A gang that must share a topology domain is not evaluated.
 
         Parameters
         ----------

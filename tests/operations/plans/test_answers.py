@@ -7,16 +7,21 @@ import pytest
 
 from k8slab.domain.notices import Notice
 from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan, RoomPlan
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.answers.plan import DRAIN, money, some
+from k8slab.operations.plans.answers.room import RULED_OUT
+from tests.support.kubernetes.plan_text import said
 
-NO_ROWS = pd.DataFrame({"pod": [], "from_node": [], "to_node": []}, dtype=object)
+NO_ROWS = pd.DataFrame({"pod": [], "from_node": [], "to_node": [], "workload": []}, dtype=object)
 MOVES = pd.DataFrame({"pod": ["shop/p", "shop/q", "shop/r"], "to_node": ["a", "a", "b"]})
+MOVES = MOVES.assign(from_node="c", workload="shop/web")
+NODES = pd.DataFrame({"like": list("aab"), "instance_type": "small", "capacity_type": "spot", "price_per_hour": 0.5})
 COMMON = {
     "question": "?",
     "inputs": {},
     "notices": (),
     "moves": NO_ROWS,
-    "usage": pd.DataFrame({"when": ["before"] * 3 + ["after"]}),
+    "usage": pd.DataFrame({"when": ["before"] * 3 + ["after"], "node": list("abca"), "instance_type": "large"}),
     "limits": NO_ROWS,
     "interrupted": False,
 }
@@ -24,7 +29,7 @@ VERIFIED = "Every move passes the scheduler's filters."
 
 
 def cheapest(**fields):
-    own = {"nodes": MOVES[:2], "cost_per_hour": 1.0, "bound": 0.5, "current_cost_per_hour": 3.0, "replaced": ["a"]}
+    own = {"nodes": NODES[:2], "cost_per_hour": 1.0, "bound": 0.5, "current_cost_per_hour": 3.0, "replaced": ["a"]}
     own |= {"kept": [], "not_recreated": [], "unplaced": NO_ROWS, "stranded": [], "headroom": 0.0, "survive": None}
     return CheapestNodesPlan(**COMMON | own | fields)
 
@@ -39,7 +44,7 @@ def room(**fields):
 
 
 def unplaced(*nodes):
-    return pd.DataFrame({"pod": [f"p{number}" for number in range(len(nodes))], "from_node": nodes})
+    return pd.DataFrame({"pod": [f"p{number}" for number in range(len(nodes))], "from_node": nodes, "reason": "Full."})
 
 
 def test_money_and_names_are_abbreviated():
@@ -47,29 +52,27 @@ def test_money_and_names_are_abbreviated():
     assert [some(list(names)) for names in ("abc", "abcde")] == ["a, b and c", "a, b, c and 2 more"]
 
 
-@pytest.mark.parametrize(("workload", "subject"), [("db", "db: "), ("", "")])
+@pytest.mark.parametrize(("workload", "subject"), [("db", " is db"), ("", "")])
 def test_notes_name_the_first_limit_and_an_interruption(workload, subject):
     limits = pd.DataFrame({"nodes": [2, 1], "workload": [workload, "web"], "reason": ["tied", "full"]})
-    assert room(limits=limits, interrupted=True, moves=MOVES).notes == [
-        f"The main limit, on 2 nodes: {subject}tied.",
-        "The search was interrupted, so a better plan may exist.",
-        VERIFIED,
-    ]
+    plan = room(limits=limits, interrupted=True, moves=MOVES)
+    assert plan.notes == [f"The main limit for 2 nodes{subject}: tied.", VERIFIED]
+    assert plan.overview[1] == "The search was interrupted, so a better plan may exist."
 
 
 def test_plan_with_an_unevaluated_part_is_not_confirmed():
-    assert room(moves=MOVES, unevaluated=(Notice("other", "Unknown."),)).text == (
-        "There is room for big after 3 moves. The plan is not confirmed, "
-        "because a part of it was not evaluated. Unknown."
-    )
+    plan = room(moves=MOVES, unevaluated=(Notice("other", "Unknown."),))
+    assert plan.overview[1] == "The plan is not confirmed, because a part of it was not evaluated."
+    assert plan.overview[1] in plan.headline
+    assert all("Unknown." in view for view in (str(plan), plan._repr_html_()))
 
 
 def test_new_requests_come_first_in_the_headline_and_the_commands():
-    plan = cheapest(resized=MOVES, with_current_requests=cheapest(nodes=MOVES, cost_per_hour=2.0))
-    assert plan.headline.startswith("With the new requests: The pods fit")
-    assert plan.commands[0].startswith("# First set the requests")
+    plan = cheapest(resized=MOVES, with_current_requests=cheapest(nodes=NODES, cost_per_hour=2.0))
+    assert plan.headline.startswith("With the new requests: Replacing")
+    assert plan.commands[0].startswith("# First set the new requests")
     assert plan.notes[-1] == f"With the current requests, the pods need 3 nodes for {money(2)}."
-    assert list(plan.tables) == ["nodes", "unplaced", "limits", "moves", "usage", "resized"]
+    assert list(plan.tables) == ["nodes", "unplaced", "limits", "moves", "usage", "resized", "node_groups", "to_create"]
     assert plan.to_dict()["with_current_requests"]["nodes"] == 3
     assert "with_current_requests" not in cheapest().to_dict()
     assert "resized" not in cheapest().tables
@@ -78,23 +81,76 @@ def test_new_requests_come_first_in_the_headline_and_the_commands():
 @pytest.mark.parametrize(
     ("fields", "ending", "ok"),
     [
-        ({}, f". Compared with the current 1, that saves {money(2)}.", True),
-        ({"current_cost_per_hour": 1.0}, f". Compared with the current 1, that saves {money(0)}.", True),
-        ({"current_cost_per_hour": 0.75}, f". Compared with the current 1, that costs {money(0.25)} more.", True),
-        ({"current_cost_per_hour": None, "kept": ["k"]}, ", plus 1 kept node that this price leaves out.", True),
-        ({"stranded": ["p"], "survive": "zone"}, ", but 1 pod cannot move after the loss of a zone.", False),
+        ({}, f"saves {money(2)}.", True),
+        ({"current_cost_per_hour": 1.0}, f"saves {money(0)}.", True),
+        ({"current_cost_per_hour": 0.75}, f"costs {money(0.25)} more.", True),
+        (
+            {"spare": NODES[:0], "current_cost_per_hour": None},
+            "has an unknown saving, because the catalog lacks prices.",
+            True,
+        ),
+        (
+            {"stranded": ["p"], "survive": "zone"},
+            f"saves {money(2)}. 1 pod cannot move after the loss of a zone.",
+            False,
+        ),
     ],
 )
 def test_headline_of_cheapest_nodes(fields, ending, ok):
     plan = cheapest(**fields)
-    assert (plan.headline, plan.ok) == (f"The pods fit on 2 new nodes for {money(1)}{ending}", ok)
+    assert (plan.headline, plan.ok) == (f"Replacing 1 node with 2 {ending}", ok)
+
+
+def test_overview_counts_the_spare_nodes_and_the_price_of_the_type_limit():
+    plan = cheapest(spare=NODES[2:], group_names={"a": "web", "b": "db"}, max_types=1, max_types_cost_per_hour=0.1)
+    assert plan.overview == [
+        f"Replacing 1 node with 3 saves {money(1.5)}.",
+        "The new nodes cost 1.500 per hour instead of 3.000.",
+        f"The limit of 1 type per node group costs {money(0.1)}.",
+        "Nodes by group: db 1 -> 2, web 1 -> 2.",
+        "New nodes: 3 small.",
+    ]
+    assert plan.to_create[["nodes", "like", "total_per_hour"]].to_numpy().tolist() == [[2, "a", 1.0], [1, "b", 0.5]]
+
+
+@pytest.mark.parametrize("fields", [{"keeps_current": True}, {"harm": "p stays Pending"}, {"unplaced": unplaced("a")}])
+def test_plan_without_commands_claims_no_saving_change_or_outage(fields):
+    plan = cheapest(disruptions=Disruptions(outages=frozenset("w")), **fields)
+    assert (plan.commands, plan.outages, len(plan.to_create), len(plan.overview)) == ([], [], 0, 1)
+    assert plan.node_groups.to_numpy().tolist() == [["large", 3, 3]]
+    assert "saves" not in plan.text
+
+
+def test_plan_with_everything_has_ten_lines_and_80_words():
+    names = [f"payments/service-{number}" for number in range(50)]
+    losses = tuple(Notice(code, "It leaves no room at all for this.") for code in ("fewer-zones", "only-spot-nodes"))
+    disruptions = Disruptions(*(frozenset(names[start::4]) for start in range(4)))
+    fields = {"stranded": ["p"], "survive": "zone", "unevaluated": (Notice("other", "Unknown."),), "interrupted": True}
+    plan = cheapest(disruptions=disruptions, given_up=losses, moves=MOVES, by_hand=["shop/p"], resized=MOVES, **fields)
+    assert (len(plan.overview), plan.overview[-1]) == (10, "It gives up zones, on-demand nodes and local data.")
+    assert len(plan.text.split()) <= 80
+    assert all(name in " ".join(plan.complete_lists) for name in names)
+
+
+@pytest.mark.parametrize(
+    ("fields", "start"),
+    [
+        ({"already_stranded": ["p", "q"]}, "With or without the plan, 2 pods cannot move"),
+        ({"already_stranded": ["p"]}, "2 pods cannot move after the loss of a zone, 1 of them also without the plan."),
+        ({"already_stranded": ["p"], "accepted": ("p",)}, "1 pod cannot move after the loss of a zone."),
+    ],
+)
+def test_pods_that_are_stranded_without_the_plan_are_listed_apart(fields, start):
+    plan = cheapest(stranded=["p", "q"], survive="zone", **fields)
+    assert plan.overview[1].startswith(start)
+    assert ("--accept already-stranded" in str(plan)) == ("accepted" not in fields)
 
 
 @pytest.mark.parametrize(
     ("fields", "notes"),
     [
         ({}, []),
-        ({"current_cost_per_hour": None}, ["The catalog lacks prices of the current nodes, so the saving is unknown."]),
+        ({"current_cost_per_hour": None, "unpriced": ["a"]}, ["The catalog has no price for a."]),
         ({"kept": ["k"]}, ["The plan and its costs leave out 1 node whose pods no new node suits: k."]),
         ({"headroom": 0.25}, ["Each node keeps 25% of its CPU and memory free."]),
         ({"survive": "node"}, ["If any one node is lost, its pods fit on the remaining new nodes."]),
@@ -118,19 +174,21 @@ def test_notes_of_cheapest_nodes(fields, notes):
 
 @pytest.mark.parametrize("reserve", [{}, {"headroom": 0.1}, {"survive": "node"}])
 def test_reserves_of_cheapest_nodes_are_not_claimed_for_the_drain(reserve):
-    assert ("holds for the chosen destinations" in cheapest(orders=3, **reserve).text) == bool(reserve)
+    assert ("holds for the chosen destinations" in said(cheapest(orders=3, **reserve))) == bool(reserve)
 
 
 def test_only_a_running_pod_without_a_node_prevents_the_commands():
     plan = cheapest(unplaced=unplaced("a", "", ""))
     assert (plan.ok, plan.commands) == (False, [])
-    assert plan.headline.startswith("No new node was found for 1 running pod.")
+    assert plan.headline == "There are no commands, because no new node was found for 1 running pod."
+    assert plan.explanations == ["p0: Full."]
     notices = Notice("drain-blocker", "Waits."), Notice("other", "Unrelated.")
-    plan = cheapest(unplaced=unplaced(""), by_hand=["p"], notices=notices)
+    plan = cheapest(unplaced=unplaced(""), moves=MOVES, by_hand=["shop/p"], notices=notices)
     assert plan.ok
     words = [line.split()[1] for line in plan.commands]
-    assert words == ["Create", "Waits.", "cordon", "Move", "'Press", "-r", "drain", "When"]
-    assert plan.headline.endswith("You must first move 1 pod by hand.")
+    assert words == ["-e", "Waits.", "Create", "cordon", "Move", "{", "drain", "When"]
+    assert plan.commands[-3].endswith("wait_gone shop p c")
+    assert plan.overview[-1] == "Pods that you must move by hand: shop/p."
     assert len(cheapest().commands) == 3
 
 
@@ -151,17 +209,17 @@ def test_only_a_running_pod_without_a_node_prevents_the_commands():
         ),
     ],
 )
-def test_text_of_a_consolidation(fields, text):
-    assert consolidation(**fields).text == text
+def test_headline_and_notes_of_a_consolidation(fields, text):
+    plan = consolidation(**fields)
+    assert " ".join([plan.headline, *plan.notes]) == text
 
 
 @pytest.mark.parametrize(("saving", "ending"), [(None, "."), (1, f", which saves {money(1)}.")])
-def test_consolidation_tells_of_outages_and_of_the_current_requests(saving, ending):
-    drain = SimpleNamespace(moved=MOVES, workloads=pd.DataFrame({"workload": ["db", "web"], "outage": [True, False]}))
+def test_consolidation_tells_of_the_current_requests(saving, ending):
+    drain = SimpleNamespace(moved=MOVES)
     current = consolidation(drainable=["a"], drain_saving_per_hour=saving)
     assert consolidation(drain=drain, with_current_requests=current).notes == [
         "In a simulation of that drain, 3 evicted pods ran again.",
-        "For a moment, db had no ready pod; two replicas and a disruption budget would prevent that.",
         "No plan removes more.",
         f"With the current requests, 1 node can be drained{ending}",
     ]
@@ -191,13 +249,19 @@ def test_summary_and_commands_of_a_consolidation():
 )
 def test_text_of_a_plan_for_room(fields, text):
     plan = room(**fields)
-    assert (plan.text, plan.commands) == (text, [])
+    assert (said(plan), plan.commands) == (text, [])
     assert plan.ok == plan.summary["fits"] == ("placements" not in fields)
+
+
+def test_plan_without_room_explains_its_main_limit():
+    limits = pd.DataFrame({"nodes": [12], "workload": [""], "reason": [RULED_OUT]})
+    explanations = room(placements=NO_ROWS, limits=limits).explanations
+    assert explanations == ["The selectors, tolerations or volumes of the new pods rule out 12 nodes."]
 
 
 def test_each_destination_is_opened_once_for_its_moves():
     commands = room(moves=MOVES, unevaluated=(Notice("other", "Unknown."),)).commands
-    assert [line.removeprefix("kubectl taint ") for line in commands if line.startswith("kubectl")] == [
+    assert [line.removeprefix("kubectl taint ") for line in commands if line.startswith("kubectl taint")] == [
         "nodes --all k8slab.io/plan:NoSchedule",
         "node a k8slab.io/plan-",
         "node a k8slab.io/plan:NoSchedule",
@@ -205,8 +269,8 @@ def test_each_destination_is_opened_once_for_its_moves():
         "node b k8slab.io/plan:NoSchedule",
         "nodes --all k8slab.io/plan-",
     ]
-    assert commands[4].endswith(
-        """{"name": "p"}}' | kubectl create --raw /api/v1/namespaces/shop/pods/p/eviction -f -"""
+    assert commands[6].endswith(
+        """{"name": "p"}}' |\n  kubectl create --raw /api/v1/namespaces/shop/pods/p/eviction -f -"""
     )
 
 
