@@ -416,10 +416,14 @@ def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
     from k8slab.analysis.what_if.text import sections
 
     console = Console(soft_wrap=True)
-    for line in plan.overview:
-        console.print(plain(line), style=_VERDICT_STYLES[plan.verdict] if line in plan.headline else "")
+    console.print(plain("\n".join(plan.headline_lines)), style=_VERDICT_STYLES[plan.verdict])
+    for line in plan.overview[len(plan.headline_lines) :]:
+        console.print(plain(line))
     _print_notices(console, "Why the plan fails", [*plan.unevaluated, *plan.explanations])
-    _print_notices(console, "Complete lists", plan.complete_lists)
+    lists = plan.complete_lists
+    if len(lists) > _MAX_ROWS and not verbose:
+        lists[_MAX_ROWS:] = [f"... and {counted(len(lists) - _MAX_ROWS, 'more line')} with --verbose"]
+    _print_notices(console, "Complete lists", lists)
     for section in sections(plan):
         if verbose or not section.is_detail:
             _print_section(console, section)

@@ -43,7 +43,7 @@ def notebook_view(plan: Plan) -> str:
 
 def _overview(plan: Plan) -> dict[str, Any]:
     return {
-        "points": _joined_lines([line for line in plan.overview if line not in plan.headline]),
+        "points": _joined_lines(plan.overview[len(plan.headline_lines) :]),
         "complete_lists": _joined_lines(plan.complete_lists),
         "failures": [*plan.unevaluated, *plan.explanations],
     }

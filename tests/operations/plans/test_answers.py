@@ -12,7 +12,7 @@ from k8slab.operations.plans.answers.plan import DRAIN, money, some
 from k8slab.operations.plans.answers.room import RULED_OUT
 from tests.support.kubernetes.plan_text import said
 
-NO_ROWS = pd.DataFrame({"pod": [], "from_node": [], "to_node": [], "workload": []}, dtype=object)
+NO_ROWS = pd.DataFrame(columns=["pod", "from_node", "to_node", "workload", "reason", "nodes", "example_node"])
 MOVES = pd.DataFrame({"pod": ["shop/p", "shop/q", "shop/r"], "to_node": ["a", "a", "b"]})
 MOVES = MOVES.assign(from_node="c", workload="shop/web")
 NODES = pd.DataFrame({"like": list("aab"), "instance_type": "small", "capacity_type": "spot", "price_per_hour": 0.5})
@@ -107,7 +107,7 @@ def test_overview_counts_the_spare_nodes_and_the_price_of_the_type_limit():
         f"Replacing 1 node with 3 saves {money(1.5)}.",
         "The new nodes cost 1.500 per hour instead of 3.000.",
         f"The limit of 1 type per node group costs {money(0.1)}.",
-        "Nodes by group: db 1 -> 2, web 1 -> 2.",
+        "Nodes by group: db from 1 to 2, web from 1 to 2.",
         "New nodes: 3 small.",
     ]
     assert plan.to_create[["nodes", "like", "total_per_hour"]].to_numpy().tolist() == [[2, "a", 1.0], [1, "b", 0.5]]

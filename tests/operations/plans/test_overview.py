@@ -80,7 +80,7 @@ def test_consolidation_states_what_the_drains_of_its_nodes_do():
     plan = cluster.consolidate()
     assert plan.overview == [
         "2 of 3 nodes can be drained together.",
-        "Nodes by group: old 2 -> 0.",
+        "Nodes by group: old from 2 to 0.",
         "Workloads that go down: default/alone.",
         "Workloads that go down if pods start slowly: default/lax, default/pair.",
         "Jobs that restart: default/train.",
@@ -89,7 +89,7 @@ def test_consolidation_states_what_the_drains_of_its_nodes_do():
     assert sorted([*plan.outages, *plan.possible_outages]) == cluster.drain(plan.drainable).outages
     assert plan.to_dict()["node_groups"][0] == {"group": "old", "nodes_before": 2, "nodes_after": 0}
     assert str(plan).startswith("\n".join(plan.overview))
-    assert all(line in plan._repr_html_() for line in plan.overview[2:])
+    assert all(line in plan._repr_html_() for line in plan.overview)
 
 
 @pytest.mark.long
@@ -99,7 +99,7 @@ def test_cheapest_nodes_state_outages_restarts_and_losses():
     catalogue = InstanceCatalogue([InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1)])
     plan = what_if(*nodes, *workloads(), *scratch).cheapest_nodes(catalogue, effort=0.1)
     assert plan.headline == "Replacing 3 nodes with 1 saves 2.000 per hour (1,460 per month)."
-    assert "Nodes by group: main 3 -> 1." in plan.overview
+    assert "Nodes by group: main from 3 to 1." in plan.overview
     assert (plan.outages, plan.restarted_jobs) == (["default/alone"], ["default/train"])
     assert plan.possible_outages == ["default/cache", "default/lax", "default/pair", "default/web"]
     assert plan.lost_local_data == ["default/cache"]

@@ -58,7 +58,7 @@ class Fact(NamedTuple):
 
 
 class Overview(NamedTuple):
-    """The lines, and the facts of which they name only some items."""
+    """The lines, and the facts that they state only in part."""
 
     lines: list[str]
     shortened: list[Fact]
@@ -67,10 +67,12 @@ class Overview(NamedTuple):
 def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> Overview:
     """Return at most ten lines. `brief_losses` replaces `losses` if those do not fit. Long lists share free lines."""
     shown = [*facts, *losses]
+    summarized: Sequence[Fact] = ()
     if len(shown) > MAX_LINES:
         shown = [fact for fact in shown if not fact.is_optional]
     if len(shown) > MAX_LINES:
         shown = [fact for fact in (*facts, *brief_losses) if not fact.is_optional]
+        summarized = losses
     heights = [1] * len(shown)
     for _ in range(MAX_LINES - len(shown)):
         cut = [index for index, fact in enumerate(shown) if fact.most_items(heights[index]) < len(fact.items)]
@@ -82,6 +84,7 @@ def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequen
         found.lines.extend(fact.lines(count))
         if count < len(fact.items) and not fact.is_optional:
             found.shortened.append(fact)
+    found.shortened.extend(summarized)
     return found
 
 

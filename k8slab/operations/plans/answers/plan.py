@@ -205,7 +205,7 @@ class Plan(Answer):
 
     @property
     def headline(self) -> str:
-        return " ".join(self._verdict_lines())
+        return " ".join(self.headline_lines)
 
     @property
     def notes(self) -> list[str]:
@@ -218,7 +218,7 @@ class Plan(Answer):
             )
         if self.replayed is not None:
             sentences[:0] = [*self.replayed.peaks, self.replayed.verdict, *self.replayed.details]
-        sentences += [*self._main_limit(), *(fact.label for fact in self._losses() if not fact.items)]
+        sentences += self._main_limit()
         if self.accepted:
             sentences.append(f"Accepted as stranded with or without the plan: {some(self.accepted)}.")
         if self.interrupted:
@@ -324,8 +324,9 @@ class Plan(Answer):
     def _overview(self) -> Overview:
         return overview(self._facts(), self._losses(), self._brief_losses())
 
-    def _verdict_lines(self) -> list[str]:
-        """Return the result of the commands, or why there are none, and then every reason why the plan is not `ok`."""
+    @property
+    def headline_lines(self) -> list[str]:
+        """The start of `overview`: the result of the commands or why there are none, and why the plan is not `ok`."""
         if self.harm:
             lines = [f"There are no commands, because in their simulation {self.harm}."]
         elif self.replayed is not None and self.replayed.harm:
@@ -338,7 +339,7 @@ class Plan(Answer):
         return lines
 
     def _facts(self) -> list[Fact]:
-        facts = [Fact(line) for line in self._verdict_lines()]
+        facts = [Fact(line) for line in self.headline_lines]
         if self.interrupted:
             facts.append(Fact("The search was interrupted, so a better plan may exist.", is_optional=True))
         if not self._has_commands:
@@ -358,7 +359,7 @@ class Plan(Answer):
         """Return what the commands do to the nodes."""
         groups = self.node_groups
         rows = groups[groups["nodes_before"] != groups["nodes_after"]].itertuples(index=False)
-        changes = [f"{group} {before:,} -> {after:,}" for group, before, after in rows]
+        changes = [f"{group} from {before:,} to {after:,}" for group, before, after in rows]
         return [Fact("Nodes by group", changes)] if changes else [Fact("Each node group keeps its number of nodes.")]
 
     def _new_requests(self) -> list[Fact]:
