@@ -49,6 +49,10 @@ _PREFER_BUSY: Final = 0.05
 _WEAKER_WITH_PRICES: Final = 10
 # The most rejected pods of one verification whose cause is looked up.
 _MAX_EXPLAINED: Final = 50
+# The share of the nodes of the rejected pods that stays before the next verification. The room for a CronJob displaces
+# few pods from many nodes.
+_KEPT_SHARE: Final = 1 / 2
+_KEPT_SHARE_FOR_CRON_JOBS: Final = 1 / 8
 _VIRTUAL: Final = Cause("it is a virtual node")
 _NEEDED_BY_CRON_JOB: Final = "the next run of this CronJob needs the node"
 _NOT_DRAINABLE: Final = Cause("it could go with chosen destinations, but no drain of it was verified")
@@ -272,7 +276,29 @@ class Consolidation:
         return bound if self._has_prices else math.ceil(bound - TOLERANCE)
 
     def _verified(self, solution: Solution) -> tuple[Solution, Ints]:
-        """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node."""
+        """Return a solution that passes the filters and has room for the CronJobs, and its moved pods in order."""
+        cron_jobs = self._reserves.cron_jobs
+        held = np.zeros_like(self._cluster.nodes.allocatable)
+        while True:
+            solution, moved = self._filtered(solution, held)
+            if not cron_jobs.needed or solution.is_open[self._is_optional].all():
+                return solution, moved
+            after = self._cluster.after_moves(self._rows[moved], solution.node_of[moved])
+            missing = cron_jobs.required(cron_jobs.missing(after, solution.is_open))
+            if not missing:
+                return solution, moved
+            more = np.maximum(held, cron_jobs.held_on(solution.is_open, missing))
+            if (more == held).all():  # Moving pods away from the open nodes does not help.
+                kept = self._more_for_cron_job(*missing.most_common(1)[0], solution.is_open)
+                self._rejections |= kept
+                solution.is_open[list(kept)] = True
+            held = more
+
+    def _filtered(self, solution: Solution, held: Ints) -> tuple[Solution, Ints]:
+        """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node.
+
+        held : int64[R, N]  the resources that the moved pods may not use
+        """
         cluster = self._cluster
         home = self._problem.model.home
         is_open = self._with_total_headroom(solution.is_open)
@@ -282,37 +308,30 @@ class Consolidation:
             if rejected := cluster.beyond_retries(rows):
                 reasons = dict.fromkeys(rejected, WORDING[BlockCause.JOB_FAILS].text)
             else:
-                verifier = Verifier(cluster.policy, self._without(rows), cluster.state.pod_columns(rows))
+                nodes = self._without(rows)
+                nodes = replace(nodes, allocatable=nodes.allocatable - held)
+                verifier = Verifier(cluster.policy, nodes, cluster.state.pod_columns(rows))
                 rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
                 if not rejected:
-                    if for_cron_jobs := self._more_for_cron_jobs(rows, verifier.node_of, is_open):
-                        self._rejections |= for_cron_jobs
-                        is_open[list(for_cron_jobs)] = True
-                        continue
                     node_of = home.copy()
                     node_of[moved] = verifier.node_of
                     return Solution(node_of, is_open), moved[verifier.sequence]
                 reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
+            if held.any():
+                reasons = dict.fromkeys(reasons, "the other nodes keep their room for the next run of a CronJob")
             for pod, reason in reasons.items():
                 self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
             # Each node that stays also takes the rejected pods of others.
             homes = np.unique(home[moved[rejected]])
-            is_open[homes[: (len(homes) + 1) // 2]] = True
+            share = _KEPT_SHARE_FOR_CRON_JOBS if held.any() else _KEPT_SHARE
+            is_open[homes[: math.ceil(len(homes) * share)]] = True
 
-    def _more_for_cron_jobs(self, rows: Ints, to_nodes: Ints, is_open: Mask) -> dict[int, Cause]:
-        """Return further nodes to keep, if a CronJob lacks room after some moves. They hold it at the lowest cost."""
-        cron_jobs = self._reserves.cron_jobs
-        closed = np.flatnonzero(self._cluster.nodes.alive & ~is_open)
-        if not cron_jobs.needed or not len(closed):
-            return {}
-        missing = cron_jobs.required(cron_jobs.missing(self._cluster.after_moves(rows, to_nodes), is_open))
-        if not missing:
-            return {}
-        # The nodes for one CronJob may suit the others too.
-        name, count = missing.most_common(1)[0]
-        capacity = np.minimum(cron_jobs.capacity_now[name][closed], count)
+    def _more_for_cron_job(self, name: str, pods: int, is_open: Mask) -> dict[int, Cause]:
+        """Return further nodes to keep, at least one. They hold so many pods of a CronJob at the lowest cost."""
+        closed = np.flatnonzero(self._is_optional & ~is_open)
+        capacity = np.minimum(self._reserves.cron_jobs.capacity_now[name][closed], pods)
         order = np.argsort((self._cost[closed] + TOLERANCE) / (capacity + TOLERANCE**2), kind="stable")
-        enough = np.searchsorted(np.cumsum(capacity[order]), min(count, capacity.sum())) + 1
+        enough = np.searchsorted(np.cumsum(capacity[order]), min(pods, capacity.sum())) + 1
         return dict.fromkeys(closed[order[:enough]].tolist(), Cause(_NEEDED_BY_CRON_JOB, name))
 
     def _with_total_headroom(self, is_open: Mask) -> Mask:

@@ -114,6 +114,22 @@ class CronJobs:
         shares = [self.capacity_now[name] / count for name, count in self.needed.items()]
         return np.unique(np.reshape(shares, (len(shares), len(self._cluster.nodes))), axis=0).T
 
+    def held_on(self, is_open: Mask, names: Collection[str]) -> Ints:
+        """Return the resources, int64[R, N], that hold the run of any one of these CronJobs on the open nodes.
+
+        The nodes with the most room hold them. A run that does not fit on the open nodes holds nothing.
+        """
+        held = np.zeros_like(self._cluster.nodes.allocatable)
+        for name in names:
+            capacity = np.where(is_open, self.capacity_now[name], 0)
+            if capacity.sum() < self.needed[name]:
+                continue
+            order = np.lexsort((-held.sum(axis=0), -capacity))
+            pods = np.diff(np.minimum(np.cumsum(capacity[order]), self.needed[name]), prepend=0)
+            request = self._pods.requests[self._indices[name][0]]
+            held[:, order] = np.maximum(held[:, order], np.outer(request, pods))
+        return held
+
     def may_fit(self, is_open: Mask) -> bool:
         """Return whether the open nodes of the cluster would hold each run, if they got no other pods."""
         return all(self.capacity_now[name][is_open].sum() >= count for name, count in self.needed.items())

@@ -9,7 +9,8 @@ from k8slab.operations.plans.cron_jobs import CronJobs
 from k8slab.operations.plans.settled import Settled
 from tests.support.kubernetes.packed import HOST, ZONE, app, case_of, catalogue_of, job, pod_spec, what_if
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+# The warnings are the notices about what a dump lacks.
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 IN_Y = {"nodeSelector": {ZONE: "y"}}
 TERM = {"topologyKey": HOST, "labelSelector": {"matchLabels": {"app": "nightly"}}}
 APART = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [TERM]}}}
@@ -96,6 +97,13 @@ def test_consolidation_keeps_room_for_the_next_run(fields, count):
     assert (len(plan.drainable), len(plan.removed), plan.ok) == (count, count, True)
     assert cluster.change(drain=plan.drainable, apply=[cron_job(name="trial", **fields)]).ok
     assert ("default/nightly" in plan.limits["workload"].tolist()) == (count < 3)
+
+
+@pytest.mark.long
+def test_moves_leave_the_only_node_with_room_to_the_cron_job():
+    plan = what_if(case_of("xxxxx", app("web", 700, "aabbccdd")), cron_job(3500)).consolidate(effort=0.1)
+    # The scheduler would put the pods of any drain on the empty node.
+    assert (plan.drainable, len(plan.removed), "e" in plan.moves["to_node"].tolist()) == ([], 2, False)
 
 
 @pytest.mark.long

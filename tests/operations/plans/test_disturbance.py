@@ -10,7 +10,8 @@ from k8slab.operations.plans.disturbance import Disturbances, GentleSearch
 from k8slab.operations.plans.settled import Settled
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, objects_of, what_if
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+# The warnings are the notices about what a dump lacks.
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 
 
 def budget(name):

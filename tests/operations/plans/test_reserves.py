@@ -4,7 +4,6 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError, UnknownName
-from k8slab.operations.plans import rehearsal
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
@@ -13,16 +12,9 @@ from tests.support.kubernetes.cluster_objects import live_pod, node, pod_spec, r
 from tests.support.kubernetes.packed import app, case_of, what_if
 from tests.support.kubernetes.plan_text import said
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+# The warnings are the notices about what a dump lacks.
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
-
-
-@pytest.fixture(autouse=True)
-def _one_order(monkeypatch):
-    """These results do not depend on the order."""
-    monkeypatch.setattr(rehearsal, "_FEWEST_ORDERS", 1)
-    monkeypatch.setattr(rehearsal, "_SHUFFLED_ORDERS", 0)
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
 
 
 def consolidated(objects, **settings):

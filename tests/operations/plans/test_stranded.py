@@ -11,7 +11,8 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.stranded import already_stranded
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, objects_of, what_if
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+# The warnings are the notices about what a dump lacks.
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 CASE = case_of("xxyy", app("db", 1000, "a", zone="x"), app("queue", 1000, "c", zone="y"), app("web", 500, "c"))
 BOTH = ("default/db-0", "default/queue-0")
 
