@@ -53,6 +53,8 @@ _MAX_EXPLAINED: Final = 50
 # few pods from many nodes.
 _KEPT_SHARE: Final = 1 / 2
 _KEPT_SHARE_FOR_CRON_JOBS: Final = 1 / 8
+# The most further searches. The search does not see that moved pods take the room for a CronJob.
+_SEARCHES_WITH_CRON_JOBS: Final = 2
 _VIRTUAL: Final = Cause("it is a virtual node")
 _NEEDED_BY_CRON_JOB: Final = "the next run of this CronJob needs the node"
 _NOT_DRAINABLE: Final = Cause("it could go with chosen destinations, but no drain of it was verified")
@@ -123,12 +125,7 @@ class Consolidation:
         """Search, verify the result, and find the nodes that a plain drain empties."""
         cluster = self._cluster
         found, lowest_cost = self._search()
-        best, moved = self._verified(found)
-        if (rejected := best.is_open & ~found.is_open).any() and not self._effort.interrupted:
-            # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
-            self._fleet = self._fleet._replace(is_optional=self._is_optional & ~rejected)
-            other = self._verified(self._search()[0])
-            best, moved = min((best, moved), other, key=lambda item: self._cost[item[0].is_open].sum())
+        best, moved = self._best_verified(found)
         closed = cluster.nodes.alive & ~best.is_open
         reserves = self._reserves
         search = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort, reserves)
@@ -171,6 +168,19 @@ class Consolidation:
             already_stranded=stranded,
             given_up=() if end is None else self._given_up(end),
         )
+
+    def _best_verified(self, found: Solution) -> tuple[Solution, Ints]:
+        """Return the result of `_verified` for a solution, or for a later search if that keeps fewer nodes."""
+        results = [self._verified(found)]
+        for _ in range(_SEARCHES_WITH_CRON_JOBS if self._reserves.cron_jobs.needed else 1):
+            rejected = results[-1][0].is_open & ~found.is_open
+            if not rejected.any() or self._effort.interrupted:
+                break
+            # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
+            self._fleet = self._fleet._replace(is_optional=self._fleet.is_optional & ~rejected)
+            found = self._search()[0]
+            results.append(self._verified(found))
+        return min(results, key=lambda item: self._cost[item[0].is_open].sum())
 
     def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> tuple[Solution, Ints] | None:
         """Return the result of `_verified` for the nodes of the drain, if they are others of the same cost."""
@@ -279,20 +289,22 @@ class Consolidation:
         """Return a solution that passes the filters and has room for the CronJobs, and its moved pods in order."""
         cron_jobs = self._reserves.cron_jobs
         held = np.zeros_like(self._cluster.nodes.allocatable)
-        while True:
-            solution, moved = self._filtered(solution, held)
-            if not cron_jobs.needed or solution.is_open[self._is_optional].all():
-                return solution, moved
+        solution, moved = self._filtered(solution, held)
+        while cron_jobs.needed and not solution.is_open[self._is_optional].all():
             after = self._cluster.after_moves(self._rows[moved], solution.node_of[moved])
             missing = cron_jobs.required(cron_jobs.missing(after, solution.is_open))
             if not missing:
-                return solution, moved
+                break
+            name, pods = missing.most_common(1)[0]
+            is_open = solution.is_open.copy()
             more = np.maximum(held, cron_jobs.held_on(solution.is_open, missing))
             if (more == held).all():  # Moving pods away from the open nodes does not help.
-                kept = self._more_for_cron_job(*missing.most_common(1)[0], solution.is_open)
-                self._rejections |= kept
-                solution.is_open[list(kept)] = True
+                solution.is_open[self._more_for_cron_job(name, pods, is_open)] = True
             held = more
+            solution, moved = self._filtered(solution, held)
+            kept = np.flatnonzero(solution.is_open & ~is_open).tolist()
+            self._rejections |= dict.fromkeys(kept, Cause(_NEEDED_BY_CRON_JOB, name))
+        return solution, moved
 
     def _filtered(self, solution: Solution, held: Ints) -> tuple[Solution, Ints]:
         """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node.
@@ -317,8 +329,6 @@ class Consolidation:
                     node_of[moved] = verifier.node_of
                     return Solution(node_of, is_open), moved[verifier.sequence]
                 reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
-            if held.any():
-                reasons = dict.fromkeys(reasons, "the other nodes keep their room for the next run of a CronJob")
             for pod, reason in reasons.items():
                 self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
             # Each node that stays also takes the rejected pods of others.
@@ -326,13 +336,13 @@ class Consolidation:
             share = _KEPT_SHARE_FOR_CRON_JOBS if held.any() else _KEPT_SHARE
             is_open[homes[: math.ceil(len(homes) * share)]] = True
 
-    def _more_for_cron_job(self, name: str, pods: int, is_open: Mask) -> dict[int, Cause]:
+    def _more_for_cron_job(self, name: str, pods: int, is_open: Mask) -> Ints:
         """Return further nodes to keep, at least one. They hold so many pods of a CronJob at the lowest cost."""
         closed = np.flatnonzero(self._is_optional & ~is_open)
         capacity = np.minimum(self._reserves.cron_jobs.capacity_now[name][closed], pods)
         order = np.argsort((self._cost[closed] + TOLERANCE) / (capacity + TOLERANCE**2), kind="stable")
         enough = np.searchsorted(np.cumsum(capacity[order]), min(pods, capacity.sum())) + 1
-        return dict.fromkeys(closed[order[:enough]].tolist(), Cause(_NEEDED_BY_CRON_JOB, name))
+        return closed[order[:enough]]
 
     def _with_total_headroom(self, is_open: Mask) -> Mask:
         """Keep the largest nodes too, until the nodes together have the headroom. Full nodes get no pods, but count."""

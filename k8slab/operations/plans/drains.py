@@ -133,6 +133,7 @@ class DrainSearch:
         ceiling = float(self._cost[closed].sum())
         nodes = self._largest_pods_first(np.flatnonzero(closed))
         self._protect_jobs(closed)
+        self._protect_cron_jobs(closed)
         unevaluated: tuple[Notice, ...] = ()
         last_harm = ""
         failures = 0
@@ -142,7 +143,7 @@ class DrainSearch:
             nodes = self._promising(nodes[self._is_optional[nodes]], ceiling, walks)
             if not len(nodes):
                 return ConfirmedDrain(nodes, None, None, unevaluated, last_harm)
-            nodes, simulated = self._gentlest(nodes)
+            nodes, simulated = self._gentlest(nodes, is_doubtful=failures > 0)
             harms, rehearsal, answer = simulated
             if simulated.is_harmless:
                 return ConfirmedDrain(nodes, rehearsal, answer, unevaluated, last_harm)
@@ -159,13 +160,21 @@ class DrainSearch:
             has_failed[failed] = True
             excess = failures - self._careful_simulations
             nodes = self._reduced(nodes, blame, max(2 ** max(excess - 1, 0), len(failed) // _RELIEF))
+            if failures > 1 and harms and all(harm.cron_job for harm in harms):
+                # The estimate does not keep room for CronJobs, so a walk would fill the nodes again.
+                ceiling = float(self._cost[nodes].sum())
             walks = _LATER_WALKS if excess <= 0 else 0
             if walks:
                 self._orders = self._estimate.with_shuffled(self._orders, failures, by_node=False)
 
-    def _gentlest(self, nodes: Ints) -> tuple[Ints, _Simulated]:
-        """Return a confirmed drain of the same cost that disturbs less, or else this one, and its simulation."""
+    def _gentlest(self, nodes: Ints, *, is_doubtful: bool) -> tuple[Ints, _Simulated]:
+        """Return a confirmed drain of the same cost that disturbs less, or else this one, and its simulation.
+
+        is_doubtful : whether to confirm this drain first. That wastes a simulation if it passes, and else saves one
+        """
         simulate_given = cache(lambda: self._effort.verify(partial(self._simulate, nodes)))
+        if is_doubtful and not simulate_given().is_harmless:
+            return nodes, simulate_given()
         is_exchangeable = self._is_exchangeable.copy()
         for _ in range(1 + self._careful_simulations):
             gentler = self._exchanged(nodes, is_exchangeable)
@@ -238,6 +247,11 @@ class DrainSearch:
         owners = self._cluster.state.pod_owner[self._rows]
         homes = self._home[np.isin(owners, owners[self._cluster.beyond_retries(self._rows)])]
         self._is_optional[homes] &= closed[homes]
+
+    def _protect_cron_jobs(self, closed: Mask) -> None:
+        """Keep the walks away from enough of the verified plan's nodes to hold each CronJob."""
+        cron_jobs = self._reserves.cron_jobs
+        self._is_optional &= ~cron_jobs.held_on(self._cluster.nodes.alive & ~closed, cron_jobs.needed).any(axis=0)
 
     def _largest_pods_first(self, nodes: Ints) -> Ints:
         first_pod = np.full(len(self._cost), len(self._home))

@@ -136,8 +136,8 @@ class Reserves:
         drained = end.drained[::-1]
         harms = []
         for name in cron_jobs.required(cron_jobs.missing_at(end)):
-            node = int(drained[cron_jobs.capacity_now[name][drained].argmax()])
-            harms.append(Harm(f"the next run of CronJob {name} finds no room", self._cluster.nodes.names[node]))
+            node = self._cluster.nodes.names[int(drained[cron_jobs.capacity_now[name][drained].argmax()])]
+            harms.append(Harm(f"the next run of CronJob {name} finds no room", node, cron_job=name))
         return harms
 
     def _newly_stranded(self, end: SteadyState) -> list[Harm]:

@@ -29,11 +29,15 @@ _OWNER: Final = "maintenance"
 
 
 class Harm(NamedTuple):
-    """What goes wrong, the node whose pods cause it, if known, and whether a pod finds no node."""
+    """What goes wrong, the node whose pods cause it, if known, and whether a pod finds no node.
+
+    cron_job : the CronJob whose next run finds no room, if that is the harm
+    """
 
     text: str
     node: str = ""
     lacks_room: bool = False
+    cron_job: str = ""
 
 
 class Finished(NamedTuple):
