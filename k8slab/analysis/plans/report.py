@@ -18,16 +18,16 @@ def render(plan: Plan) -> str:
     """Return the report as a self-contained page."""
     from k8slab.analysis.plans.plots import HEIGHT
 
-    figures = [
+    lead, memory = [
         embed_plot(partial(plan.plot, resource=resource), HEIGHT, f"Requested {resource} by node")
         for resource in ("cpu", "memory")
     ]
     return template("plan.html").render(
         title=plan.question,
         answer=plan.headline,
-        lead=None,
+        lead=lead,
         facts=[],
-        figures=figures,
+        figures=[memory],
         inputs=plan.inputs,
         is_replayed=plan.replay is not None,
         **_overview(plan),

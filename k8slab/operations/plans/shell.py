@@ -21,13 +21,18 @@ def command(start: str, *parts: str) -> str:
     kubectl cordon a \
       b
     """
+    return f"{_CONTINUATION}\n".join(filled(start, parts))
+
+
+def filled(start: str, parts: Iterable[str]) -> list[str]:
+    """Return lines with as many parts as fit before a continuation. All but the first are indented."""
     lines = [start]
     for part in parts:
         if len(f"{lines[-1]} {part}{_CONTINUATION}") <= WIDTH:
             lines[-1] += f" {part}"
         else:
             lines.append(f"{_INDENT}{part}")
-    return f"{_CONTINUATION}\n".join(lines)
+    return lines
 
 
 def quoted(words: Iterable[str]) -> list[str]:
@@ -38,9 +43,5 @@ def quoted(words: Iterable[str]) -> list[str]:
 def comment_lines(text: str) -> str:
     """Return a comment. A line break in a name cannot end it."""
     escaped = comment(text).removeprefix("# ")
-    return "\n".join(f"# {line}" for line in wrapped(escaped, WIDTH - len("# ")))
-
-
-def wrapped(text: str, width: int = WIDTH, indent: str = "") -> list[str]:
-    """Break a text at its spaces only, so that names stay whole."""
-    return textwrap.wrap(text, width, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False)
+    lines = textwrap.wrap(escaped, WIDTH - len("# "), break_long_words=False, break_on_hyphens=False)
+    return "\n".join(f"# {line}" for line in lines)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from k8slab.domain.columns import Taint
-from k8slab.operations.plans.shell import WIDTH, command, comment_lines, quoted, wrapped
+from k8slab.operations.plans.shell import command, comment_lines, filled, quoted
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.simulated_cluster import SimulatedCluster
@@ -82,9 +82,11 @@ class Patch:
     def lines(self) -> list[str]:
         metadata = self.patch["metadata"]
         target = shlex.join([f"{self.patch['kind'].lower()}/{metadata['name']}", "-n", metadata["namespace"]])
-        body = wrapped(json.dumps({"spec": self.patch["spec"]}), WIDTH - len("  '' "), indent="    ")
+        # The lines break inside the quotes, where JSON allows that.
+        first, *words = shlex.quote(json.dumps({"spec": self.patch["spec"]})).split(" ")
+        patch = "\n".join(filled(f"kubectl patch {target} -p {first}", words))
         waiting = [command("kubectl rollout status", target)] if self.waits else []
-        return [command("kubectl patch", target, "-p", shlex.quote("\n".join(body))), *waiting]
+        return [patch, *waiting]
 
     def simulate(self, cluster: SimulatedCluster) -> None:
         """The simulated cluster has the new requests from the start."""
@@ -191,9 +193,10 @@ class Evict:
     def lines(self) -> list[str]:
         namespace, _, name = self.pod.partition("/")
         body = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
-        body = "\n".join(wrapped(body, WIDTH - len("echo '' |"), indent="  "))
+        first, *words = shlex.quote(body).split(" ")
+        echo = "\n".join(filled(f"echo {first}", words))
         path = shlex.quote(f"/api/v1/namespaces/{namespace}/pods/{name}/eviction")
-        eviction = f"echo {shlex.quote(body)} |\n{command('  kubectl create --raw', path, '-f -')}"
+        eviction = f"{echo} |\n{command('  kubectl create --raw', path, '-f -')}"
         fields = f"spec.nodeName={self.to_node},status.phase=Running"
         if self.keeps_name:  # The old pod is gone before this one is created.
             return [eviction, Matching(1, fields=f"metadata.name={name},{fields}").wait("pods", "-n", namespace)]

@@ -25,7 +25,7 @@ def ask(tmp_path, monkeypatch):
     [
         ("--consolidate --catalogue types.csv", "1 of 3 nodes can be drained together, which saves 0.190 per hour"),
         ("--consolidate --headroom 10% --survive zone", "A plain drain can remove none of the 3 nodes."),
-        ("--cheapest-nodes types.csv --headroom 10% --survive node --effort 0.2", "The pods fit on "),
+        ("--cheapest-nodes types.csv --headroom 10% --survive node --effort 0.2", "Replacing 3 nodes with "),
         ("--make-room big -n default", "There is room for default/big after 1 move."),
     ],
 )
@@ -33,7 +33,18 @@ def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, lin
     printed = ask(line)
     assert printed.exit_code == 0, printed.output
     assert printed.stdout.startswith(start)
-    assert "\n".join(json.loads(ask(f"{line} --json").stdout)["commands"]) in printed.stdout
+    document = json.loads(ask(f"{line} --json").stdout)
+    assert printed.stdout.startswith("\n".join(document["overview"]))
+    assert "\n".join(document["commands"]) in printed.stdout
+    assert not any(note in printed.stdout for note in document["notes"])
+    assert "--verbose prints the bounds" in printed.stdout
+
+
+@pytest.mark.long
+def test_verbose_prints_the_bound_and_the_limits(ask):
+    printed = ask("--consolidate --verbose --no-report").stdout
+    assert "What limits the plan" in printed
+    assert "No plan removes more." in printed
 
 
 @pytest.mark.parametrize(

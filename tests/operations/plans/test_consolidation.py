@@ -302,10 +302,9 @@ def test_no_more_pods_of_a_job_move_than_it_retries():
 
 
 @pytest.mark.long
-def test_picture_has_a_row_for_the_drain_and_one_for_chosen_destinations():
+def test_picture_has_a_row_for_the_drain():
     labels = [label.get_text().split("\n") for label in what_if(HALF_EMPTY).consolidate().plot().get_yticklabels()]
     assert labels == [
         ["before", "4 nodes", "48% requested"],
         ["after the drain", "2 nodes", "95% requested"],
-        ["chosen destinations", "2 nodes", "95% requested"],
     ]

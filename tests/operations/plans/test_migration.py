@@ -36,14 +36,14 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
     plan = cheapest(UNEVEN)
     assert (plan.ok, plan.orders, plan.spare["node"].tolist()) == (True, 7, ["new-node-2"])
     assert (plan.cost_per_hour, plan.summary["drain_cost_per_hour"]) == pytest.approx((0.38, 0.57))
-    assert plan.headline.startswith("The pods fit on 3 new nodes for 0.570 per hour")
-    assert "that saves 1.430 per hour" in plan.headline
+    assert plan.headline.startswith("Replacing 2 nodes with 3 saves 1.430 per hour")
     assert "2 nodes for 0.380 per hour (277 per month) would hold them, but there are no commands" in said(plan)
-    assert "`spare`" in plan.commands[0]
-    assert plan.commands[0].startswith("# Create the 3 new nodes")
+    assert plan.commands[1].startswith("# Create the 3 nodes")
+    assert [kind.at_least for kind in plan.awaited] == [3]
+    assert len(plan.drained_usage) == 3
     assert "terminate the drained nodes" in plan.commands[-1]
-    (table,) = [section for section in sections(plan) if section.title == "New nodes by kind"]
-    assert [(row[0], row[3]) for row in table.groups[0].rows] == [("3", "0.57")]
+    (table,) = [section for section in sections(plan) if section.title == "Nodes to create"]
+    assert [(row[0], row[-1]) for row in table.groups[0].rows] == [("3", "0.57")]
 
 
 @pytest.mark.long

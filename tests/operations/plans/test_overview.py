@@ -6,6 +6,7 @@ import pytest
 import k8slab
 from k8slab.operations.plans.answers.overview import Fact, overview, paragraph
 from k8slab.operations.plans.disruptions import rollout_outages
+from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.steps import Drain
@@ -64,9 +65,7 @@ def test_text_names_as_many_workloads_as_fit_in_80_words(words, ending):
     assert len(text.split()) <= 80
 
 
-def test_drain_finds_outages_unguarded_workloads_and_jobs(monkeypatch):
-    monkeypatch.setattr("k8slab.operations.plans.rehearsal._SHUFFLED_ORDERS", 0)
-    monkeypatch.setattr("k8slab.operations.plans.rehearsal._FEWEST_ORDERS", 1)
+def test_drain_finds_outages_unguarded_workloads_and_jobs(one_order):
     baseline = what_if(*map(node, "abc"), *workloads())._baseline()
     found = rehearse(baseline, [Drain("ab")], Settled(baseline).fail_on).disruptions
     assert (found.outages, found.jobs) == ({"default/alone"}, {"default/train"})
@@ -93,7 +92,7 @@ def test_consolidation_states_what_the_drains_of_its_nodes_do():
 
 
 @pytest.mark.long
-def test_cheapest_nodes_state_outages_restarts_and_losses():
+def test_cheapest_nodes_state_outages_restarts_and_losses(one_order):
     scratch = running("Deployment", "cache", "ab", pod_spec("100m", volumes=[{"name": "tmp", "emptyDir": {}}]))
     nodes = [node(name, zone, labels={GROUP: "main", TYPE: "four"}) for name, zone in zip("abc", "xxy", strict=True)]
     catalogue = InstanceCatalogue([InstanceType(name="four", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1)])
@@ -133,8 +132,18 @@ def test_rollout_has_an_outage_if_all_pods_may_be_unavailable():
 
 
 @pytest.mark.long
-def test_new_requests_state_the_outages_of_a_simulated_rollout():
+def test_new_requests_state_the_outages_of_a_simulated_rollout(one_order):
     cluster = what_if(node("a"), node("b"), node("c"), live_pod("x", "a"), live_pod("y", "b"), *ROLLOUTS)
     plan = cluster.consolidate(requests=pd.DataFrame({"workload": ROLLED, "cpu": "50m"}))
     assert (plan.drainable, plan.outages) == (["c"], DOWN)
     assert cluster.change(restart=ROLLED).outages == DOWN
+
+
+@pytest.mark.long
+def test_limits_name_each_node_that_the_commands_leave_and_no_other(monkeypatch, one_order):
+    """Two of the three nodes could go, and the drain is made to keep one of them."""
+    search = DrainSearch._promising
+    monkeypatch.setattr(DrainSearch, "_promising", lambda *arguments: search(*arguments)[:1])
+    plan = what_if(*map(node, "abc"), *running("Deployment", "web", "abc")).consolidate()
+    assert (len(plan.removed), len(plan.drainable), plan.limits["nodes"].sum()) == (2, 1, 2)
+    assert set(plan.limits["example_node"]).isdisjoint(plan.drainable)

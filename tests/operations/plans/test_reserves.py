@@ -1,4 +1,4 @@
-"""`consolidate` with `headroom` and `survive`, and what its headline says is given up without them."""
+"""`consolidate` with `headroom` and `survive`, and what its overview says is given up without them."""
 
 import pytest
 
@@ -36,11 +36,11 @@ def harms(case, nodes, **settings):
 
 
 @pytest.mark.long
-def test_headline_names_the_zones_that_lose_all_nodes():
+def test_overview_names_the_zones_that_lose_all_nodes():
     objects = [node("ash", "north"), node("elm", "south"), node("oak", "west"), *staying("elm")]
     objects.append(node("boss", "west", labels={"node-role.kubernetes.io/control-plane": ""}))
     plan = consolidated([*objects, *running("Deployment", "cart", ["ash", "elm", "oak"], pod_spec("500m"))])
-    assert plan.headline == "2 of 4 nodes can be drained together. It leaves no worker node in zones north and west."
+    assert (len(plan.drainable), plan.overview[-1]) == (2, "It leaves no worker node in zones north and west.")
     assert "use --headroom or --survive" in said(plan)
 
 
@@ -48,7 +48,7 @@ def test_headline_names_the_zones_that_lose_all_nodes():
 @pytest.mark.parametrize(
     ("nodes", "expected"), [("ab", ["It can put all pods of default/web in one zone."]), ("b", [])]
 )
-def test_headline_names_a_workload_that_ends_in_one_zone(nodes, expected):
+def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
     objects = [node("a", "x"), node("b", "y"), node("c", "x"), *staying("b"), *staying("c", cpu="4")]
     assert given_up([*objects, *running("Deployment", "web", nodes)]) == expected
 
@@ -58,7 +58,7 @@ def test_headline_names_a_workload_that_ends_in_one_zone(nodes, expected):
     ("labels", "expected"),
     [([{}, SPOT], ["It leaves only spot nodes."]), ([SPOT, SPOT], []), ([SPOT, {}], []), ([{}, {}], [])],
 )
-def test_headline_says_if_only_spot_nodes_remain(labels, expected):
+def test_overview_says_if_only_spot_nodes_remain(labels, expected):
     assert given_up([node("a", labels=labels[0]), node("b", labels=labels[1]), *staying("b")]) == expected
 
 
@@ -80,10 +80,10 @@ def test_on_demand_node_that_the_pods_cannot_use_does_not_count():
         ("StatefulSet", "1300m", {}, False),
     ],
 )
-def test_headline_says_if_the_next_rollout_has_no_room(kind, cpu, fields, is_blocked):
+def test_overview_says_if_the_next_rollout_has_no_room(kind, cpu, fields, is_blocked):
     plan = consolidated([*map(node, "abc"), *running(kind, "cart", "abc", pod_spec(cpu), **fields)])
     assert len(plan.drainable) == 2
-    assert plan.headline.endswith("no room for the next rollout of default/cart.") == is_blocked
+    assert plan.overview[-1].endswith("no room for the next rollout of default/cart.") == is_blocked
 
 
 @pytest.mark.long
@@ -152,7 +152,7 @@ def test_pod_that_cannot_survive_now_either_is_named_and_not_ok():
     case = case_of("xxyy", app("db", 1000, "a", zone="x"), app("web", 500, "c"))
     plan = what_if(case).consolidate(effort=0.1, survive="zone")
     assert (len(plan.drainable), plan.to_dict()["stranded"], plan.ok) == (2, ["default/db-0"], False)
-    assert "With or without a drain, 1 pod cannot move after the loss of a zone." in plan.headline
+    assert "With or without the plan, 1 pod cannot move after the loss of a zone." in plan.headline
 
 
 @pytest.mark.mostly_long

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from k8slab.operations.plans.shell import WIDTH
+from k8slab.operations.plans.shell import filled
 
 MAX_LINES: Final = 10
 MAX_WORDS: Final = 80
 _MAX_NAMED_IN_TEXT: Final = 5
-_INDENT: Final = "  "
 
 
 class Fact(NamedTuple):
@@ -39,13 +38,7 @@ class Fact(NamedTuple):
     def lines(self, count: int) -> list[str]:
         """Return the lines that name `count` items."""
         first, *others = self.parts(count)
-        lines = [first]
-        for part in others:
-            if len(f"{lines[-1]} {part}") <= WIDTH:
-                lines[-1] += f" {part}"
-            else:
-                lines.append(f"{_INDENT}{part}")
-        return lines
+        return filled(first, others)
 
     def most_items(self, lines: int) -> int:
         """Return how many items fit into so many lines."""

@@ -41,9 +41,9 @@ def test_plan_keeps_the_nodes_for_the_replicas_that_the_cut_adds():
     cluster = k8slab.ClusterWhatIf(shop(autoscaler("cart", 6, 20, current=33)), progress=False)
     plan = pickle.loads(pickle.dumps(cluster.consolidate(requests=ONE_CORE.assign(memory="1Gi"), effort=0.05)))
     assert (len(plan.drainable), len(plan.removed), plan.ok) == (3, 3, True)
-    assert "The HPA of shop/cart peaks at 12 replicas instead of 6." in plan.headline
+    assert "The HPA of shop/cart peaks at 12 replicas instead of 6." in plan.overview
     assert "the replay of the new requests needs it" in plan.limits["reason"].tolist()
-    assert [line.split()[1] for line in plan.commands if line[0] != "#"] == ["patch", "rollout", "drain"]
+    assert [line.split()[1] for line in plan.commands if line[0] != "#"] == ["-e", "patch", "rollout", "drain"]
     assert plan.patches[0]["metadata"] == {"name": "cart", "namespace": "shop"}
 
 
@@ -116,9 +116,9 @@ def test_command_does_not_confirm_a_cut_that_waits_even_with_all_nodes(tmp_path,
     line = "what-if dump.json --consolidate --requests cpu=cpu.json --margin cpu=5% --floor cpu=10m --no-report"
     printed = CliRunner().invoke(app, line.split())
     assert printed.exit_code == 1, printed.output
-    assert "can remove none of the 2 nodes" in printed.stdout
-    assert "The plan is not confirmed: in a replay of 25m of usage, the new requests add waits" in printed.stdout
-    assert "2 -> 6" in printed.stdout
+    assert printed.stdout.startswith("The plan is not confirmed, so there are no commands.")
+    assert "In a replay of 25m of usage, the new requests add waits" in printed.stdout
+    assert "Try a larger --margin" in printed.stdout
     assert "kubectl" not in printed.stdout
 
 
