@@ -322,12 +322,16 @@ class CheapestNodes:
         rows = self._offers.rows[problem.order]
         random = np.random.default_rng(self._effort.seed)
 
+        # The pods of spot nodes may also use on-demand nodes, so they must not take the room of those that need them.
+        is_spot = self._for_nodes(problem, np.array([kind.is_spot for kind in self._offers.kinds])[kinds], False)
+        may_use_spot = np.asarray((model.allowed & is_spot).any(axis=1))[model.mask_of[model.class_of]]
+
         def placed(noise: float) -> _Candidates:
             packing = problem.packing(model.home, is_open, self._effort.seed)
             fleet = self._new_fleet(problem, kinds)
             search = new_search(fleet, packing)
             sizes = model.size[model.class_of] * random.lognormal(sigma=noise, size=len(rows))
-            waiting = np.argsort(-sizes, kind="stable")
+            waiting = np.lexsort((-sizes, may_use_spot))
             while True:  # A pod with affinity may need one that comes later.
                 fill(model, packing, fleet, search, waiting, spare)
                 if len(left := waiting[packing.node_of[waiting] < 0]) == len(waiting):

@@ -41,6 +41,8 @@ def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, lin
     [
         ("--consolidate --drain a", "--consolidate cannot be combined with --drain"),
         ("--consolidate --make-room big", "cannot be combined with --make-room"),
+        ("--cheapest-nodes types.csv --max-types 0", "--max-types 0: expected 1 or more"),
+        ("--consolidate --max-types 2", "--consolidate cannot be combined with --max-types"),
         ("--consolidate --margin 15%", "--margin requires --requests"),
         ("--consolidate --requests u.csv --floor 10m", "--floor 10m: expected a value such as cpu=10m"),
         ("--consolidate --requests u.csv --percentile cpu=high", "--percentile cpu=high: expected"),

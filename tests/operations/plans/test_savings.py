@@ -76,6 +76,16 @@ def test_pods_of_on_demand_nodes_are_not_moved_to_cheaper_spot_nodes(spot_list):
 
 
 @pytest.mark.long
+def test_first_placement_leaves_the_on_demand_nodes_to_the_pods_that_need_them(spot_list):
+    pods = [*deployment("db", "aa", "1500m"), *deployment("batch", "b", "3")]
+    cluster = Settled(ask(eks_node("a"), eks_node("b", labels=SPOT), *pods)._baseline())
+    types = InstanceCatalogue([InstanceCatalogue.load(spot_list)["m5.xlarge"]])
+    search = CheapestNodes(cluster, types, 0, None, QUICK)
+    candidates = search._filled(np.array([0, 0, 1]), np.array([1, 1]), np.ones(2))
+    assert candidates.rank() == (0, 0, pytest.approx(0.26))
+
+
+@pytest.mark.long
 def test_saving_from_spot_nodes_needs_their_price(spot_list, tmp_path):
     cluster = ask(*(eks_node(name, labels=SPOT) for name in "abc"), *deployment("web", "ab"))
     assert cluster.consolidate(spot_list, effort=0.01).drain_saving_per_hour == pytest.approx(0.12)
@@ -84,6 +94,13 @@ def test_saving_from_spot_nodes_needs_their_price(spot_list, tmp_path):
     plan = cluster.cheapest_nodes(price_list(tmp_path), effort=0.01)
     assert (plan.current_cost_per_hour, plan.unpriced, "spot-prices" in codes(plan)) == (None, ["a", "b", "c"], True)
     assert plan.left_out["saving_per_hour"].isna().all()
+
+
+@pytest.mark.long
+def test_new_nodes_get_the_lower_pod_limit_of_custom_networking(tmp_path):
+    cluster = ask(*(eks_node(name, pods="44") for name in "ab"), *deployment("hook", "ab" * 25, "10m"))
+    plan = cluster.cheapest_nodes(price_list(tmp_path, "m5.large"), effort=0.01)
+    assert (len(plan.nodes), plan.moves["to_node"].value_counts().max() <= 20) == (3, True)
 
 
 @pytest.mark.long

@@ -172,6 +172,18 @@ def test_new_nodes_have_the_lasting_properties_of_the_typical_node():
     assert "m4 in b" in notices["mixed-group"]
 
 
+@pytest.mark.parametrize(("spot_price", "expected"), [(2, 2), (None, 7)])
+def test_spot_group_has_the_spot_price_or_a_notice(spot_price, expected):
+    labels = {EKS: "web", "eks.amazonaws.com/capacityType": "SPOT", "node.kubernetes.io/instance-type": "m4"}
+    size = {"cpu": 1, "memory": "1Gi"}
+    types = InstanceCatalogue(
+        [InstanceType(name="m4", resources=size, price_per_hour=7, spot_price_per_hour=spot_price)]
+    )
+    _, scaler, notices = adopted([node("n0", labels), status({WEB: (0, 1, 5)})], catalogue=types)
+    assert scaler.groups[0].instance_type.price_per_hour == expected
+    assert ("group-spot-price" in notices) == (spot_price is None)
+
+
 def test_own_node_group_label_keeps_its_values():
     nodes = [node("n0", {EKS: "web", "node-group": "front"})]
     pending = replicas("web", [None] * 2, {"cpu": "3"}, nodeSelector={"node-group": "front"})

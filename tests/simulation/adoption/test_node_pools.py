@@ -205,3 +205,13 @@ def test_empty_list_of_budgets_sets_no_limit(budgets, rounds):
 def test_invalid_pool_is_rejected(arguments, message):
     with pytest.raises(InputError, match=message):
         NodePool(**arguments)
+
+
+def test_pool_that_requires_spot_gets_the_types_with_a_spot_price():
+    size = {"resources": {"cpu": 4, "memory": "16Gi"}, "price_per_hour": 1}
+    types = [InstanceType(name="a", spot_price_per_hour={"x": 0.25, "y": 0.5}, **size), InstanceType(name="b", **size)]
+    spot = pool()
+    spot["spec"]["template"]["spec"]["requirements"] = [rule("karpenter.sh/capacity-type", "In", "spot")]
+    simulation = k8slab.Simulation.from_kubernetes([sample(), spot], catalogue=InstanceCatalogue(types))
+    (adopted,) = simulation.autoscalers[0].node_pools
+    assert [(item.name, item.price_per_hour) for item in adopted.instance_types] == [("a-spot", 0.375)]
