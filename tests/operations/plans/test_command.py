@@ -52,6 +52,8 @@ def test_verbose_prints_the_bound_and_the_limits(ask):
     [
         ("--consolidate --drain a", "--consolidate cannot be combined with --drain"),
         ("--consolidate --make-room big", "cannot be combined with --make-room"),
+        ("--cheapest-nodes types.csv --max-types 0", "--max-types 0: expected 1 or more"),
+        ("--consolidate --max-types 2", "--consolidate cannot be combined with --max-types"),
         ("--consolidate --margin 15%", "--margin requires --requests"),
         ("--consolidate --requests u.csv --floor 10m", "--floor 10m: expected a value such as cpu=10m"),
         ("--consolidate --requests u.csv --percentile cpu=high", "--percentile cpu=high: expected"),
