@@ -16,12 +16,15 @@ from socketserver import BaseRequestHandler
 
 import pytest
 
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.live.snapshot import write_snapshot
 from k8slab.domain.object_store import AccessDenied, StoreUnavailable, Unauthenticated, UnknownKind
 from k8slab.errors import InputError
 from k8slab.infrastructure import VirtualClock
 from k8slab.infrastructure.kubernetes import api as api_module
 from k8slab.infrastructure.kubernetes import connection
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
+from k8slab.infrastructure.kubernetes.kinds import SNAPSHOT_KINDS
 
 pytest.importorskip("kubernetes")
 
@@ -273,6 +276,26 @@ def test_kind_is_listed_in_the_version_that_the_server_has(version, documents, s
     assert [item.body["apiVersion"] for item in api.list("ResourceSlice").objects] == [f"resource.k8s.io/{version}"]
     with pytest.raises(UnknownKind):
         api.list("ResourceClaim")
+
+
+@pytest.mark.parametrize(
+    ("answer", "names", "code"),
+    [
+        ({"items": [{"metadata": {"name": "nightly"}}], "metadata": {}}, ["nightly"], "idle-cron-job"),
+        (403, [], "forbidden-kind"),
+    ],
+)
+def test_snapshot_has_the_cron_jobs_or_says_that_they_are_forbidden(serve, connect, tmp_path, answer, names, code):
+    answers = {
+        "/api/v1/nodes": {"items": [], "metadata": {}},
+        "/apis/batch/v1": {"resources": [{"name": "cronjobs"}]},
+        "/apis/batch/v1/cronjobs": answer,
+    }
+    kinds = [kind for kind in SNAPSHOT_KINDS if kind in ("Node", "CronJob")]
+    write_snapshot(connect(serve(answers=answers).url), kinds, tmp_path / "dump.json", {})
+    dump = Dump.read(tmp_path / "dump.json")
+    assert [item.name for item in dump.cron_jobs()] == names
+    assert [notice.code for notice in dump.report.notices()] == [code]
 
 
 def test_forbidden_kind_is_unknown_only_if_no_version_has_it(serve, connect):
