@@ -26,10 +26,12 @@ from k8slab.cli.snapshot import ContextOption, KubeconfigOption
 from k8slab.errors import InputError
 from k8slab.files.output import check_output_file
 from k8slab.operations.what_if.findings.kinds import ROWS
+from k8slab.units import counted, joined
 
 if TYPE_CHECKING:
     from k8slab.analysis.what_if.text import FindingGroup, Section
     from k8slab.domain.notices import Notice
+    from k8slab.operations.plans.answers import Plan
     from k8slab.operations.what_if.answers import Answer
     from k8slab.operations.what_if.questions import ClusterWhatIf
 
@@ -175,7 +177,9 @@ def what_if_command(
             text="The findings that give exit status 1, as in default,outage or default,-terminating.",
         ),
     ] = None,
-    verbose: Annotated[bool, _option(_OUTPUT, "--verbose", "-v", text="List each affected pod.")] = False,
+    verbose: Annotated[
+        bool, _option(_OUTPUT, "--verbose", "-v", text="List each affected pod, or the details of a plan.")
+    ] = False,
     policy: PolicyOption = "kube-default",
     seed: Annotated[int, seed_option("Seed for random ties.")] = 0,
     out: Annotated[Path, _in_group(_OUTPUT, _OutOption)] = _REPORT,
@@ -186,7 +190,8 @@ def what_if_command(
             _VERDICT,
             "--accept",
             metavar="KIND[/NAME]",
-            text="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas.",
+            text="Applied objects that you have reviewed, so that they pass although not evaluated. Takes commas. "
+            "With --survive, workloads that a loss strands even without the plan, or already-stranded for all.",
         ),
     ] = None,
     server_dry_run: Annotated[
@@ -203,6 +208,7 @@ def what_if_command(
     percentile: plans.PercentileOption = None,
     margin: plans.MarginOption = None,
     floor: plans.FloorOption = None,
+    max_types: plans.MaxTypesOption = None,
 ) -> None:
     """Ask what a change would do to a cluster, from a dump of it.
 
@@ -276,6 +282,8 @@ def what_if_command(
         percentile=percentile,
         margin=margin,
         floor=floor,
+        max_types=max_types,
+        accept=accept,
     )
     others = {"more_replicas": more_replicas, "removable_nodes": removable, "lose_any": lose_any, "fail_on": fail_on}
     plan.check([*changes, *(name for name, value in others.items() if value)])
@@ -349,6 +357,9 @@ def _write_answer(
     answer: Answer, report: Path | None, printed: set[str], *, as_json: bool, verbose: bool
 ) -> dict[str, Any]:
     """Write the report, print the answer, and return its JSON form. The printed notices are added to `printed`."""
+    with importing():
+        from k8slab.operations.plans.answers import Plan
+
     document = answer.to_dict()  # This tests the remedies, under a progress bar of its own.
     if report is not None:
         with report_spinner():
@@ -356,7 +367,10 @@ def _write_answer(
     if as_json:
         print(json.dumps({**document, "report": None if report is None else str(report)}, indent=2))
     else:
-        _print_answer(answer, report, verbose=verbose)
+        if isinstance(answer, Plan):
+            _print_plan(answer, report, verbose=verbose)
+        else:
+            _print_answer(answer, report, verbose=verbose)
         printed.update(notice.message for notice in (*answer.unevaluated, *answer.caveats))
     return document
 
@@ -447,12 +461,42 @@ def _print_answer(answer: Answer, report: Path | None, *, verbose: bool) -> None
             _print_section(console, section)
     if notes := answer.notes:
         console.print(plain("\n" + "\n".join(notes)))
-    if commands := answer.commands:
-        console.print("\nCommands (k8slab does not run them)", style="bold", highlight=False)
-        console.print(plain("\n".join(commands)))
     hint = "" if verbose or not any(section.is_detail for section in listed) else " (--verbose prints its tables)"
     if report is not None:
         console.print(Text.assemble("\nReport: ", (plain(report).plain, "bold"), hint))
+
+
+def _print_plan(plan: Plan, report: Path | None, *, verbose: bool) -> None:
+    """Print the overview, every reason for a failure, and the commands. The rest needs `verbose`."""
+    from k8slab.analysis.what_if.text import sections
+
+    console = Console(soft_wrap=True)
+    console.print(plain("\n".join(plan.headline_lines)), style=_VERDICT_STYLES[plan.verdict])
+    for line in plan.overview[len(plan.headline_lines) :]:
+        console.print(plain(line))
+    _print_notices(console, "Why the plan fails", [*plan.unevaluated, *plan.explanations])
+    lists = plan.complete_lists
+    if len(lists) > _MAX_ROWS and not verbose:
+        lists[_MAX_ROWS:] = [f"... and {counted(len(lists) - _MAX_ROWS, 'more line')} with --verbose"]
+    _print_notices(console, "Complete lists", lists)
+    for section in sections(plan):
+        if verbose or not section.is_detail:
+            _print_section(console, section)
+    if verbose:
+        _print_notices(console, "Checks, bounds and alternatives", plan.notes)
+        _print_notices(console, "Notices that could change the plan", plan.caveats)
+    if commands := plan.commands:
+        console.print(
+            "\nCommands (save them as a script for bash; k8slab does not run them)", style="bold", highlight=False
+        )
+        console.print(plain("\n".join(commands)))
+    console.print()
+    if not verbose:
+        notices = [counted(len(plan.caveats), "notice")] if plan.caveats else []
+        hidden = joined(["the bounds", "the alternatives", "the limits", *notices])
+        console.print(plain(f"--verbose prints {hidden}."), style="dim")
+    if report is not None:
+        console.print(Text.assemble("Report: ", (plain(report).plain, "bold")))
 
 
 def _print_findings(console: Console, title: str, groups: list[FindingGroup], *, verbose: bool) -> None:
@@ -473,7 +517,7 @@ def _print_findings(console: Console, title: str, groups: list[FindingGroup], *,
         console.print(plain(f"  ... and {hidden:,} more with other causes"))
 
 
-def _print_notices(console: Console, title: str, notices: Sequence[Notice]) -> None:
+def _print_notices(console: Console, title: str, notices: Sequence[Notice | str]) -> None:
     if notices:
         console.print(f"\n{title}", style="bold", highlight=False)
     for notice in notices:

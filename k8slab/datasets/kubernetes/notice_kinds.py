@@ -66,6 +66,7 @@ NOTICE_KINDS: Final = {
     "unknown-kind": NoticeKind(
         "object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}.", max_details=_ALL_NAMES
     ),
+    "idle-cron-job": NoticeKind("CronJob", "Schedules are not modeled, so no run starts for {0}: {1}.", Effect.ROUTINE),
     "kueue-object": NoticeKind(
         "Kueue object", "The {0} in the input affect only Kueue's decisions on applied changes: {1}.", Effect.IN_ANSWER
     ),
@@ -435,7 +436,12 @@ NOTICE_KINDS: Final = {
     "unmanaged-node": NoticeKind(
         "node",
         "Karpenter does not manage {0} whose NodePool or instance type is unknown, and its costs leave them out: {1}. "
-        "A spot node needs a type with the label karpenter.sh/capacity-type=spot in the catalog.",
+        "A spot node needs a spot price in the catalog.",
+        Effect.ASSUMPTION,
+    ),
+    "group-spot-price": NoticeKind(
+        "node group",
+        "Counted {0} at the on-demand price, because the catalog has none for the capacity type: {1}.",
         Effect.ASSUMPTION,
     ),
     "scheduler-alias": NoticeKind(

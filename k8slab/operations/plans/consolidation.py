@@ -16,6 +16,7 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.kernels.plans.search import Fleet, first_stranded, new_search
 from k8slab.operations.plans.answers import ConsolidationPlan
+from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.bounds import (
     Solution,
     cheapest_cover,
@@ -24,7 +25,7 @@ from k8slab.operations.plans.bounds import (
     exact_removal,
     supply_matrix,
 )
-from k8slab.operations.plans.drains import DrainSearch
+from k8slab.operations.plans.drains import ConfirmedDrain, DrainSearch
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.given_up import given_up
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
@@ -36,6 +37,7 @@ from k8slab.operations.plans.sizing.trial import Trial
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.removal.drain_blockers import WORDING, BlockCause
 from k8slab.operations.what_if import caveats
+from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.units import counted, joined
@@ -47,7 +49,15 @@ _PREFER_BUSY: Final = 0.05
 _WEAKER_WITH_PRICES: Final = 10
 # The most rejected pods of one verification whose cause is looked up.
 _MAX_EXPLAINED: Final = 50
+# The share of the nodes of the rejected pods that stays before the next verification. The room for a CronJob displaces
+# few pods from many nodes.
+_KEPT_SHARE: Final = 1 / 2
+_KEPT_SHARE_FOR_CRON_JOBS: Final = 1 / 8
+# The most further searches. The search does not see that moved pods take the room for a CronJob.
+_SEARCHES_WITH_CRON_JOBS: Final = 2
 _VIRTUAL: Final = Cause("it is a virtual node")
+_NEEDED_BY_CRON_JOB: Final = "the next run of this CronJob needs the node"
+_NOT_DRAINABLE: Final = Cause("it could go with chosen destinations, but no drain of it was verified")
 _NEEDED_IN_REPLAY: Final = Cause("the replay of the new requests needs it")
 
 
@@ -55,6 +65,7 @@ def consolidate(
     cluster: Settled, prices: InstanceCatalogue | None, effort: Effort, reserves: Reserves, trial: Trial | None
 ) -> ConsolidationPlan:
     """Return the plan of `ClusterWhatIf.consolidate`. With a trial, it keeps the nodes that the replay needs."""
+    reserves.require_second_zone()
     plan = first = Consolidation(cluster, prices, effort, reserves).plan()
     if trial is None:
         return plan
@@ -114,24 +125,23 @@ class Consolidation:
         """Search, verify the result, and find the nodes that a plain drain empties."""
         cluster = self._cluster
         found, lowest_cost = self._search()
-        best, moved = self._verified(found)
-        if (rejected := best.is_open & ~found.is_open).any() and not self._effort.interrupted:
-            # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
-            self._fleet = self._fleet._replace(is_optional=self._is_optional & ~rejected)
-            other = self._verified(self._search()[0])
-            best, moved = min((best, moved), other, key=lambda item: self._cost[item[0].is_open].sum())
+        best, moved = self._best_verified(found)
         closed = cluster.nodes.alive & ~best.is_open
         reserves = self._reserves
-        # The search for a drain does not know all reserves, but any part of the verified plan leaves more room.
-        may_go = self._is_optional if reserves.is_empty else closed
-        drain = DrainSearch(cluster, self._problem, self._rows, self._cost, may_go, self._effort, reserves).run(closed)
+        search = DrainSearch(cluster, self._problem, self._rows, self._cost, self._is_optional, self._effort, reserves)
+        drain = search.run(closed)
+        best, moved = self._as_drained(drain, best) or (best, moved)
+        closed = cluster.nodes.alive & ~best.is_open
         end = None if drain.rehearsal is None else drain.rehearsal.end
+        stranded = reserves.stranded(end)
         names = cluster.nodes.names
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
         cost = float(self._cost[~closed].sum())
         bound = saving + (cost - checked_bound(lowest_cost, cost))
         drain_saving = float(self._cost[drain.nodes].sum())
+        unpriced = cluster.unpriced(self._catalogue, np.union1d(np.flatnonzero(closed), drain.nodes))
+        is_priced = ~np.isin(list(names), unpriced)
         return ConsolidationPlan(
             question="Which nodes can go together?",
             inputs=cluster.baseline.inputs() | {"effort": self._effort.factor},
@@ -139,22 +149,73 @@ class Consolidation:
             unevaluated=tuple(dict.fromkeys(cluster.unevaluated(rows) or drain.unevaluated)),
             moves=cluster.moves(rows, [names[node] for node in best.node_of[moved].tolist()]),
             usage=cluster.usage_after(rows, best.node_of[moved], best.is_open),
-            limits=limits_frame(self._causes(best), names),
+            limits=limits_frame(self._causes(self._after(drain), closed), names),
             interrupted=self._effort.interrupted,
             removed=[names[node] for node in np.flatnonzero(closed).tolist()],
             drainable=[names[node] for node in drain.nodes.tolist()],
             bound=bound if self._has_prices else round(bound),
-            saving_per_hour=saving if self._has_prices else None,
-            drain_saving_per_hour=drain_saving if self._has_prices else None,
+            saving_per_hour=saving if self._has_prices and is_priced[closed].all() else None,
+            drain_saving_per_hour=drain_saving if self._has_prices and is_priced[drain.nodes].all() else None,
+            unpriced=unpriced,
             drain=drain.answer,
             order_dependent=[],
             orders=0 if drain.rehearsal is None else drain.rehearsal.orders,
+            disruptions=Disruptions() if drain.rehearsal is None else drain.rehearsal.disruptions,
             rejected_harm=drain.last_harm,
             headroom=reserves.headroom,
             survive=reserves.survive,
-            stranded=reserves.stranded(end),
-            given_up=() if end is None else tuple(given_up(cluster, self._problem, self._rows, end)),
+            stranded=stranded,
+            already_stranded=stranded,
+            given_up=() if end is None else self._given_up(end),
         )
+
+    def _best_verified(self, found: Solution) -> tuple[Solution, Ints]:
+        """Return the result of `_verified` for a solution, or for a later search if that keeps fewer nodes."""
+        results = [self._verified(found)]
+        for _ in range(_SEARCHES_WITH_CRON_JOBS if self._reserves.cron_jobs.needed else 1):
+            rejected = results[-1][0].is_open & ~found.is_open
+            if not rejected.any() or self._effort.interrupted:
+                break
+            # A rule that the search does not know keeps these nodes. Other nodes may be able to go in their place.
+            self._fleet = self._fleet._replace(is_optional=self._fleet.is_optional & ~rejected)
+            found = self._search()[0]
+            results.append(self._verified(found))
+        return min(results, key=lambda item: self._cost[item[0].is_open].sum())
+
+    def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> tuple[Solution, Ints] | None:
+        """Return the result of `_verified` for the nodes of the drain, if they are others of the same cost."""
+        after = self._after(drain)
+        saves_less = self._cost[after.is_open].sum() > self._cost[best.is_open].sum() + TOLERANCE
+        if drain.answer is None or saves_less or (after.is_open == best.is_open).all():
+            return None
+        solution, moved = self._verified(after)
+        return (solution, moved) if (solution.is_open == after.is_open).all() else None
+
+    def _after(self, drain: ConfirmedDrain) -> Solution:
+        """Return the nodes that a drain leaves, with the pods where the scheduler puts them."""
+        cluster = self._cluster
+        is_open = cluster.nodes.alive.copy()
+        is_open[drain.nodes] = False
+        if drain.answer is None:
+            return Solution(self._problem.model.home, is_open)
+        landed = dict(zip(drain.answer.moved["pod"], drain.answer.moved["to_node"], strict=True))
+        pods = [cluster.pods[row] for row in self._rows.tolist()]
+        node_of = np.array([cluster.state.node_row(landed.get(pod.name, pod.node)) for pod in pods], dtype=np.int64)
+        return Solution(node_of, is_open)
+
+    def _given_up(self, end: SteadyState) -> tuple[Notice, ...]:
+        cron_jobs = self._reserves.cron_jobs
+        return *given_up(self._cluster, self._problem, self._rows, end), *cron_jobs.given_up(cron_jobs.missing_at(end))
+
+    def _kept_for_cron_jobs(self, is_open: Mask) -> dict[int, str]:
+        """Return the optional open nodes without which a CronJob has too little room, each with such a CronJob."""
+        cron_jobs = self._reserves.cron_jobs
+        kept: dict[int, str] = {}
+        for name, count in cron_jobs.needed.items():
+            capacity = cron_jobs.capacity_now[name]
+            is_needed = is_open & self._is_optional & (capacity[is_open].sum() - capacity < count)
+            kept |= dict.fromkeys(np.flatnonzero(is_needed).tolist(), name)
+        return kept
 
     def _without(self, rows: Ints) -> NodeColumns:
         """Return the nodes without these pods, and without the headroom."""
@@ -173,6 +234,7 @@ class Consolidation:
         model = problem.model
         nodes = len(self._cost)
         supply = supply_matrix(demands(problem, np.ones(len(self._rows), dtype=np.bool_)), nodes)
+        supply = np.ascontiguousarray(np.hstack([supply, self._reserves.cron_jobs.supply()]))
         room = np.maximum(problem.room, 0) @ model.scale
         pods = np.bincount(model.home, minlength=nodes)
         preference = _PREFER_LARGE * room / max(room.max(), TOLERANCE) + _PREFER_BUSY * pods / max(pods.max(), 1)
@@ -224,7 +286,31 @@ class Consolidation:
         return bound if self._has_prices else math.ceil(bound - TOLERANCE)
 
     def _verified(self, solution: Solution) -> tuple[Solution, Ints]:
-        """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node."""
+        """Return a solution that passes the filters and has room for the CronJobs, and its moved pods in order."""
+        cron_jobs = self._reserves.cron_jobs
+        held = np.zeros_like(self._cluster.nodes.allocatable)
+        solution, moved = self._filtered(solution, held)
+        while cron_jobs.needed and not solution.is_open[self._is_optional].all():
+            after = self._cluster.after_moves(self._rows[moved], solution.node_of[moved])
+            missing = cron_jobs.required(cron_jobs.missing(after, solution.is_open))
+            if not missing:
+                break
+            name, pods = missing.most_common(1)[0]
+            is_open = solution.is_open.copy()
+            more = np.maximum(held, cron_jobs.held_on(solution.is_open, missing))
+            if (more == held).all():  # Moving pods away from the open nodes does not help.
+                solution.is_open[self._more_for_cron_job(name, pods, is_open)] = True
+            held = more
+            solution, moved = self._filtered(solution, held)
+            kept = np.flatnonzero(solution.is_open & ~is_open).tolist()
+            self._rejections |= dict.fromkeys(kept, Cause(_NEEDED_BY_CRON_JOB, name))
+        return solution, moved
+
+    def _filtered(self, solution: Solution, held: Ints) -> tuple[Solution, Ints]:
+        """Return a solution that passes the filters, and its moved pods in order. A rejected pod keeps its node.
+
+        held : int64[R, N]  the resources that the moved pods may not use
+        """
         cluster = self._cluster
         home = self._problem.model.home
         is_open = self._with_total_headroom(solution.is_open)
@@ -234,7 +320,9 @@ class Consolidation:
             if rejected := cluster.beyond_retries(rows):
                 reasons = dict.fromkeys(rejected, WORDING[BlockCause.JOB_FAILS].text)
             else:
-                verifier = Verifier(cluster.policy, self._without(rows), cluster.state.pod_columns(rows))
+                nodes = self._without(rows)
+                nodes = replace(nodes, allocatable=nodes.allocatable - held)
+                verifier = Verifier(cluster.policy, nodes, cluster.state.pod_columns(rows))
                 rejected = verifier.place(range(len(moved)), solution.node_of[moved], is_open)
                 if not rejected:
                     node_of = home.copy()
@@ -245,7 +333,16 @@ class Consolidation:
                 self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
             # Each node that stays also takes the rejected pods of others.
             homes = np.unique(home[moved[rejected]])
-            is_open[homes[: (len(homes) + 1) // 2]] = True
+            share = _KEPT_SHARE_FOR_CRON_JOBS if held.any() else _KEPT_SHARE
+            is_open[homes[: math.ceil(len(homes) * share)]] = True
+
+    def _more_for_cron_job(self, name: str, pods: int, is_open: Mask) -> Ints:
+        """Return further nodes to keep, at least one. They hold so many pods of a CronJob at the lowest cost."""
+        closed = np.flatnonzero(self._is_optional & ~is_open)
+        capacity = np.minimum(self._reserves.cron_jobs.capacity_now[name][closed], pods)
+        order = np.argsort((self._cost[closed] + TOLERANCE) / (capacity + TOLERANCE**2), kind="stable")
+        enough = np.searchsorted(np.cumsum(capacity[order]), min(pods, capacity.sum())) + 1
+        return closed[order[:enough]]
 
     def _with_total_headroom(self, is_open: Mask) -> Mask:
         """Keep the largest nodes too, until the nodes together have the headroom. Full nodes get no pods, but count."""
@@ -259,15 +356,17 @@ class Consolidation:
             self._rejections[node] = Cause("the other nodes together would have less than the headroom")
         return is_open
 
-    def _causes(self, best: Solution) -> dict[int, Cause]:
+    def _causes(self, after: Solution, removable: Mask) -> dict[int, Cause]:
+        """Return why each node stays after the drain. The nodes `removable` could go with chosen destinations."""
         cluster = self._cluster
-        packing = self._problem.packing(best.node_of, best.is_open, self._effort.seed)
+        packing = self._problem.packing(after.node_of, after.is_open, self._effort.seed)
         causes = why_open(self._problem, packing, self._fleet, lambda pod: cluster.subject(int(self._rows[pod])))
-        unexplained: Mask = best.is_open & self._is_optional
         survives = f" that survives the loss of a {self._reserves.survive}" if self._reserves.survive else ""
         unknown = Cause(f"the search found no verified plan without it{survives}")
-        for node in np.flatnonzero(unexplained).tolist():
-            causes.setdefault(node, self._rejections.get(node, unknown))
+        for node, name in self._kept_for_cron_jobs(after.is_open).items():
+            causes.setdefault(node, Cause(_NEEDED_BY_CRON_JOB, name))
+        for node in np.flatnonzero(after.is_open & self._is_optional).tolist():
+            causes.setdefault(node, _NOT_DRAINABLE if removable[node] else self._rejections.get(node, unknown))
         causes |= dict.fromkeys(self._needed, _NEEDED_IN_REPLAY)
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(
@@ -285,6 +384,7 @@ class Consolidation:
         if self._reserves.survive and (count := int((cluster.nodes.alive & ~cluster.machines).sum())):
             message = f"The loss of {counted(count, 'virtual node')} is left out, since the provider replaces those."
             found.append(Notice("virtual-nodes", message, count))
+        found += self._reserves.cron_jobs.caveats()
         if self._catalogue is not None:
             found += price_caveats(cluster, self._catalogue, drained)
         return found

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
 
+from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.sources import Source
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.allowances import MOVES, NEW_NODES, as_allowed
@@ -15,8 +17,9 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.rule import ByResource, Floor, SizingRule
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.simulation.adoption.group_members import group_name
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
-from k8slab.validation import check_number
+from k8slab.validation import check_integer, check_number
 
 if TYPE_CHECKING:
     from k8slab.operations.plans.effort import Effort
@@ -27,12 +30,24 @@ Requests: TypeAlias = "UsageLike | Mapping[str, Any]"
 Catalogue = InstanceCatalogue | str | PathLike[str]
 P = TypeVar("P", bound=Plan)
 
+_GROUP_WORDS: Final = ("pool", "nodepool", "node-pool", "nodegroup", "node-group")
+
 
 def _check_reserves(headroom: float, survive: str | None) -> None:
     if check_number(headroom, "headroom", 0) >= 1:
         raise InputError(f"headroom={headroom!r}; expected a share below 1, such as 0.2 for 20%")
     if survive not in (None, "node", "zone"):
         raise UnknownName("value of survive", str(survive), ["node", "zone"])
+
+
+def _group_names(dump: Dump) -> dict[str, str]:
+    """Return the node group of each node that has one. Without a provider's label, a label such as pool names it."""
+    names = {}
+    for node in dump.of("Node"):
+        own = [value for key, value in node.labels.items() if key.rpartition("/")[2] in _GROUP_WORDS]
+        if name := group_name(node) or next(iter(own), ""):
+            names[node.name] = name
+    return names
 
 
 class PlanQuestions(ABC):
@@ -51,16 +66,23 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        accept: Names = (),
     ) -> ConsolidationPlan:
         """Find the most nodes, or with prices the most cost, that can go while the pods of the other nodes stay.
 
         A node stays if a pod on it may not move, by the rules of `removable_nodes`. Pods are evicted one after
-        another, so a disruption budget keeps a node only if it allows no disruption.
+        another, so a disruption budget keeps a node only if it allows no disruption. Among drains that save the same,
+        the plan prefers the fewest outages, then the fewest restarted Jobs, and then the fewest evicted pods.
+
+        The plan keeps room for the next run of each CronJob, one CronJob at a time: for all its parallel pods, or for
+        one if they do not all fit now. If the dump lacks a CronJob, its latest Job stands for it. A suspended CronJob
+        keeps no node, and `given_up` names it if it loses its room.
 
         Parameters
         ----------
         catalogue : InstanceCatalogue or path, optional
-            The price of each instance type in use. By default, every node counts the same.
+            The price of each instance type in use. By default, every node counts the same. A spot node without a spot
+            price counts as on-demand in the search, and the saving from its removal is unknown.
         requests : "vpa", RecordedUsage, path, pandas.DataFrame or another `usage` of a `Simulation`, optional
             Other requests for the pods: the recommendations of the dump's VerticalPodAutoscalers, or the usage to
             derive them from. A table has the columns workload or pod, cpu and memory, and optionally time, namespace
@@ -85,6 +107,10 @@ class PlanQuestions(ABC):
         floor : mapping, optional
             The smallest new request of a container, such as ``{"cpu": "10m", "memory": "64Mi"}``. A request stays at or
             below the container's limit.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded, if a loss strands them without the plan too. Give
+            "already-stranded" for all of them, or workloads or pods as NAMESPACE/NAME, KIND, KIND/NAME or
+            KIND/NAMESPACE/NAME. A pod that only the plan strands is never accepted.
 
         Returns
         -------
@@ -99,15 +125,18 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.consolidation import consolidate
         from k8slab.operations.plans.reserves import Reserves
+        from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         _check_reserves(headroom, survive)
+        accepted = as_accepted(accept, survive)
         prices = None if catalogue is None else as_catalogue(catalogue, "consolidate", self._baseline().dump)
         allowed = as_allowed(allow, MOVES)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> ConsolidationPlan:
             cluster = Settled(baseline, move_local_data=move_local_data, allow=allowed)
-            return consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
+            found = consolidate(cluster, prices, limits, Reserves(cluster, headroom, survive), trial)
+            return with_accepted(found, cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
@@ -123,16 +152,27 @@ class PlanQuestions(ABC):
         percentile: ByResource = 100,
         margin: ByResource = 0.0,
         floor: Floor | None = None,
+        max_types: int | None = None,
+        accept: Names = (),
     ) -> CheapestNodesPlan:
         """Find the cheapest new nodes for all pods. Control-plane nodes stay as they are.
 
-        A new node has an instance type of the catalog, and the zone, pool labels and taints of an existing node. It
-        runs the DaemonSet pods that select it.
+        A new node has an instance type of the catalog, and the zone, pool labels, taints, architecture and capacity
+        type of an existing node. It runs the DaemonSet pods that select it. The pods of on-demand nodes get room on
+        on-demand nodes. As in Karpenter, a hard spread over hosts allows `maxSkew` pods on each new node. A type with
+        devices goes only to pools that have such devices, and Mac types are never used.
+
+        The answer is to keep the current nodes if no cheaper ones are found, unless they lack the headroom, do not
+        survive the loss, leave a pod Pending that the new nodes hold, or fail the replay of `requests`.
+
+        If a CronJob would lose the room for its next run (see `consolidate`), the plan adds spare nodes for it. If that
+        fails, `given_up` names the CronJob.
 
         Parameters
         ----------
         catalogue : InstanceCatalogue or path
-            The instance types, with their allocatable resources, prices and limits.
+            The instance types, with their allocatable resources, prices and limits. A spot node has the spot price of
+            its type and zone. If a current node has no price, the saving is unknown.
         headroom : float, default 0.0
             The share of each node's allocatable CPU and memory that stays free, from 0 to below 1.
         survive : {"node", "zone"}, optional
@@ -149,6 +189,12 @@ class PlanQuestions(ABC):
             How usage becomes a request; see `consolidate`.
         floor : mapping, optional
             The smallest new requests; see `consolidate`.
+        max_types : int, optional
+            The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
+            assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
+            types, with a notice, only if its pods need them. The plan says what the limit costs.
+        accept : str or sequence of str, default ()
+            With `survive`, the pods that may be stranded; see `consolidate`.
 
         Returns
         -------
@@ -162,17 +208,23 @@ class PlanQuestions(ABC):
         """
         from k8slab.operations.plans.cheapest import Survive
         from k8slab.operations.plans.left_out import plan_usual_types
+        from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         if catalogue is None:
             raise InputError("catalogue=None; expected an InstanceCatalogue or a file path")
         types = as_catalogue(catalogue, "cheapest_nodes", self._baseline().dump)
         _check_reserves(headroom, survive)
+        if max_types is not None:
+            check_integer(max_types, "max_types", 1)
+        accepted = as_accepted(accept, survive)
         allowed = as_allowed(allow, NEW_NODES)
         lost = None if survive is None else Survive(survive)
         limits = self._effort(effort)
 
         def plan(baseline: Baseline, trial: Trial | None) -> CheapestNodesPlan:
-            return plan_usual_types(Settled(baseline, allow=allowed), types, headroom, lost, limits, trial)
+            cluster = Settled(baseline, allow=allowed)
+            found = plan_usual_types(cluster, types, headroom, lost, limits, trial, max_types)
+            return with_accepted(found, cluster, accepted)
 
         return self._with_requests(plan, requests, SizingRule.of(percentile, margin, floor))
 
@@ -188,6 +240,7 @@ class PlanQuestions(ABC):
         """Find the fewest moves after which a Pending pod, a gang or a manifest fits without preemption.
 
         Pods move one at a time, each to a node that has room for it. Those that `consolidate` may not move stay.
+        Pods never swap places. A gang that must share a topology domain is not evaluated.
 
         Parameters
         ----------
@@ -238,8 +291,8 @@ class PlanQuestions(ABC):
     ) -> P:
         from k8slab.operations.plans.sizing.question import plan_with_requests
 
-        if requests is not None:
-            return plan_with_requests(plan, self._baseline(), requests, rule)
-        if rule != SizingRule.of():
+        if requests is None and rule != SizingRule.of():
             raise InputError("percentile, margin and floor require requests, the usage that they apply to")
-        return plan(self._baseline(), None)
+        baseline = self._baseline()
+        found = plan(baseline, None) if requests is None else plan_with_requests(plan, baseline, requests, rule)
+        return replace(found, group_names=_group_names(baseline.dump))

@@ -19,6 +19,7 @@ from tests.support.kubernetes.packed import (
     objects_of,
     what_if,
 )
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SIX_CORES = case_of("xyz", app("web", 1000, "aabbcc"))
@@ -144,4 +145,4 @@ def test_notices_name_protected_pods_missing_requests_and_abandoned_zones():
 def test_notice_names_a_job_that_the_drain_would_fail():
     case = case_of("xx")
     plan = what_if(case, *job("ab", backoffLimit=1)).cheapest_nodes(catalogue_of(case), effort=0.1)
-    assert "default/train: the eviction makes its Job fail" in plan.text
+    assert "default/train: the eviction makes its Job fail" in said(plan)

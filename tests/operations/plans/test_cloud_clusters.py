@@ -6,6 +6,7 @@ import k8slab
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, node
 from tests.support.kubernetes.eks import deployment, eks_node, price_list
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
@@ -38,7 +39,7 @@ def test_virtual_node_is_neither_headroom_nor_an_on_demand_node():
     assert ask(eks_node("a"), eks_node("b"), VIRTUAL, *full).consolidate(headroom=0.2, effort=0.01).drainable == []
     pinned = deployment("web", ["a"], nodeSelector=SPOT)
     plan = ask(eks_node("a", labels=SPOT), eks_node("b"), VIRTUAL, *pinned).consolidate(effort=0.01)
-    assert plan.headline == "1 of 3 nodes can be drained together. It leaves only spot nodes."
+    assert (len(plan.drainable), plan.overview[-1]) == (1, "It leaves only spot nodes.")
 
 
 @pytest.mark.long
@@ -47,7 +48,7 @@ def test_saving_names_the_drained_spot_nodes(tmp_path, kept, has_notice):
     pinned = deployment("web", [kept], nodeSelector={"keep": kept})
     cluster = ask(eks_node("a", labels={"keep": "a", **SPOT}), eks_node("b", labels={"keep": "b"}), *pinned)
     plan = cluster.consolidate(price_list(tmp_path), effort=0.01)
-    assert ("The saving counts 1 spot node at the catalog's price." in plan.text) == has_notice
+    assert ("spot-prices" in messages(plan), plan.drain_saving_per_hour is None) == (has_notice, has_notice)
 
 
 @pytest.mark.mostly_long
@@ -55,7 +56,7 @@ def test_saving_names_the_drained_spot_nodes(tmp_path, kept, has_notice):
 def test_plan_says_if_the_prices_are_those_of_another_region(zone, has_notice):
     listed = InstanceType(name="m5.xlarge", resources={"cpu": 4, "memory": "16Gi"}, price_per_hour=1, zones=[zone])
     plan = ask(eks_node("a"), *deployment("web", ["a"])).consolidate(InstanceCatalogue([listed]), effort=0.01)
-    assert ("lists zones of us-east-1, but the nodes are in eu-west-1" in plan.text) == has_notice
+    assert ("lists zones of us-east-1, but the nodes are in eu-west-1" in said(plan)) == has_notice
     assert ("other-region" in messages(plan)) == has_notice
 
 
@@ -63,7 +64,7 @@ def test_plan_says_if_the_prices_are_those_of_another_region(zone, has_notice):
 @pytest.mark.parametrize("labels", [{}, {"karpenter.sh/nodepool": "general"}])
 def test_cheapest_nodes_say_that_the_node_autoscaler_is_left_out(tmp_path, labels):
     cluster = ask(eks_node("a", labels=labels), *deployment("web", ["a"]))
-    plan = cluster.cheapest_nodes(price_list(tmp_path, "m5.xlarge"), effort=0.01)
+    plan = cluster.cheapest_nodes(price_list(tmp_path, "m5.large"), effort=0.01)
     assert ("node-autoscaler" in messages(plan)) == bool(labels)
 
 

@@ -23,6 +23,7 @@ from tests.support.kubernetes.packed import (
     nodes_of,
     what_if,
 )
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = {"matchLabels": {"app": "web"}}
@@ -176,7 +177,7 @@ def test_pod_that_tolerates_the_cordon_does_not_count_as_drained():
     )
     plan = what_if(case).consolidate()
     assert (plan.removed, plan.drainable) == (["a"], [])
-    assert "rejected, because in its simulation default/web-0 returns to a drained node." in plan.text
+    assert "rejected, because in its simulation default/web-0 returns to a drained node." in said(plan)
 
 
 @pytest.mark.long
@@ -190,7 +191,7 @@ def test_plan_is_not_confirmed_if_a_replacement_cannot_be_evaluated():
     plan = what_if(case).consolidate()
     assert (plan.removed, plan.drainable, plan.ok) == (["a", "b"], ["b"], False)
     assert "not confirmed" in plan.headline
-    assert "passes the scheduler's filters" not in plan.text
+    assert "passes the scheduler's filters" not in said(plan)
 
 
 @pytest.mark.long
@@ -230,7 +231,7 @@ def test_recommendations_are_told_as_nodes_and_money():
     }
     plan = what_if(HALF_EMPTY, autoscaler).consolidate(catalogue_of(HALF_EMPTY), requests="vpa")
     assert (len(plan.drainable), plan.ok) == (3, True)
-    assert "With the current requests, 2 nodes can be drained, which saves 0.380 per hour" in plan.text
+    assert "With the current requests, 2 nodes can be drained, which saves 0.380 per hour" in said(plan)
     assert plan.resized[["old_cpu_milli", "cpu_milli"]].to_numpy().tolist() == [[1900, 1000]]
 
 
@@ -242,7 +243,7 @@ def test_output_of_kubectl_top_gives_the_highest_usage_of_a_workload(tmp_path):
     )
     plan = what_if(HALF_EMPTY).consolidate(requests=path)
     assert plan.resized[["cpu_milli", "memory_bytes"]].to_numpy().tolist() == [[900, 70 * 2**20]]
-    assert "Skipped 1 row" in plan.text
+    assert "Skipped 1 row" in said(plan)
 
 
 @pytest.mark.long
@@ -266,7 +267,7 @@ def test_decimal_comma_or_unknown_usage_is_an_error(tmp_path, row, message):
 def test_requests_that_outgrow_their_nodes_are_not_ok():
     plan = what_if(HALF_EMPTY).consolidate(requests=pd.DataFrame({"workload": ["web"], "cpu": [5]}))
     assert not plan.ok
-    assert "exceed the capacity of 4 nodes" in plan.text
+    assert "exceed the capacity of 4 nodes" in said(plan)
 
 
 @pytest.mark.mostly_long
@@ -297,14 +298,13 @@ def test_pod_stays_if_its_eviction_fails_its_job():
 def test_no_more_pods_of_a_job_move_than_it_retries():
     plan = what_if(case_of("xxx"), *job("abc", backoffLimit=1)).consolidate()
     assert (len(plan.removed), len(plan.drainable), plan.ok) == (1, 1, True)
-    assert "default/train: the eviction makes its Job fail" in plan.text
+    assert "default/train: the eviction makes its Job fail" in said(plan)
 
 
 @pytest.mark.long
-def test_picture_has_a_row_for_the_drain_and_one_for_chosen_destinations():
+def test_picture_has_a_row_for_the_drain():
     labels = [label.get_text().split("\n") for label in what_if(HALF_EMPTY).consolidate().plot().get_yticklabels()]
     assert labels == [
         ["before", "4 nodes", "48% requested"],
         ["after the drain", "2 nodes", "95% requested"],
-        ["chosen destinations", "2 nodes", "95% requested"],
     ]

@@ -20,6 +20,7 @@ from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.what_if.caveats import NO_BUDGETS
 from tests.support.kubernetes.cluster_objects import budget, running
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if
+from tests.support.kubernetes.plan_text import said
 from tests.support.scheduling.packings import ints, mask, record_calls
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
@@ -173,7 +174,7 @@ def test_first_doubt_other_than_chance_is_reported_and_not_a_failure(doubts, nod
 def test_halving_keeps_only_the_nodes_of_unevaluated_workloads(search, monkeypatch):
     cluster = search._cluster
     monkeypatch.setattr(cluster, "unevaluated", lambda rows: [row for row in rows if cluster.pods[row].node in "bg"])
-    search._exclude_unevaluated()
+    search._exclude_unevaluated(search._is_optional)
     assert search._is_optional.tolist() == mask("1011110").tolist()
 
 
@@ -285,7 +286,7 @@ def test_search_runs_again_without_the_nodes_that_the_filters_keep(second, remov
     record_calls(monkeypatch, DrainSearch, "run", [drains.ConfirmedDrain(ints(), None, None, ())])
     plan = found.plan()
     assert (plan.removed, plan.bound, found._fleet.is_optional.tolist()) == (removed, 2, [True, False, True])
-    assert "no room for 1 pod that cannot be scheduled now" in plan.text
+    assert "no room for 1 pod that cannot be scheduled now" in said(plan)
 
 
 @pytest.mark.parametrize(("cover", "exact", "lowest"), [(3.5, 4.5, 5), (4.5, 0, 5), (5.5, 99, 6)])

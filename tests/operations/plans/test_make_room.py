@@ -21,6 +21,7 @@ from tests.support.kubernetes.packed import (
     pod_spec,
     what_if,
 )
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 FRAGMENTED = case_of("xxx", app("web", 1000, "aabbcc"), app("big", 3000, [""]))
@@ -129,8 +130,8 @@ def test_no_commands_evict_more_pods_of_a_job_than_it_retries(retries, verdict):
 
 def test_gated_pod_is_not_said_to_run_out_of_room():
     plan = what_if(case_of("x", app("web", 100, [""], spec={"schedulingGates": [{"name": "quota"}]}))).make_room("web")
-    assert "wait for the scheduling gates quota" in plan.text
-    assert "runs out of room" not in plan.text
+    assert "wait for the scheduling gates quota" in said(plan)
+    assert "runs out of room" not in said(plan)
 
 
 @pytest.mark.long

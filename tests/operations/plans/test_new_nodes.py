@@ -16,6 +16,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec
 from tests.support.kubernetes.eks import ARCH, TYPE, deployment, eks_node, price_list
+from tests.support.kubernetes.plan_text import said
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = [eks_node("a"), *deployment("web", ["a"])]
@@ -47,7 +48,7 @@ def selecting(key, *values, operator="In"):
 
 @pytest.mark.long
 def test_new_nodes_hold_no_more_pods_than_the_nodes_of_their_type(tmp_path):
-    objects = [*(eks_node(name, "t3.medium") for name in "abc"), *deployment("hook", [*"abc"] * 15, "10m")]
+    objects = [*(eks_node(name, "t3.medium") for name in "abcde"), *deployment("hook", [*"abc"] * 15, "10m")]
     plan = cheapest(objects, price_list(tmp_path, "t3.medium"))
     assert (plan.ok, len(plan.nodes), plan.moves["to_node"].value_counts().max() <= 17) == (True, 3, True)
     assert codes(plan) & {"assumed-node", "assumed-zones", "burstable-types"} == {"burstable-types"}
@@ -64,10 +65,12 @@ def test_plan_leaves_out_unusual_types_and_says_what_they_would_save(tmp_path):
         ["burstable,other-architecture", 6, 0.096],
         ["special", 4, -1],
     ]
-    assert "--allow burstable adds 2 types that the plan leaves out, which would save about 0.060 per hour" in plan.text
-    assert "--allow special adds 4 types that the plan leaves out. " in plan.text
-    assert "The dump has no node of m5.large, so it is assumed that the pod limit follows" in plan.text
-    assert "The catalog does not say whether the zones of the plan offer m5.large." in plan.text
+    assert "--allow burstable adds 2 types that the plan leaves out, which would save about 0.060 per hour" in said(
+        plan
+    )
+    assert "--allow special adds 4 types that the plan leaves out. " in said(plan)
+    assert "The dump has no node of m5.large, so it is assumed that the pod limit follows" in said(plan)
+    assert "The catalog does not say whether the zones of the plan offer m5.large." in said(plan)
 
 
 @pytest.mark.long
@@ -81,7 +84,7 @@ def test_allowed_architecture_is_used_unless_a_pod_selects_another(tmp_path):
     )
     pinned = [eks_node("a"), *deployment("ledger", ["a"], nodeSelector={ARCH: "amd64"})]
     assert cheapest(pinned, prices, allow="other-architecture").nodes["instance_type"].tolist() == ["m5.xlarge"]
-    assert "which would save nothing" in cheapest(pinned, prices).text
+    assert "which would save nothing" in said(cheapest(pinned, prices))
 
 
 @pytest.mark.long

@@ -1,27 +1,20 @@
-"""`consolidate` with `headroom` and `survive`, and what its headline says is given up without them."""
+"""`consolidate` with `headroom` and `survive`, and what its overview says is given up without them."""
 
 import pytest
 
 import k8slab
 from k8slab.errors import InputError, UnknownName
-from k8slab.operations.plans import rehearsal
 from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.steps import Drain
 from tests.support.kubernetes.cluster_objects import live_pod, node, pod_spec, running
 from tests.support.kubernetes.packed import app, case_of, what_if
+from tests.support.kubernetes.plan_text import said
 
-pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
+# The warnings are the notices about what a dump lacks.
+pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.usefixtures("one_order")]
 SPOT = {"eks.amazonaws.com/capacityType": "SPOT"}
-
-
-@pytest.fixture(autouse=True)
-def _one_order(monkeypatch):
-    """These results do not depend on the order."""
-    monkeypatch.setattr(rehearsal, "_FEWEST_ORDERS", 1)
-    monkeypatch.setattr(rehearsal, "_SHUFFLED_ORDERS", 0)
-    monkeypatch.setattr("k8slab.operations.what_if.evaluation._MAX_ORDERS", 1)
 
 
 def consolidated(objects, **settings):
@@ -43,19 +36,19 @@ def harms(case, nodes, **settings):
 
 
 @pytest.mark.long
-def test_headline_names_the_zones_that_lose_all_nodes():
+def test_overview_names_the_zones_that_lose_all_nodes():
     objects = [node("ash", "north"), node("elm", "south"), node("oak", "west"), *staying("elm")]
     objects.append(node("boss", "west", labels={"node-role.kubernetes.io/control-plane": ""}))
     plan = consolidated([*objects, *running("Deployment", "cart", ["ash", "elm", "oak"], pod_spec("500m"))])
-    assert plan.headline == "2 of 4 nodes can be drained together. It leaves no worker node in zones north and west."
-    assert "use --headroom or --survive" in plan.text
+    assert (len(plan.drainable), plan.overview[-1]) == (2, "It leaves no worker node in zones north and west.")
+    assert "use --headroom or --survive" in said(plan)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("nodes", "expected"), [("ab", ["It can put all pods of default/web in one zone."]), ("b", [])]
 )
-def test_headline_names_a_workload_that_ends_in_one_zone(nodes, expected):
+def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
     objects = [node("a", "x"), node("b", "y"), node("c", "x"), *staying("b"), *staying("c", cpu="4")]
     assert given_up([*objects, *running("Deployment", "web", nodes)]) == expected
 
@@ -65,7 +58,7 @@ def test_headline_names_a_workload_that_ends_in_one_zone(nodes, expected):
     ("labels", "expected"),
     [([{}, SPOT], ["It leaves only spot nodes."]), ([SPOT, SPOT], []), ([SPOT, {}], []), ([{}, {}], [])],
 )
-def test_headline_says_if_only_spot_nodes_remain(labels, expected):
+def test_overview_says_if_only_spot_nodes_remain(labels, expected):
     assert given_up([node("a", labels=labels[0]), node("b", labels=labels[1]), *staying("b")]) == expected
 
 
@@ -87,10 +80,10 @@ def test_on_demand_node_that_the_pods_cannot_use_does_not_count():
         ("StatefulSet", "1300m", {}, False),
     ],
 )
-def test_headline_says_if_the_next_rollout_has_no_room(kind, cpu, fields, is_blocked):
+def test_overview_says_if_the_next_rollout_has_no_room(kind, cpu, fields, is_blocked):
     plan = consolidated([*map(node, "abc"), *running(kind, "cart", "abc", pod_spec(cpu), **fields)])
     assert len(plan.drainable) == 2
-    assert plan.headline.endswith("no room for the next rollout of default/cart.") == is_blocked
+    assert plan.overview[-1].endswith("no room for the next rollout of default/cart.") == is_blocked
 
 
 @pytest.mark.long
@@ -103,7 +96,7 @@ def test_rollout_that_has_no_room_now_is_not_blamed_on_the_plan():
 def test_nodes_that_get_pods_keep_the_headroom(headroom, count):
     plan = what_if(case_of("xxx", app("web", 1300, "abc"))).consolidate(effort=0.1, headroom=headroom)
     assert (len(plan.drainable), len(plan.removed), plan.bound, plan.ok) == (count, count, count, True)
-    assert (f"keeps {100 * headroom:g}% of its CPU" in plan.text) == bool(count)
+    assert (f"keeps {100 * headroom:g}% of its CPU" in said(plan)) == bool(count)
 
 
 @pytest.mark.mostly_long
@@ -137,7 +130,7 @@ def test_remaining_nodes_hold_all_pods_after_any_loss(survive, zones, count):
     assert (len(plan.drainable), len(plan.removed), plan.ok) == (count, count, True)
     if survive:
         assert cluster.lose_any(survive, drain=plan.drainable).ok
-        assert f"If any one {survive} is lost afterward, its pods fit" in plan.text
+        assert f"If any one {survive} is lost afterward, its pods fit" in said(plan)
 
 
 @pytest.mark.long
@@ -159,7 +152,7 @@ def test_pod_that_cannot_survive_now_either_is_named_and_not_ok():
     case = case_of("xxyy", app("db", 1000, "a", zone="x"), app("web", 500, "c"))
     plan = what_if(case).consolidate(effort=0.1, survive="zone")
     assert (len(plan.drainable), plan.to_dict()["stranded"], plan.ok) == (2, ["default/db-0"], False)
-    assert "With or without a drain, 1 pod cannot move after the loss of a zone." in plan.headline
+    assert "With or without the plan, 1 pod cannot move after the loss of a zone." in plan.headline
 
 
 @pytest.mark.mostly_long

@@ -10,11 +10,13 @@ REFUSALS = """
     tiny-limit
 """
 ROUTINE = """
+    idle-cron-job
     autoscaled autoscaler-group cron-job descheduler drifted-node finished helm-hook inactive kueue-object
     kueue-other node-age other-file rejected replaced resized scaled-down server-validated static-node unchanged
     unchanged-object unused-kind vertical-autoscaler
 """
 OTHERS_THAT_CAN_BE_OK = """
+    group-spot-price
     argo-update assumed-namespace assumed-node assumed-sizes attach-limits autoscaler-off autoscaler-version
     booting-claim booting-node default-flags descheduler-ignored descheduler-time estimated-price expanded
     group-price group-size group-without-nodes guessed-group injected karpenter-version kueue-defaults

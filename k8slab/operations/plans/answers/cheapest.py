@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 import pandas as pd
 
+from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan, money, some
-from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Cordon, Drain, MoveByHand, Step
+from k8slab.operations.plans.steps import REMOVE_DRAINED, AwaitNodes, Comment, Cordon, Drain, Matching, MoveByHand, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 
 _TOLERANCE: Final = 1e-6
+_MAX_REASONS: Final = 3
+_KIND_COLUMNS: Final = ("group", "instance_type", "capacity_type", "zone", "like")
 
 
-def migration_steps(nodes: Sequence[str], by_hand: Sequence[str]) -> list[Step]:
-    """Return the steps that empty the old nodes, once the new ones are there."""
+def migration_steps(nodes: Sequence[str], by_hand: Mapping[str, str]) -> list[Step]:
+    """Return the steps that empty the old nodes, once the new ones are there. `by_hand` has the node of each pod."""
     return [Cordon(nodes), MoveByHand(by_hand), Drain(nodes)] if by_hand else [Drain(nodes)]
 
 
@@ -28,14 +31,15 @@ class CheapestNodesPlan(Plan):
     Parameters
     ----------
     nodes : pandas.DataFrame
-        One row per new node: node, instance_type, zone, price_per_hour, and like, the existing node whose pool labels
-        and taints it needs.
+        One row per new node: node, instance_type, zone, price_per_hour, like (the existing node whose pool labels and
+        taints it needs), group (the node group or NodePool of that node, or "") and capacity_type ("spot" or
+        "on-demand"). A spot node whose price is unknown has the on-demand price.
     cost_per_hour : float
         The price of the new nodes.
     bound : float
         A price below which no nodes of the catalog hold the same pods.
     current_cost_per_hour : float or None
-        The price of the nodes `replaced`, or None if the catalog lacks one of their types.
+        The price of the nodes `replaced`, or None if one of them is `unpriced`.
     replaced : list of str
         The existing nodes that go: all but those of the control plane and those in `kept`.
     kept : list of str
@@ -46,8 +50,8 @@ class CheapestNodesPlan(Plan):
         One row per pod that gets no new node: pod, from_node, workload and reason. If one of them runs now, the plan
         is not `ok`.
     stranded : list of str
-        With `survive`, the pods that cannot run elsewhere if their node or zone is lost. If there are any, the plan
-        is not `ok`.
+        With `survive`, the pods that cannot run elsewhere if their node or zone is lost. If there are any that are not
+        `accepted`, the plan is not `ok`.
     headroom : float
         The share of each node's CPU and memory that stays free.
     survive : {"node", "zone"} or None
@@ -59,9 +63,20 @@ class CheapestNodesPlan(Plan):
         The nodes `replaced`, in the order in which the commands drain them.
     by_hand : sequence of str, default ()
         The pods that you must move first, because a drain would refuse them, wait forever, or make their Job fail.
+    awaited : sequence, default ()
+        The source of the commands that wait for the new nodes.
+    drained_usage : pandas.DataFrame, optional
+        The rows of `usage` for the nodes at the end of the last simulation of the commands.
     left_out : pandas.DataFrame, optional
         If types of the catalog were left out, one row per value of `allow` that admits some: allow, types (their
         number), and saving_per_hour, which a shorter search with them finds. It is NaN if it is not known.
+    keeps_current : bool, default False
+        Whether the answer is to keep the current nodes, because they meet the requirements and no new nodes that a
+        drain reaches are cheaper. There are then no commands; `nodes` and `moves` are the rejected replacement.
+    max_types : int, optional
+        The limit on the instance types of each node group.
+    max_types_cost_per_hour : float, optional
+        How much `drain_cost_per_hour` would fall without that limit. None if it is not known.
     """
 
     nodes: pd.DataFrame
@@ -78,11 +93,16 @@ class CheapestNodesPlan(Plan):
     spare: pd.DataFrame | None = field(default=None, kw_only=True)
     drain_order: Sequence[str] = field(default=(), kw_only=True)
     by_hand: Sequence[str] = field(default=(), kw_only=True)
+    awaited: Sequence[Matching] = field(default=(), kw_only=True)
+    drained_usage: pd.DataFrame | None = field(default=None, kw_only=True)
     left_out: pd.DataFrame | None = field(default=None, kw_only=True)
+    keeps_current: bool = field(default=False, kw_only=True)
+    max_types: int | None = field(default=None, kw_only=True)
+    max_types_cost_per_hour: float | None = field(default=None, kw_only=True)
 
     @property
     def verdict(self) -> str:
-        return UNSAFE if self._left_behind or self.stranded else super().verdict
+        return UNSAFE if self._left_behind or set(self.stranded) - set(self.accepted) else super().verdict
 
     @property
     def summary(self) -> dict[str, Any]:
@@ -96,6 +116,8 @@ class CheapestNodesPlan(Plan):
             "unplaced": len(self.unplaced),
             "spare_nodes": self._spare_count,
             "drain_cost_per_hour": self.drain_cost_per_hour,
+            "keeps_current": self.keeps_current,
+            **({} if self.max_types is None else {"max_types_cost_per_hour": self.max_types_cost_per_hour}),
             **self._replay_summary,
         }
 
@@ -103,25 +125,70 @@ class CheapestNodesPlan(Plan):
     def tables(self) -> dict[str, pd.DataFrame]:
         spare = {} if self.spare is None else {"spare": self.spare}
         left_out = {} if self.left_out is None else {"left_out": self.left_out}
-        return {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables, **left_out}
+        tables = {"nodes": self.nodes, **spare, "unplaced": self.unplaced, **super().tables, **left_out}
+        return tables | {"to_create": self.to_create}
+
+    @property
+    def to_create(self) -> pd.DataFrame:
+        """The nodes that the commands wait for, which are `nodes` and `spare`, with one row per kind.
+
+        The columns are nodes (their number), those of `nodes` that describe a kind, and total_per_hour.
+        """
+        nodes = self._new_nodes if self._has_commands else self._new_nodes[:0]
+        keys = [name for name in _KIND_COLUMNS if name in nodes]
+        kinds = nodes.groupby(keys)["price_per_hour"].agg(nodes="size", total_per_hour="sum").reset_index()
+        return kinds[["nodes", *keys, "total_per_hour"]]
 
     @property
     def drain_cost_per_hour(self) -> float:
-        """The price of the nodes that the commands need: `nodes` and `spare`."""
+        """The price of the nodes that the commands need: `nodes` and `spare`, or the current nodes if they are kept."""
+        if self.keeps_current and self.current_cost_per_hour is not None:
+            return self.current_cost_per_hour
         return self.cost_per_hour + (0.0 if self.spare is None else float(self.spare["price_per_hour"].sum()))
 
     def _steps(self) -> list[Step]:
-        if self._left_behind:
+        if self._left_behind or self.keeps_current:
             return []
-        tables = "`nodes` and `spare`" if self._spare_count else "`nodes`"
-        nodes = counted(len(self.nodes) + self._spare_count, "new node")
+        nodes = counted(len(self._new_nodes), "node")
         return [
             *self._resize_first(),
-            Comment(f"Create the {nodes} ({tables}) with your provider, and wait until all are Ready."),
-            *(Comment(notice.message) for notice in self.notices if notice.code == "drain-blocker"),
-            *migration_steps(self.drain_order or self.replaced, self.by_hand),
+            Comment(
+                f"Create the {nodes} of the table, each with the labels and taints of the node that it is like. "
+                "The script waits for them. Its counts include the existing nodes that match."
+            ),
+            AwaitNodes(self.awaited),
+            *migration_steps(self.drain_order or self.replaced, self.nodes_of_manual_moves),
             REMOVE_DRAINED,
         ]
+
+    @property
+    def nodes_of_manual_moves(self) -> dict[str, str]:
+        """The present node of each pod in `by_hand`."""
+        nodes = dict(zip(self.moves["pod"], self.moves["from_node"], strict=True))
+        return {pod: nodes[pod] for pod in self.by_hand}
+
+    @property
+    def _new_nodes(self) -> pd.DataFrame:
+        return pd.concat([self.nodes, self.spare], ignore_index=True) if self._spare_count else self.nodes
+
+    def _nodes_after(self, before: pd.DataFrame) -> pd.DataFrame:
+        return pd.concat([before[~before["like"].isin(self.replaced)], self._new_nodes], ignore_index=True)
+
+    def _changes(self) -> list[Fact]:
+        facts = [*(Fact(line, is_optional=True) for line in self._costs()), *super()._changes()]
+        if not self.group_names:  # The groups are then the instance types.
+            return facts
+        types = [f"{count:,} {name}" for name, count in self._new_nodes["instance_type"].value_counts().items()]
+        return [*facts, Fact("New nodes", types, is_optional=True)]
+
+    def _manual_work(self) -> list[Fact]:
+        return [Fact("Pods that you must move by hand", self.by_hand)] if self.by_hand else []
+
+    def _plotted_usage(self) -> pd.DataFrame:
+        before = self.usage[self.usage["when"] == "before"]
+        if self.drained_usage is None or not self._has_commands:
+            return before
+        return pd.concat([before, self.drained_usage])
 
     @property
     def _spare_count(self) -> int:
@@ -132,37 +199,55 @@ class CheapestNodesPlan(Plan):
         return list(self.unplaced.loc[self.unplaced["from_node"] != "", "pod"])
 
     def _result(self) -> str:
-        nodes = f"{counted(len(self.nodes) + self._spare_count, 'new node')} for {money(self.drain_cost_per_hour)}"
-        if self.kept:
-            nodes += f", plus {counted(len(self.kept), 'kept node')} that this price leaves out"
+        if self.keeps_current:
+            price = "" if self.current_cost_per_hour is None else f" for {money(self.current_cost_per_hour)}"
+            return f"Keep the current {counted(len(self.replaced), 'node')}{price}: no cheaper nodes were found."
         if self._left_behind:
             left = counted(len(self._left_behind), "running pod")
-            return f"No new node was found for {left}. The other pods fit on {nodes}."
-        if self.stranded:
-            return (
-                f"The pods fit on {nodes}, but {counted(len(self.stranded), 'pod')} "
-                f"cannot move after the loss of a {self.survive}."
-            )
-        by_hand = f" You must first move {counted(len(self.by_hand), 'pod')} by hand." if self.by_hand else ""
-        if self.harm:
-            return f"With chosen destinations, the pods fit on {nodes}."
+            return f"There are no commands, because no new node was found for {left}."
+        change = f"Replacing {counted(len(self.replaced), 'node')} with {len(self._new_nodes):,}"
         if self.current_cost_per_hour is None:
-            return f"The pods fit on {nodes}.{by_hand}"
+            return f"{change} has an unknown saving, because the catalog lacks prices."
         saving = self.current_cost_per_hour - self.drain_cost_per_hour
-        change = f"saves {money(saving)}" if saving > -_TOLERANCE else f"costs {money(-saving)} more"
-        return f"The pods fit on {nodes}. Compared with the current {len(self.replaced):,}, that {change}.{by_hand}"
+        if saving > -_TOLERANCE:
+            return f"{change} saves {money(max(saving, 0))}."
+        return f"{change} costs {money(-saving)} more."
+
+    def _failures(self) -> list[str]:
+        return self._stranded_failure(self.stranded, self.survive)
+
+    def _explanations(self) -> list[str]:
+        left = self.unplaced[self.unplaced["from_node"] != ""].drop_duplicates("reason")[:_MAX_REASONS]
+        reasons = [f"{pod}: {reason}" for pod, reason in zip(left["pod"], left["reason"], strict=True)]
+        return [*reasons, *self._stranded_pods(self.stranded)]
+
+    def _costs(self) -> list[str]:
+        """Return the price of the new nodes, and what the limit on their types adds to it."""
+        current = "" if self.current_cost_per_hour is None else f" instead of {self.current_cost_per_hour:,.3f}"
+        is_upper_bound = self.unpriced and (self._new_nodes["capacity_type"] == "spot").any()
+        cost = f"{'at most ' if is_upper_bound else ''}{self.drain_cost_per_hour:,.3f} per hour{current}"
+        kept = f", and {counted(len(self.kept), 'other node')} must stay" if self.kept else ""
+        sentences = [f"The new nodes cost {cost}{kept}."]
+        if self.max_types is not None and self.max_types_cost_per_hour is not None:
+            limit = counted(self.max_types, "type")
+            sentences.append(f"The limit of {limit} per node group costs {money(self.max_types_cost_per_hour)}.")
+        return sentences
 
     def _details(self) -> list[str]:
         scope = "" if self.left_out is None else "with the allowed types "
         sentences = [f"No plan {scope}costs less than {self.bound:,.3f} per hour."]
-        if self._spare_count:
+        if self.keeps_current:
+            return [*sentences, *self._describe_left_out()]
+        if self._spare_count or self.harm:
             sentences.insert(
                 0,
                 f"With chosen destinations, {counted(len(self.nodes), 'node')} for {money(self.cost_per_hour)} "
                 "would hold them, but there are no commands for that.",
             )
-        if self.current_cost_per_hour is None:
-            sentences.append("The catalog lacks types of the current nodes, so the saving is unknown.")
+        if self.unpriced:
+            sentences.append(f"The catalog has no price for {some(self.unpriced)}.")
+        if self._has_commands:
+            sentences += self._costs()
         if self.kept:
             sentences.append(
                 f"The plan and its costs leave out {counted(len(self.kept), 'node')} whose pods no new node suits: "
@@ -210,5 +295,6 @@ class CheapestNodesPlan(Plan):
             "kept": self.kept,
             "not_recreated": self.not_recreated,
             "stranded": self.stranded,
+            "already_stranded": list(self.already_stranded),
             "by_hand": list(self.by_hand),
         }

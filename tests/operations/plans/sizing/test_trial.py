@@ -14,6 +14,7 @@ from k8slab.operations.plans.sizing.resizing import resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial
 from tests.support.kubernetes.cluster_objects import quota
+from tests.support.kubernetes.plan_text import said
 from tests.support.simulation.measured_usage import GIB, autoscaler, container, deployment, node, reply, series
 
 pytestmark = [pytest.mark.filterwarnings("ignore::UserWarning"), pytest.mark.long]
@@ -40,9 +41,9 @@ def test_plan_keeps_the_nodes_for_the_replicas_that_the_cut_adds():
     cluster = k8slab.ClusterWhatIf(shop(autoscaler("cart", 6, 20, current=33)), progress=False)
     plan = pickle.loads(pickle.dumps(cluster.consolidate(requests=ONE_CORE.assign(memory="1Gi"), effort=0.05)))
     assert (len(plan.drainable), len(plan.removed), plan.ok) == (3, 3, True)
-    assert "The HPA of shop/cart peaks at 12 replicas instead of 6." in plan.headline
+    assert "The HPA of shop/cart peaks at 12 replicas instead of 6." in plan.overview
     assert "the replay of the new requests needs it" in plan.limits["reason"].tolist()
-    assert [line.split()[1] for line in plan.commands if line[0] != "#"] == ["patch", "rollout", "drain"]
+    assert [line.split()[1] for line in plan.commands if line[0] != "#"] == ["-e", "patch", "rollout", "drain"]
     assert plan.patches[0]["metadata"] == {"name": "cart", "namespace": "shop"}
 
 
@@ -115,9 +116,9 @@ def test_command_does_not_confirm_a_cut_that_waits_even_with_all_nodes(tmp_path,
     line = "what-if dump.json --consolidate --requests cpu=cpu.json --margin cpu=5% --floor cpu=10m --no-report"
     printed = CliRunner().invoke(app, line.split())
     assert printed.exit_code == 1, printed.output
-    assert "can remove none of the 2 nodes" in printed.stdout
-    assert "The plan is not confirmed: in a replay of 25m of usage, the new requests add waits" in printed.stdout
-    assert "2 -> 6" in printed.stdout
+    assert printed.stdout.startswith("The plan is not confirmed, so there are no commands.")
+    assert "In a replay of 25m of usage, the new requests add waits" in printed.stdout
+    assert "Try a larger --margin" in printed.stdout
     assert "kubectl" not in printed.stdout
 
 
@@ -128,7 +129,7 @@ def test_rounding_among_containers_leaves_a_plan_confirmed():
     cluster = k8slab.ClusterWhatIf(objects, progress=False)
     plan = cluster.consolidate(requests=ONE_CORE.assign(memory="1000Mi"), effort=0.05)
     assert (len(plan.drainable), plan.ok, plan.replay) == (3, True, None)
-    assert "than their template" not in plan.text
+    assert "than their template" not in said(plan)
 
 
 @pytest.mark.parametrize(("gone", "expected"), [(HOSTS[:3], 67), (HOSTS[:2], 33), ([], 0)])
