@@ -162,7 +162,7 @@ class CheapestNodes:
         if groups.most_types(used) > max_types and not plan.keeps_current:
             limited, most_types = self._limited(groups, used, max_types, trial)
             if most_types > max_types and not limited.keeps_current:
-                message = f"The pods need {most_types} types in one node group, although the limit is {max_types}."
+                message = f"One node group gets {most_types} types, because no plan was found with at most {max_types}."
                 limited = replace(limited, notices=(*limited.notices, Notice("type-limit", message)))
         is_comparable = not (plan.unpriced or plan.harm or limited.harm) and len(plan.unplaced) == len(limited.unplaced)
         cost = max(limited.drain_cost_per_hour - plan.drain_cost_per_hour, 0.0) if is_comparable else None

@@ -159,7 +159,7 @@ class PlanQuestions(ABC):
         max_types : int, optional
             The most instance types for the new nodes of each existing node group or NodePool. Nodes that no label
             assigns to a group form one for each set of taints, selected labels and capacity type. A group gets more
-            types, with a notice, only if its pods need them. The plan says what the limit costs.
+            types, with a notice, only if no plan is found with fewer. The plan says what the limit costs.
 
         Returns
         -------

@@ -48,9 +48,11 @@ class NodePrices:
         name = labels.get(TYPE_LABEL, "")
         if is_spot(labels) and name in self._spot_entries:
             return Price(self._spot_entries[name].price_per_hour)
-        if name not in self._catalogue or is_spot(self._catalogue[name].labels) > is_spot(labels):
+        if name not in self._catalogue:
             return None
         listed = self._catalogue[name]
+        if is_spot(listed.labels) and not is_spot(labels):
+            return None
         if any(labels.get(key) == value for key, value in _RESERVED_LABELS.items()):
             return Price(listed.price_per_hour, is_known=False)
         return self.as_spot(listed, labels) if is_spot(labels) else Price(listed.price_per_hour)
