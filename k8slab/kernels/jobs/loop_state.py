@@ -469,6 +469,7 @@ def start_job(loop: Loop, job: int, now_ns: int) -> None:
     counts[CHANGES] += 1
     for pod in jobs.members[member_span(jobs, job)]:
         emit(loop, now_ns, BOUND, pod, running.node[pod])
+        # Python must see the start of a pod that the loop does not handle, and any start on a down or watched node.
         counts[STOPPED] |= loop.conditions.stop_pods[pod] | loop.conditions.stop_nodes[running.node[pod]]
         push(state.timers, counts, TIMERS, add_time(now_ns, jobs.lifetime_ns[pod]), pod)
         if jobs.mode == BACKFILL:
@@ -505,6 +506,7 @@ def complete_due(loop: Loop, placing: Placing, now_ns: int) -> None:
     counts = loop.state.counts
     while counts[TIMERS] > 0 and state.timers[0, 0] == now_ns:
         pod = state.timers[1, 0]
+        # Python must see the end of a pod that the loop does not handle.
         if loop.conditions.stop_pods[pod]:
             counts[STOPPED] = True
             return

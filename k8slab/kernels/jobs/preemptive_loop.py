@@ -208,6 +208,7 @@ def _start(loop: Loop, placing: Placing, work: Work, set_speed: SetSpeed, job: i
     work.speed[job] = -1.0 if work.has_speeds else 1.0
     if work.has_speeds:
         set_speed(job)
+    # The speed stays negative if the speed function gave no valid value. The caller raises the error.
     loop.state.counts[STOPPED] |= work.speed[job] < 0
     work.end_ns[job] = add_time(work.resume_ns[job], _time_to_finish(work, job))
     return True
@@ -485,9 +486,11 @@ def advance(
             now_ns = min(now_ns, work.end_ns[job])
         # If only the timer is left, the caller decides whether the run has ended.
         now_ns = min(now_ns, counts[TIMER_NS]) if now_ns < NEVER else NEVER
+        # Stop unless the buffer has room for three events of every pod, the most that one step can emit.
         if now_ns >= before_ns or counts[EVENTS] + 3 * queue.pods.shape[0] > loop.events.pod.shape[0]:
             break
         counts[NOW] = now_ns
+        # A step fails if the order, the timer or a speed has an invalid value. The caller raises the error.
         if not _step(loop, placing, queue, work, set_speed, now_ns):
             counts[STOPPED] = True
             return

@@ -103,6 +103,7 @@ def _enqueue(loop: Loop, job: int) -> None:
     shape = loop.jobs.shape[job]
     if state.fits_drained[shape] == 0:
         state.fits_drained[shape] = 1 if job_fits(loop, loop.drained, job) else -1
+    # An autoscaler may add nodes for a job that is too large for the empty cluster, so Python must run the step.
     counts[STOPPED] |= state.fits_drained[shape] < 0 and loop.conditions.may_grow[job]
     state.waiting_count[shape] += 1
     state.started[job] = False
@@ -119,6 +120,7 @@ def _arrive_due(loop: Loop, now_ns: int) -> None:
     counts = loop.state.counts
     while counts[ARRIVED] < conditions.arriving.shape[0] and conditions.arrival_ns[counts[ARRIVED]] == now_ns:
         pod = conditions.arriving[counts[ARRIVED]]
+        # Python must see the arrival of a pod that the loop does not handle.
         counts[STOPPED] |= conditions.stop_pods[pod]
         counts[ARRIVED] += 1
         emit(loop, now_ns, ADDED, pod, -1)
@@ -129,6 +131,7 @@ def _enter(loop: Loop, pods: Ints) -> None:
     """Let pods enter the queue, in which a job waits once it is complete."""
     for pod in pods:
         job = loop.jobs.job_of[pod]
+        # The gate can admit a pod that arrived before this call, so the test of `_arrive_due` is not enough.
         loop.state.counts[STOPPED] |= loop.conditions.stop_pods[pod]
         loop.state.arrived[job] += 1
         if loop.state.arrived[job] == loop.jobs.size[job]:
@@ -156,6 +159,7 @@ def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
     counts = loop.state.counts
     waits = True
     for pod in jobs.members[member_span(jobs, job)]:
+        # Python must evict a pod that the loop does not handle.
         counts[STOPPED] |= loop.conditions.stop_pods[pod]
         if not counts[STOPPED] and _discard(state.timers, counts, TIMERS, pod):
             stop_pod(loop, placing, pod, UNBOUND, now_ns)
@@ -197,6 +201,7 @@ def _reorder(loop: Loop, sort: Sort) -> None:
         counts[SORTED] = sort_aging(loop.aging, state.queue[:count], jobs.scan_order[:count], counts[NOW])
     if not counts[SORTED]:
         sort()
+    # The queue's order function has raised an error, so Python repeats the step and reports the error.
     counts[STOPPED] |= not counts[SORTED]
     for position in range(count):
         if _can_block(loop, state.queue[position]):
@@ -356,6 +361,7 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
             continue
         if shadow_ns < 0:
             shadow_ns = _reserve(loop, head, now_ns)
+            # A later shadow time depends on an interrupted job, whose expected end only Python can update.
             state.counts[STOPPED] |= shadow_ns > loop.conditions.last_shadow_ns
             _update_spare(loop, head)
         if add_time(now_ns, jobs.estimate_ns[job]) <= shadow_ns:
@@ -461,6 +467,7 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
         _start_by_share(loop, placing, now_ns)
     elif jobs.mode == SKIP or (jobs.mode == BACKFILL and head >= 0):
         _scan(loop, placing, sort, head, now_ns)
+    # The loop cannot select victims, so Python runs each step in which a preemption could succeed.
     counts[STOPPED] |= _may_preempt(loop, head)
     for pod in arrived:
         if not state.started[jobs.job_of[pod]]:
@@ -500,13 +507,14 @@ def advance(
             now_ns = min(now_ns, counts[GATE_NS])
         if now_ns >= before_ns or (max(counts[EVENTS], counts[DELAYED]) >= max_events and now_ns > counts[NOW]):
             return
-        # To undo the step.
+        # Keep the counts that a discarded step must restore.
         events = counts[EVENTS]
         arrived = counts[ARRIVED]
         delayed = counts[DELAYED]
         attempts = counts[ATTEMPTS]
         turn = counts[TURN]
         _step(loop, placing, sort, gate, now_ns)
+        # Another controller reacts to a pending pod, so Python must run the step that leaves a pod pending.
         counts[STOPPED] |= counts[DELAYED] > delayed and not allow_pending
         counts[STEPS] += counts[STOPPED] == 0
         if counts[STOPPED]:

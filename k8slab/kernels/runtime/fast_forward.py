@@ -486,6 +486,7 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
         if node < 0:
             buffers.failed[failures] = pod_index
             failures += 1
+            # Python must run the step if a controller reacts to this pending pod, or if a plugin has failed.
             no_side_effects = pods.may_wait[pod_index] and node != FAILED
         else:
             gpu_row = interval.completions.row.shape[0] + pod_index
@@ -498,6 +499,7 @@ def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch,
                 _mark_fitting_classes(index, buffers)
             _emit(now_ns, BOUND, pods.row[pod_index], node, pod_class, rows, buffers, events)
             row = rows[node]
+            # Python must run the step if the binding has other effects, or if the node is down or watched.
             no_side_effects = pods.may_bind[pod_index] and not (row < down.shape[0] and down[row])
         if not no_side_effects:
             _roll_back(first_event, index, scratch, buffers, events)
@@ -653,6 +655,7 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
     while True:
         now_ns = _due_ns(interval, buffers)
         pending = count[PENDING] + count[SETTLED]
+        # Python runs the periodic retry of pending pods, the end of Karpenter's batch, and each scan that can act.
         stop_ns = min(min(interval.before_ns, flush_ns), _batch_deadline_ns(interval.scans.batches, pending))
         stop_ns = min(stop_ns, _advance_scans(min(now_ns, stop_ns), interval.scans, count))
         if now_ns >= stop_ns:
