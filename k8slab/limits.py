@@ -12,6 +12,10 @@ from typing import Final
 
 from k8slab.errors import InputError
 
+# The largest values of the integer fields in the Kubernetes API.
+MAX_INT32: Final = 2**31 - 1
+MAX_INT64: Final = 2**63 - 1
+
 
 @dataclass(frozen=True)
 class Limit:

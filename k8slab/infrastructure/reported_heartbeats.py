@@ -10,12 +10,11 @@ import numpy.typing as npt
 from k8slab.domain.arrays import Ints
 from k8slab.domain.health.detectors import FailureDetector
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import HealthSourcePort, NodeRepositoryPort, StateReadPort
+from k8slab.domain.state_codes import UNKNOWN
 
 # The period at which the node lifecycle controller checks its nodes.
 POLL_NS: Final = 5 * SECOND_NS
-_UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
 
 
 class ReportedHeartbeats:
@@ -72,7 +71,7 @@ class ReportedHeartbeats:
         A newly elected node lifecycle controller does the same, because it has not observed any leases.
         """
         state = self._state
-        unknown = np.flatnonzero(state.node_alive & (state.node_state == _UNKNOWN)).tolist()
+        unknown = np.flatnonzero(state.node_alive & (state.node_state == UNKNOWN)).tolist()
         self._arrivals, self._deadline = {row: [] for row in unknown}, dict.fromkeys(unknown, 0)
         self._suspected = set(unknown)
 

@@ -30,6 +30,7 @@ from k8slab.domain.api_parsing import (
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import SpreadConstraint
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32
 from k8slab.policies import plugins, trimaran_profile
 from k8slab.policies.configuration_file import KIND, Source, read_configuration
 from k8slab.policies.node_plugins.shipped import predicted_load_packing
@@ -104,7 +105,6 @@ _CONSTRAINT: Final = (
     "topologyKey", "maxSkew", "whenUnsatisfiable", "labelSelector", "minDomains", "nodeAffinityPolicy",
     "nodeTaintsPolicy", "matchLabelKeys",
 )  # fmt: skip
-_INT32_MAX: Final = 2**31 - 1
 
 
 def policy_from_configuration(
@@ -258,7 +258,7 @@ class _PluginSet:
             if name in enabled:
                 reject_field(f"{item_path}.name", name, "each plugin at most once")
             # A weight of 0 or a missing weight means 1.
-            enabled[name] = expect_integer(item.get("weight") or 0, f"{item_path}.weight", 0, _INT32_MAX) or 1
+            enabled[name] = expect_integer(item.get("weight") or 0, f"{item_path}.weight", 0, MAX_INT32) or 1
         disabled = []
         for item_path, item in iter_objects(content.get("disabled"), f"{path}.disabled"):
             check_known_keys(item, item_path, ("name", "weight"))
@@ -500,7 +500,7 @@ def _inter_pod_affinity(args: Object, path: str) -> dict[str, Any]:
 def _preemption(args: Object, path: str) -> dict[str, Any]:
     percent = expect_integer(args.get("minCandidateNodesPercentage", 10), f"{path}.minCandidateNodesPercentage", 0, 100)
     absolute = expect_integer(
-        args.get("minCandidateNodesAbsolute", 100), f"{path}.minCandidateNodesAbsolute", 0, _INT32_MAX
+        args.get("minCandidateNodesAbsolute", 100), f"{path}.minCandidateNodesAbsolute", 0, MAX_INT32
     )
     if percent == absolute == 0:
         reject_field(path, dict(args), "minCandidateNodesPercentage or minCandidateNodesAbsolute above 0")

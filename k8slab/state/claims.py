@@ -16,11 +16,11 @@ from k8slab.domain.claims.ledger import ClaimLedger
 from k8slab.domain.claims.objects import ClaimObjects
 from k8slab.domain.claims.subjects import ClaimingPod, NodeFacts, claiming_pods, has_claims
 from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.state_codes import BOUND_EVENT
 
 if TYPE_CHECKING:
     from k8slab.state.queries import StateQueries
 
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 _MOVES_POD: Final = np.array([name in ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED") for name in EVENT_TYPES])
 
 
@@ -43,7 +43,7 @@ class ClaimTracker:
             return
         record, self._version = state.record(self._version), state.version
         moves = _MOVES_POD[record.event_type] & (record.node >= 0)
-        self._add_changes(state, record.pod[moves], np.where(record.event_type == _BOUND, record.node, -1)[moves])
+        self._add_changes(state, record.pod[moves], np.where(record.event_type == BOUND_EVENT, record.node, -1)[moves])
 
     def ledger(self, state: StateQueries, matcher: DeviceMatcher) -> ClaimLedger:
         """Return a copy of the current ledger."""

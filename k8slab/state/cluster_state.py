@@ -13,9 +13,9 @@ from k8slab._aliases import alias_of
 from k8slab.domain.arrays import Ints
 from k8slab.domain.devices import SLICING_LABEL
 from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.state_codes import PENDING, RUNNING, SUCCEEDED
 from k8slab.errors import StateConflict
 from k8slab.state.bound_rows import BoundRows
-from k8slab.state.columns import PENDING, RUNNING, SUCCEEDED
 from k8slab.state.invariants import check_invariants
 from k8slab.state.journal import Journal
 from k8slab.state.node_mutations import NodeMutations

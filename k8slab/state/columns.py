@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 import numpy as np
 import numpy.typing as npt
@@ -13,7 +13,6 @@ from k8slab.domain.api_objects import NOTHING, ApiObjects
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, NOT_STARTED, Names, Taints, Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
-from k8slab.domain.models import NODE_STATES, POD_PHASES, NodeState, PodPhase
 from k8slab.domain.pod_spec import Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
 from k8slab.state.bound_rows import BoundRows
@@ -22,11 +21,6 @@ from k8slab.state.journal import Journal
 from k8slab.state.plugin_inputs import Measurements, PodArrays, SeenPods
 from k8slab.state.tables import CodeColumn, Column, LabelTable, NameTable, Rows2D
 
-READY: Final = NODE_STATES.index(NodeState.READY)
-PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
-SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
-FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 PodRows = int | npt.NDArray[np.int64]
 
 

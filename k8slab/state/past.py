@@ -15,11 +15,12 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.devices import SLICING_LABEL, device_requests
 from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.state_codes import PENDING, RUNNING
 from k8slab.errors import StateConflict
 from k8slab.state.accounting import ResourceAccounting
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.claims import ClaimTracker
-from k8slab.state.columns import PENDING, RUNNING, StateColumns
+from k8slab.state.columns import StateColumns
 from k8slab.state.journal import Journal
 from k8slab.state.plugin_inputs import Measurements, SeenPods
 from k8slab.state.tables import CodeColumn

@@ -14,9 +14,10 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import LEAVING, NOT_STARTED, Codes, Names, Tolerations
 from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
+from k8slab.domain.state_codes import FAILED, PENDING, RUNNING, SUCCEEDED
 from k8slab.errors import StateConflict
 from k8slab.state.claims import ClaimTracker
-from k8slab.state.columns import FAILED, PENDING, RUNNING, SUCCEEDED, PodRows
+from k8slab.state.columns import PodRows
 from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengths, check_unique_names
 from k8slab.state.single_pods import SinglePodMutations
 

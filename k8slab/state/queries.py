@@ -16,9 +16,10 @@ from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import Change, Record
 from k8slab.domain.runtime.fast_paths import PLACEMENT
+from k8slab.domain.state_codes import PENDING
 from k8slab.errors import StateConflict
 from k8slab.state.claims import ClaimTracker
-from k8slab.state.columns import PENDING, PodRows, StateColumns
+from k8slab.state.columns import PodRows, StateColumns
 from k8slab.state.plugin_inputs import SeenPods, padded
 
 # Up to this many rows are processed in Python, because one NumPy call costs as much as several iterations.

@@ -11,8 +11,9 @@ import numpy.typing as npt
 
 from k8slab.domain.columns import NEVER, NOT_STARTED
 from k8slab.domain.devices import SLICING_LABEL
+from k8slab.domain.state_codes import PENDING, RUNNING
 from k8slab.state.accounting import ResourceAccounting
-from k8slab.state.columns import PENDING, RUNNING, PodRows
+from k8slab.state.columns import PodRows
 
 
 class SinglePodMutations(ResourceAccounting):

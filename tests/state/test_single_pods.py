@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 
 from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.state_codes import FAILED, SUCCEEDED
 from k8slab.errors import InputError, NotEnoughCapacity, StateConflict
 from k8slab.infrastructure.clocks import VirtualClock
 from k8slab.state import ClusterState
-from k8slab.state.columns import FAILED, SUCCEEDED
 
 PODS = 40
 NODES = 3

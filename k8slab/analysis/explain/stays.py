@@ -10,8 +10,8 @@ import pandas as pd
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.state import EVENT_TYPES
-from k8slab.state.columns import SUCCEEDED
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord

@@ -19,10 +19,10 @@ from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import GANG, JOB
 from k8slab.domain.notices import Notice
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.simulation.jobs.building import too_large_jobs
 from k8slab.simulation.jobs.deferral import deferring_parts
 from k8slab.state import EVENT_TYPES
-from k8slab.state.columns import SUCCEEDED
 from k8slab.units import counted
 
 if TYPE_CHECKING:

@@ -9,6 +9,7 @@ import numpy as np
 
 from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import BOUND_EVENT, RESTARTED_EVENT
 from k8slab.simulation.overcommit.container_shares import Moments
 from k8slab.simulation.overcommit.limits import PodLimits
 from k8slab.simulation.runtime.history import Resizes
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
     from k8slab.simulation.workloads.usage import Load
 
-_BOUND: Final = EVENT_TYPES.index("BOUND")
-_RESTARTED: Final = EVENT_TYPES.index("RESTARTED")
 _RELEASES: Final = tuple(EVENT_TYPES.index(name) for name in ("UNBOUND", "FINISHED", "POD_REMOVED"))
 # A load that follows a cosine is evaluated in steps: this many per period, but at most this many per run.
 _STEPS_PER_PERIOD: Final = 1440
@@ -90,15 +89,15 @@ def latest_before(keys: Ints, times_ns: Ints, key: Ints, at_ns: Ints) -> Ints:
 def container_runs(world: World) -> PodIntervals:
     """Return the intervals in which containers ran on machines that were up, sorted by pod and time."""
     journal = world.state.journal.columns(copy=False)
-    rows = np.flatnonzero(np.isin(journal["verb"], (_BOUND, _RESTARTED, *_RELEASES)))
+    rows = np.flatnonzero(np.isin(journal["verb"], (BOUND_EVENT, RESTARTED_EVENT, *_RELEASES)))
     rows = rows[journal["pod_row"][rows].argsort(kind="stable")]
     pod, event, time_ns = (journal[name][rows] for name in ("pod_row", "verb", "time_ns"))
-    last_binding = np.maximum.accumulate(np.where(event == _BOUND, np.arange(len(rows)), 0))
+    last_binding = np.maximum.accumulate(np.where(event == BOUND_EVENT, np.arange(len(rows)), 0))
     # The value of a restart entry is the time at which the container runs again.
-    start_ns = np.where(event == _RESTARTED, journal["value"][rows], time_ns)
+    start_ns = np.where(event == RESTARTED_EVENT, journal["value"][rows], time_ns)
     # An interval lasts until the pod's next entry, or until the end of the run.
     end_ns = np.where(np.diff(pod, append=-1) == 0, np.roll(time_ns, -1), world.clock.now())
-    ran = ((event == _BOUND) | (event == _RESTARTED)) & (start_ns < end_ns)
+    ran = ((event == BOUND_EVENT) | (event == RESTARTED_EVENT)) & (start_ns < end_ns)
     node = journal["node_row"][rows[last_binding]]
     runs = serving_intervals(world, PodIntervals(pod[ran], node[ran], start_ns[ran], end_ns[ran]))
     order = np.lexsort((runs.start_ns, runs.pod_rows))

@@ -14,10 +14,10 @@ from k8slab.analysis.runtime.reporter import Metrics, Reporter
 from k8slab.domain.columns import NEVER
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.health.faults import OomKills
 from k8slab.simulation.overcommit.building import may_exceed_requests
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED, RETRIES
-from k8slab.state.columns import FAILED
 from k8slab.units import counted, format_amount, shortened
 
 if TYPE_CHECKING:

@@ -14,14 +14,13 @@ from k8slab.analysis.frames import texts
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter
 from k8slab.domain.arrays import Ints
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.state_codes import BOUND_EVENT, POD_ADDED_EVENT
 from k8slab.state import EVENT_TYPES
 
 if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.simulation.runtime.world import World
 
-_ADDED: Final = EVENT_TYPES.index("POD_ADDED")
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 _ENDS: Final = tuple(EVENT_TYPES.index(name) for name in ("LEAVING", "UNBOUND", "POD_REMOVED"))
 
 
@@ -72,11 +71,11 @@ def _replacements(world: World, pods: Ints, times_ns: Ints) -> tuple[Ints, Ints]
     created: dict[int, list[int]] = defaultdict(list)
     bound: dict[int, list[int]] = defaultdict(list)
     ended: dict[tuple[int, int], int] = {}
-    for position in np.flatnonzero(np.isin(record.event_type, (_ADDED, _BOUND, *_ENDS))).tolist():
+    for position in np.flatnonzero(np.isin(record.event_type, (POD_ADDED_EVENT, BOUND_EVENT, *_ENDS))).tolist():
         pod = int(record.pod[position])
-        if record.event_type[position] == _ADDED:
+        if record.event_type[position] == POD_ADDED_EVENT:
             created[int(owners[pod])].append(position)
-        elif record.event_type[position] == _BOUND:
+        elif record.event_type[position] == BOUND_EVENT:
             bound[pod].append(position)
         else:
             ended.setdefault((pod, int(record.at_ns[position])), position)

@@ -14,9 +14,9 @@ from k8slab.analysis.node_autoscaling.backtest_metrics import OVERLOAD
 from k8slab.analysis.runtime.metric_text import format_metric
 from k8slab.analysis.runtime.replica_losses import CRASHED
 from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.simulation.overcommit.memory import OOM_KILLED
-from k8slab.state.columns import FAILED
 from k8slab.units import counted, format_duration, joined
 
 if TYPE_CHECKING:

@@ -15,6 +15,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.models import NODE_STATES, NodeState
+from k8slab.domain.state_codes import BOUND_EVENT, LEAVING_EVENT
 from k8slab.simulation.health.cloud_faults import SPOT_WARNING
 from k8slab.simulation.overcommit.memory import LOW_ON_MEMORY, OOM_KILLED
 from k8slab.state import EVENT_TYPES
@@ -51,8 +52,6 @@ _SILENCING: Final = {
     "silent": Cause.HEARTBEATS,
 }
 _UNHEALTHY: Final = [NODE_STATES.index(NodeState.UNKNOWN), NODE_STATES.index(NodeState.NOT_READY)]
-_BOUND: Final = EVENT_TYPES.index("BOUND")
-_LEAVING: Final = EVENT_TYPES.index("LEAVING")
 _RELEASES: Final = [EVENT_TYPES.index(name) for name in ("UNBOUND", "FINISHED", "POD_REMOVED")]
 
 
@@ -104,12 +103,12 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
     journal = world.state.journal.columns(copy=False)
     event = journal["verb"]
     is_release = np.isin(event, _RELEASES)
-    is_eviction = is_release | ((event == _LEAVING) & (journal["value"] != 0))
-    rows = np.flatnonzero(is_eviction | (event == _BOUND))
+    is_eviction = is_release | ((event == LEAVING_EVENT) & (journal["value"] != 0))
+    rows = np.flatnonzero(is_eviction | (event == BOUND_EVENT))
     rows = rows[np.isin(world.state.pod_owner[journal["pod_row"][rows]], owners)]
     rows = rows[np.argsort(journal["pod_row"][rows], kind="stable")]
     pod, time_ns = journal["pod_row"][rows], journal["time_ns"][rows]
-    bindings = np.flatnonzero(event[rows] == _BOUND)
+    bindings = np.flatnonzero(event[rows] == BOUND_EVENT)
 
     def next_time_ns(positions: Ints) -> Ints:
         """Return, for each binding, the time of the pod's next entry among `positions`."""

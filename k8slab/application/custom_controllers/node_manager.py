@@ -15,9 +15,9 @@ from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes32, Taint
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import CORDONED
 from k8slab.errors import InputError, UnknownName
 from k8slab.limits import NODES
 from k8slab.units import counted
@@ -25,7 +25,6 @@ from k8slab.units import counted
 # The taint is replicated, so a new Raft leader can continue the removal.
 REMOVAL_TAINT: Final = Taint("k8slab/removing")
 POLL_NS: Final = 5 * SECOND_NS
-_CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
 
 
 class NodeSourcePort(Protocol):
@@ -121,7 +120,7 @@ class NodeManager:
     def existing(self) -> Mask:
         """Return bool[N]: the nodes that have a Node object."""
         existing = self._state.node_alive.copy()
-        cordoned = np.flatnonzero(existing & (self._state.node_state == _CORDONED)).tolist()
+        cordoned = np.flatnonzero(existing & (self._state.node_state == CORDONED)).tolist()
         existing[[row for row in cordoned if is_deleted(self._state, row)]] = False
         return existing
 
@@ -197,7 +196,7 @@ class NodeManager:
         """Delete a Node object without a drain. Its pods remain until the garbage collector deletes them."""
         self._removals.pop(node_row, None)
         self._deletions[node_row] = controller, orphans_deleted_ns(now_ns)
-        self._state.set_node_state(node_row, _CORDONED)
+        self._state.set_node_state(node_row, CORDONED)
         self.taint(node_row, DELETED_TAINT, now_ns)
         self._emit(controller, "scale-down", self._group_name(node_row), 1, node_row, reason, now_ns)
 

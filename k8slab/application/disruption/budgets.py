@@ -33,7 +33,6 @@ from k8slab.domain.selectors import NAMESPACE, SelectorIndex, in_namespaces
 from k8slab.errors import InputError
 from k8slab.policies.selection.classes import RowsByCode, number_distinct_rows
 
-_RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
 _HAS_ENDED: Final = np.array([phase in (PodPhase.SUCCEEDED, PodPhase.FAILED) for phase in POD_PHASES])
 _SYNC_FAILED: Final = BudgetStatus(reason="SyncFailed")
 _PHASE_NAMES: Final = tuple(phase.value.capitalize() for phase in POD_PHASES)

@@ -9,7 +9,6 @@ from typing import Final
 
 import numpy as np
 
-from k8slab.application.disruption.evictor import CORDONED, READY
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes, PodColumns, Taint, Taints, Tolerations
 from k8slab.domain.disruption.descheduler_policy import CREATED_AGO, STARTED_AGO, PodScope, Protections, Strategy
@@ -25,6 +24,7 @@ from k8slab.domain.ports import ClusterStatePort, UsagePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.domain.selectors import selector_mask, selects
+from k8slab.domain.state_codes import CORDONED, READY
 from k8slab.domain.taints import any_untolerated
 from k8slab.policies.plugins.node_affinity import matching_nodes
 

@@ -19,18 +19,16 @@ from k8slab.domain.columns import LEAVING
 from k8slab.domain.disruption.budgets import Eviction
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE, no_schedule_taints
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.state_codes import CORDONED, READY
 from k8slab.errors import InputError
 from k8slab.units import counted
 
 GRACE_NS: Final = 30 * SECOND_NS
 # kubectl drain retries this long after a 429 response.
 RETRY_NS: Final = 5 * SECOND_NS
-READY: Final = NODE_STATES.index(NodeState.READY)
-CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
 # Codes into LEAVING.
 DELETED: Final = LEAVING.index("deleted")
 PREEMPTED: Final = LEAVING.index("preempted")

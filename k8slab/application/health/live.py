@@ -8,7 +8,7 @@ import numpy as np
 
 from k8slab.application.disruption.evictor import Evictor
 from k8slab.application.health.lazy_pods import LazyPods
-from k8slab.application.health.node_health import UNKNOWN, NodeHealthMonitor
+from k8slab.application.health.node_health import NodeHealthMonitor
 from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.health.pod_prober import PodProber, ready_after
 from k8slab.application.health.pod_restarts import PodRestarts
@@ -29,6 +29,7 @@ from k8slab.domain.ports import (
 )
 from k8slab.domain.replicas import replicate
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.state_codes import UNKNOWN
 from k8slab.errors import UnknownName
 
 

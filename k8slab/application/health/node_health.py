@@ -13,14 +13,10 @@ from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.health.node_lifecycle.heartbeats import STATUS_UNKNOWN
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, HeartbeatPort
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.state_codes import CORDONED, NOT_READY, READY, UNKNOWN
 
-READY: Final = NODE_STATES.index(NodeState.READY)
-UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
-NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
-CORDONED: Final = NODE_STATES.index(NodeState.CORDONED)
 _NO_PODS: Final = (np.zeros(0, dtype=np.int64),) * 3
 Watcher = Callable[[int, bool, int], object]
 

@@ -32,10 +32,10 @@ from k8slab.domain.health.node_lifecycle.zones import (
     zone_key,
 )
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, EventSinkPort, Record
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.state_codes import NOT_READY, UNKNOWN
 from k8slab.errors import InputError
 
 MONITOR_PERIOD_NS: Final = 5 * SECOND_NS
@@ -44,8 +44,6 @@ TAINT_PERIOD_NS: Final = SECOND_NS // 10
 # A pod that tolerates a taint for 0 s can be bound, evicted and replaced forever. In Kubernetes each cycle takes a
 # few API requests. Here it takes this long, so that the clock advances.
 REPEAT_EVICTION_NS: Final = SECOND_NS
-UNKNOWN: Final = NODE_STATES.index(NodeState.UNKNOWN)
-NOT_READY: Final = NODE_STATES.index(NodeState.NOT_READY)
 # The status of the Ready condition, by node state. For all other states it is "True".
 _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
 _ADDED, _REMOVED, _UPDATED, _BOUND = (

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final
 
 import numpy as np
 
@@ -11,13 +10,10 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.health.restart_backoff import Backoff, BackoffEntry, restart_after_exit, should_reschedule
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
-
-_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
+from k8slab.domain.state_codes import FAILED, SUCCEEDED
 
 
 class PodRestarts:
@@ -123,7 +119,7 @@ class PodRestarts:
         if self._restarted is not None:
             self._restarted(rows[restarts])
         if finished.any():
-            state.finish(rows[finished], _SUCCEEDED if exit_code == 0 else _FAILED)
+            state.finish(rows[finished], SUCCEEDED if exit_code == 0 else FAILED)
         if not restarts.all():
             ended = _joined(detail, f"exit code {exit_code}")
             self._emit("end", reason, rows[~restarts], nodes[~restarts], ended, now_ns)

@@ -11,15 +11,13 @@ from k8slab.application.jobs.queued_job import OrderInputs, QueuedJob
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports.extended_state import ExtendedStatePort
 from k8slab.domain.resources import CPU
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:
     from k8slab.application.jobs.progress import JobProgress
-
-_SUCCEEDED = POD_PHASES.index(PodPhase.SUCCEEDED)
 
 
 class JobInputs(OrderInputs):
@@ -101,7 +99,7 @@ class ActiveJob(QueuedJob):
         if min_count == 1:
             return 1
         phases: list[int] = self._inputs.state.pod_phase[self._table.pods_of(self._jobs)].tolist()
-        return max(min_count - phases.count(_SUCCEEDED), 1)
+        return max(min_count - phases.count(SUCCEEDED), 1)
 
     @property
     def max_size(self) -> int:
@@ -114,8 +112,8 @@ class ActiveJob(QueuedJob):
         pods = self._table.pods_of(self._jobs)
         if len(pods) == 1:  # most jobs, and NumPy is slow for one pod
             pod = pods.item(0)
-            return pods if state.pod_alive.item(pod) and state.pod_phase.item(pod) < _SUCCEEDED else pods[:0]
-        return pods[state.pod_alive[pods] & (state.pod_phase[pods] < _SUCCEEDED)]
+            return pods if state.pod_alive.item(pod) and state.pod_phase.item(pod) < SUCCEEDED else pods[:0]
+        return pods[state.pod_alive[pods] & (state.pod_phase[pods] < SUCCEEDED)]
 
     @property
     def is_elastic(self) -> bool:

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from numbers import Integral
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -24,15 +24,11 @@ from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER
 from k8slab.domain.devices import GPU_MEMORY, MILLI_PER_GPU, device_requests
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.notices import Notice
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import FAILED, PENDING, SUCCEEDED
 from k8slab.errors import InputError, NotEnoughCapacity, PluginError
 from k8slab.units import counted, duration_ns, format_duration
-
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
-_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
 class _Wanted(NamedTuple):
@@ -146,7 +142,7 @@ class Allocator:
         active = {*self._inputs.progress.running, *parts.tracker.waiting}
         absent = np.fromiter(self._announced - active, dtype=np.int64)
         for job in parts.table.by_submission(absent).tolist():
-            if (parts.state.pod_phase[parts.table.pods_of(job)] == _SUCCEEDED).all():
+            if (parts.state.pod_phase[parts.table.pods_of(job)] == SUCCEEDED).all():
                 self._announced.remove(job)
                 self._call_hook("on_completion", job, now_ns)
         for job in parts.table.by_submission(np.fromiter(active - self._announced, dtype=np.int64)).tolist():
@@ -205,7 +201,7 @@ class Allocator:
             if job.number in changes:
                 raise InputError(f"job {job.name} was both rejected and given pods")
             pods = self._parts.table.pods_of(job.number)
-            state.finish(pods[state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)], _FAILED)
+            state.finish(pods[state.pod_alive[pods] & (state.pod_phase[pods] == PENDING)], FAILED)
             self._stopper.read_journal()
             self._announced.discard(job.number)
             self.rejected.append(job.number)

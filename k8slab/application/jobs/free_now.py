@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from operator import le
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import numpy as np
 
@@ -12,13 +12,11 @@ from k8slab.application.jobs.capacity import CapacityModel
 from k8slab.application.jobs.tracker import JobTracker
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import with_room
-from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
+from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.state_codes import BOUND_EVENT, POD_ADDED_EVENT
 
 if TYPE_CHECKING:
     from k8slab.kernels.jobs.capacity import FreeCapacity
-
-_POD_ADDED: Final = EVENT_TYPES.index("POD_ADDED")
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 
 
 class FreeNow:
@@ -81,10 +79,10 @@ class FreeNow:
 
     def _read_journal(self) -> None:
         event_types = set(self._state.record(self._version).event_type.tolist())
-        event_types.discard(_POD_ADDED)
+        event_types.discard(POD_ADDED_EVENT)
         self._version = self._state.version
         if event_types:
             self._free = None
             self._fitting.clear()
-        if event_types - {_BOUND}:
+        if event_types - {BOUND_EVENT}:
             self._lacks_room.fill(False)

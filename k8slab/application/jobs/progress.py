@@ -15,14 +15,12 @@ from k8slab.domain.arrays import Floats, Ints, Mask
 from k8slab.domain.columns import NEVER, with_room
 from k8slab.domain.devices import MILLI_PER_GPU
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import PENDING, SUCCEEDED
 from k8slab.errors import InputError
 from k8slab.units import duration_ns
 
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 _POD_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "RESTARTED", "LEAVING", "POD_UPDATED")
 _JOB_COLUMNS: Final = (
     "done_ns", "attained_ns", "attained_gpu_s", "since_ns", "resume_ns", "cost_ns", "speed", "gpus", "overhead_ns",
@@ -435,7 +433,7 @@ class JobProgress:
         """Interrupt the jobs that lose a running pod to a fault, an eviction or a restart."""
         event_type = change.event_type
         owners = self._state.pod_owner[change.pod_rows].tolist()
-        fails = event_type == "POD_REMOVED" or (event_type == "FINISHED" and change.value != _SUCCEEDED)
+        fails = event_type == "POD_REMOVED" or (event_type == "FINISHED" and change.value != SUCCEEDED)
         jobs = self._table.jobs_of(change.pod_rows).tolist()
         for pod, job, owner in zip(change.pod_rows.tolist(), jobs, owners, strict=True):
             if job < 0:
@@ -550,7 +548,7 @@ class JobProgress:
             if job in self.running and len(due := self._due_pods(job, now_ns)):
                 finished[job] = due
         if finished:
-            self._state.finish(np.sort(np.concatenate(list(finished.values()))), _SUCCEEDED)
+            self._state.finish(np.sort(np.concatenate(list(finished.values()))), SUCCEEDED)
             self.sync(now_ns)
 
     def _due_pods(self, job: int, now_ns: int) -> Ints:
@@ -560,7 +558,7 @@ class JobProgress:
         if not len(due) or not self._table.nominal[job]:
             return due
         pods = self._table.pods_of(job)
-        unused = pods[self._state.pod_alive[pods] & (self._state.pod_phase[pods] == _PENDING)]
+        unused = pods[self._state.pod_alive[pods] & (self._state.pod_phase[pods] == PENDING)]
         return np.concatenate([due, unused])
 
 

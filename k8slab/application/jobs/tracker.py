@@ -11,13 +11,10 @@ from k8slab.application.jobs.table import JobTable
 from k8slab.application.scheduling.controller import is_waiting
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, with_room
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import EVENT_TYPES, Change, ClusterStatePort, Record
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import FAILED, PENDING, SUCCEEDED
 
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
-_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 _RELEASES: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
 _POD_EVENTS: Final = ("POD_ADDED", "BOUND", "RESTARTED", "LEAVING", "POD_UPDATED", *_RELEASES)
 
@@ -175,15 +172,15 @@ class JobTracker:
                 self.least[job] = state.pod_request[pod]
             return
         phase = state.pod_phase[pods]
-        if _PENDING not in phase.tolist():
+        if PENDING not in phase.tolist():
             return
         nodes = state.pod_node[pods]
         stays = ~is_terminating(state, pods)
-        pending = pods[state.pod_alive[pods] & (phase == _PENDING) & (nodes < 0) & stays]
+        pending = pods[state.pod_alive[pods] & (phase == PENDING) & (nodes < 0) & stays]
         if not len(pending):
             return
         peer_node = int(nodes[stays].max())
-        needed = self._table.min_count.item(job) - int(np.count_nonzero(phase == _SUCCEEDED))
+        needed = self._table.min_count.item(job) - int(np.count_nonzero(phase == SUCCEEDED))
         is_extra = peer_node >= 0 or needed <= 0
         self.is_extra[job] = is_extra
         if is_extra:
@@ -209,14 +206,14 @@ class JobTracker:
         for job in broken:
             pods = self._table.pods_of(job)
             was_removed = ~state.pod_alive[pods] & (state.pod_last_node[pods] >= 0)
-            lost = np.count_nonzero(was_removed | (state.pod_phase[pods] == _FAILED))
+            lost = np.count_nonzero(was_removed | (state.pod_phase[pods] == FAILED))
             bound = pods[state.pod_node[pods] >= 0]
             if state.pod_owner[pods[0]] >= 0:
                 state.unbind(bound[~is_terminating(state, bound)])
                 continue
             if lost and len(pods) - lost < self._table.min_count[job]:
-                is_pending = state.pod_alive[pods] & (state.pod_phase[pods] == _PENDING)
-                state.finish(np.union1d(bound, pods[is_pending]), _FAILED)
+                is_pending = state.pod_alive[pods] & (state.pod_phase[pods] == PENDING)
+                state.finish(np.union1d(bound, pods[is_pending]), FAILED)
             else:
                 state.unbind(bound)
             state.set_leaving(bound[is_terminating(state, bound)], 0)
@@ -226,7 +223,7 @@ class JobTracker:
 def _is_loss(change: Change) -> bool:
     """Return whether an entry stops running pods before they are done."""
     if change.event_type == "FINISHED":
-        return change.value == _FAILED
+        return change.value == FAILED
     if change.event_type == "LEAVING":
         return change.value != 0
     return change.event_type in ("UNBOUND", "POD_REMOVED", "RESTARTED")

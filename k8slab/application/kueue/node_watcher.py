@@ -12,10 +12,9 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.kueue.config import KueueConfig
 from k8slab.domain.kueue.nodes import Nodes, NodeUsage
 from k8slab.domain.kueue.quota import Workload
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.state_codes import READY
 
-_READY: Final = NODE_STATES.index(NodeState.READY)
 NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
 
 
@@ -51,7 +50,7 @@ class NodeWatcher:
 
     def _nodes(self) -> Nodes:
         columns = self._state.node_columns()
-        is_ready = columns.alive & (columns.state == _READY)
+        is_ready = columns.alive & (columns.state == READY)
         return Nodes(columns.names, columns.schema.names, columns.labels, columns.taints, is_ready)
 
     def _unclaimed(self, placed: Iterable[Workload]) -> Ints:

@@ -16,11 +16,11 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import Codes32, NodeColumns, PodColumns
 from k8slab.domain.devices import device_requests
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.karpenter.preferences import RelaxationPolicy, relaxations
 from k8slab.domain.node_autoscaling.node_template import NodeTemplate, template_columns
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
+from k8slab.domain.state_codes import READY
 from k8slab.domain.taints import any_untolerated, soft_tainted_nodes, soft_taints
 from k8slab.policies.claims.filters import ClaimFilter
 from k8slab.policies.engine.compiled import is_static, unsupported_field
@@ -32,7 +32,6 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.pod_class_index import KeyColumns, PodClassIndex
 from k8slab.policies.policy import Policy
 
-_READY = NODE_STATES.index(NodeState.READY)
 _NODE_UPDATED, _POD_UPDATED = map(EVENT_TYPES.index, ("NODE_UPDATED", "POD_UPDATED"))
 
 
@@ -139,7 +138,7 @@ class FeasibilityCache:
 
     def is_open(self) -> Mask:
         """Return which nodes are alive, ready and not cordoned, bool[N]."""
-        return np.asarray(self._state.node_alive & (self._state.node_state == _READY))
+        return np.asarray(self._state.node_alive & (self._state.node_state == READY))
 
     # -- incremental updates -------------------------------------------------------------
 

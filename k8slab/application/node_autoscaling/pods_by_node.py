@@ -15,13 +15,13 @@ from k8slab import kernels
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import with_room
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
+from k8slab.domain.state_codes import BOUND_EVENT
 
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 _FREES: Final = np.isin(EVENT_TYPES, ("UNBOUND", "FINISHED", "POD_REMOVED"))
-_MOVING_EVENTS: Final = frozenset((_BOUND, *np.flatnonzero(_FREES).tolist()))
+_MOVING_EVENTS: Final = frozenset((BOUND_EVENT, *np.flatnonzero(_FREES).tolist()))
 
 
 class PodsByNode:
@@ -32,7 +32,7 @@ class PodsByNode:
         bound = np.flatnonzero(state.pod_node >= 0)
         # Applied with the first events, so that no kernel is compiled before the run starts.
         self._initial_events = [
-            (np.full(len(bound), _BOUND, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))
+            (np.full(len(bound), BOUND_EVENT, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))
         ]
         self._no_free: Ints = np.empty((0, 0), dtype=np.int64)
 
@@ -51,9 +51,9 @@ class PodsByNode:
         free = self._no_free if free is None else free
         apply = kernels.cluster_snapshot.apply_pod_events
         if self._initial_events:
-            apply(*self._initial_events.pop(), _BOUND, _FREES, request, self.lists, free)
+            apply(*self._initial_events.pop(), BOUND_EVENT, _FREES, request, self.lists, free)
         if not _MOVING_EVENTS.isdisjoint(record.event_type.tobytes()):
-            apply(*record[:3], _BOUND, _FREES, request, self.lists, free)
+            apply(*record[:3], BOUND_EVENT, _FREES, request, self.lists, free)
 
     def pods_on(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return the pods on these nodes, grouped by node, and each pod's index into `nodes`. Both are int64[n]."""

@@ -8,7 +8,7 @@ compiled call that computes usage only for the pods of targets without a valid c
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 import numpy as np
 
@@ -16,13 +16,9 @@ from k8slab.application.pod_autoscaling.horizontal_quantities import Readings
 from k8slab.application.pod_autoscaling.horizontal_rules import CompiledHpaEngine
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes32
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort, MetricsPort, ScalePort
+from k8slab.domain.state_codes import FAILED, PENDING, RUNNING
 from k8slab.kernels.pod_autoscaling.horizontal_columns import HpaMetrics, HpaPods, HpaRules, UsageSources
-
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
-_RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
-_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
 
 
 @runtime_checkable
@@ -50,9 +46,9 @@ def hpa_pod_columns(state: ClusterStatePort, target: Ints, rows: Ints, owners: C
         row=rows,
         owner=owners,
         target=target,
-        pending=_PENDING,
-        running=_RUNNING,
-        failed=_FAILED,
+        pending=PENDING,
+        running=RUNNING,
+        failed=FAILED,
         phase=state.pod_phase,
         leaving=state.pod_leaving,
         alive=state.pod_alive,

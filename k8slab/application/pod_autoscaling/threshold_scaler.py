@@ -13,15 +13,15 @@ from k8slab.application.runtime.calendar import Rank, Ticks
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, AutoScalingConfig, PodPhase, ScalingDirection
+from k8slab.domain.models import AutoScalingConfig, ScalingDirection
 from k8slab.domain.pod_autoscaling.horizontal.values import MetricUnavailable
 from k8slab.domain.pod_autoscaling.threshold import threshold_step
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort, MetricsPort, ScalePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import RUNNING
 
 PERIOD_NS: Final = 15 * SECOND_NS
-_RUNNING: Final = POD_PHASES.index(PodPhase.RUNNING)
 
 
 @dataclass(frozen=True)
@@ -123,7 +123,7 @@ class ThresholdScaler:
         # Exclude the pods of workloads that are not autoscaled.
         targeted = scaler[owners] >= 0
         rows, scaler = rows[targeted], scaler[owners][targeted]
-        running = state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_phase[rows] == _RUNNING)
+        running = state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_phase[rows] == RUNNING)
         ready = np.bincount(scaler[running & (state.pod_ready_ns[rows] <= now_ns)], minlength=count)
         utilization = np.full((2, count), np.nan)
         resources = [state.schema.index(CPU), state.schema.index(MEMORY)]

@@ -12,7 +12,6 @@ from k8slab.application.admission.controller import AdmissionController, Limits,
 from k8slab.application.disruption.budgets import Budget
 from k8slab.application.disruption.draining import NodeDrainer
 from k8slab.application.health.live import LiveHealth, PodFailurePoller
-from k8slab.application.health.node_health import UNKNOWN
 from k8slab.application.health.pod_prober import PodProber
 from k8slab.application.pod_autoscaling.horizontal_scaler import HorizontalScaler, HpaHistory, ScaledWorkload
 from k8slab.application.raft.replicated_workloads import ReplicatedWorkloads
@@ -39,6 +38,7 @@ from k8slab.domain.ports import (
 )
 from k8slab.domain.replicas import replicate
 from k8slab.domain.row_map import RowMap
+from k8slab.domain.state_codes import UNKNOWN
 from k8slab.errors import InputError, StateConflict, UnknownName
 from k8slab.limits import REPLICAS
 from k8slab.policies import Policy

@@ -10,16 +10,15 @@ import numpy as np
 
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Ints, Mask
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import OF_CONTAINERS, Change, ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.scheduling.queueing import Backoff
 from k8slab.domain.scheduling.queueing.backoff import WINDOW_NS
 from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS, UNSCHEDULABLE_FLUSH_NS
+from k8slab.domain.state_codes import PENDING
 from k8slab.kernels.runtime.fast_forward_columns import RetryRules
 
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 _RELEASE_EVENTS: Final = ("UNBOUND", "FINISHED", "POD_REMOVED")
 _NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED")
 _PENDING_EVENTS: Final = ("POD_ADDED", "UNBOUND")
@@ -289,7 +288,7 @@ class SchedulingController:
 
     def _needs_node(self, rows: Ints) -> Mask:
         state = self._state
-        pending = state.pod_alive[rows] & (state.pod_phase[rows] == _PENDING) & (state.pod_node[rows] < 0)
+        pending = state.pod_alive[rows] & (state.pod_phase[rows] == PENDING) & (state.pod_node[rows] < 0)
         return np.asarray(pending & ~is_terminating(state, rows))
 
     def _prune_queue(self) -> None:
@@ -489,7 +488,7 @@ class SchedulingController:
 
 def is_waiting(state: ClusterStatePort, pod: int) -> bool:
     """Return whether one pod is pending, and neither bound nor terminating."""
-    is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == _PENDING
+    is_pending = state.pod_node.item(pod) < 0 and state.pod_phase.item(pod) == PENDING
     return bool(is_pending and state.pod_alive.item(pod) and not state.pod_leaving.item(pod))
 
 

@@ -10,7 +10,6 @@ import numpy as np
 
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes, NodeColumns
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change, ClusterStatePort, SchedulingQueuePort
 from k8slab.domain.scheduling.queueing import (
     Event,
@@ -24,9 +23,9 @@ from k8slab.domain.scheduling.queueing import (
     node_info,
     pod_info,
 )
+from k8slab.domain.state_codes import PENDING
 
 _CLEARS_NOMINATION: Final = ("BOUND", "FINISHED", "POD_REMOVED")
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 
 
 @dataclass(frozen=True, eq=False)
@@ -119,7 +118,7 @@ class Informer:
         state, pod_rows = self._state, np.array(rows, dtype=np.int64)
         columns, names = state.pod_columns(pod_rows), state.node_names
         alive, node_rows = state.pod_alive[pod_rows], state.pod_node[pod_rows].tolist()
-        pending = alive & (state.pod_phase[pod_rows] == _PENDING) & (columns.leaving == 0)
+        pending = alive & (state.pod_phase[pod_rows] == PENDING) & (columns.leaving == 0)
         pods: dict[int, PodInfo | None] = {}
         for index, (row, node_row) in enumerate(zip(rows, node_rows, strict=True)):
             if node_row >= 0:

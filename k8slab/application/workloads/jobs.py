@@ -13,12 +13,11 @@ import numpy as np
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import Change
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.units import counted
 
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 # Initial and maximum delay before a failed Job pod is replaced. The delay doubles with each failure until a pod
 # succeeds (DefaultJobPodFailureBackOff, MaxJobPodFailureBackOff).
 JOB_BACKOFF_NS: Final = (10 * SECOND_NS, 600 * SECOND_NS)
@@ -133,7 +132,7 @@ class Jobs(Reconciler):
             if change.event_type == "FINISHED" and is_terminating(self._state, row):
                 continue  # The pod was counted when it began to terminate.
             progress = self._progress[owner]
-            if change.event_type == "FINISHED" and change.value == _SUCCEEDED:
+            if change.event_type == "FINISHED" and change.value == SUCCEEDED:
                 progress.succeeded = progress.succeeded + 1
                 progress.streak = 0
             else:

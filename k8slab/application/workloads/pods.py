@@ -20,16 +20,13 @@ from k8slab.domain.admission.quota import ExceededQuota
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NEVER, Codes, Codes32
 from k8slab.domain.instants import SECOND_NS
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, deletion_cost
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import FAILED, PENDING, SUCCEEDED
 from k8slab.errors import UnknownName
 
-_FAILED: Final = POD_PHASES.index(PodPhase.FAILED)
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
-_PENDING: Final = POD_PHASES.index(PodPhase.PENDING)
 # A new pod lets its rollout continue no earlier than this after it starts, so each step of a rollout takes time.
 MIN_STEP_NS: Final = SECOND_NS
 
@@ -213,13 +210,13 @@ class WorkloadPods:
     def _is_live(self, rows: Ints) -> Mask:
         """Return which pods exist and have not finished."""
         phase = self._state.pod_phase[rows]
-        is_live: Mask = self._state.pod_alive[rows] & (phase != _SUCCEEDED) & (phase != _FAILED)
+        is_live: Mask = self._state.pod_alive[rows] & (phase != SUCCEEDED) & (phase != FAILED)
         return is_live
 
     def unfinished(self, rows: Ints) -> Ints:
         """Return the pods among `rows` that have neither succeeded nor failed."""
         phase = self._state.pod_phase[rows]
-        return np.asarray(rows[(phase != _SUCCEEDED) & (phase != _FAILED)])
+        return np.asarray(rows[(phase != SUCCEEDED) & (phase != FAILED)])
 
     def deletion_order(self, owner: int, rows: Ints, now_ns: int) -> Ints:
         """Return a workload's active pods in deletion order (kube-controller-manager's ActivePodsWithRanks).
@@ -240,7 +237,7 @@ class WorkloadPods:
             ages = [positions.get(state.pod_name(row), -1) for row in rows.tolist()]
         keys: list[Any] = [
             nodes >= 0,
-            state.pod_phase[rows] != _PENDING,
+            state.pod_phase[rows] != PENDING,
             is_ready,
             costs,
             [-pods_per_node[node] for node in nodes.tolist()],

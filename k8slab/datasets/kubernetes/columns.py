@@ -37,6 +37,7 @@ from k8slab.domain.pod_spec import (
 )
 from k8slab.domain.resources import ResourceSchema
 from k8slab.domain.taints import EFFECTS
+from k8slab.limits import MAX_INT64
 
 # The keyword arguments of Cluster.of or Workload.of.
 Columns: TypeAlias = dict[str, Any]
@@ -47,7 +48,6 @@ _UNREADY: Final = {
     ("False", "node.kubernetes.io/not-ready"): NodeState.NOT_READY,
     ("Unknown", "node.kubernetes.io/unreachable"): NodeState.UNKNOWN,
 }
-_LARGEST: Final = 2**63 - 1
 
 
 class NodeSource(Protocol):
@@ -179,7 +179,7 @@ def _images(nodes: list[ApiObject]) -> Codes[Images]:
         for fields in node.status.items("images"):
             cache_key = fingerprint(fields.content)
             if cache_key not in known:
-                known[cache_key] = Image(fields.texts("names"), fields.integer("sizeBytes", 0, _LARGEST, 0))
+                known[cache_key] = Image(fields.texts("names"), fields.integer("sizeBytes", 0, MAX_INT64, 0))
             images.append(known[cache_key])
         return tuple(images) or None
 

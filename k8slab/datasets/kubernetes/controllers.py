@@ -33,8 +33,8 @@ from k8slab.datasets.kubernetes.replicas import (
 )
 from k8slab.datasets.kubernetes.templates import with_metadata
 from k8slab.domain.node_autoscaling.disruption_labels import DELETION_COST, deletion_cost
+from k8slab.limits import MAX_INT32
 
-_INT32: Final = 2**31 - 1
 _JOB_INDEX: Final = "batch.kubernetes.io/job-completion-index"
 
 
@@ -300,7 +300,7 @@ def _revision(plan: _ControllerPlan, label: str) -> str:
 
 
 def _ordinals(stateful_set: ApiObject, replicas: int) -> range:
-    start = stateful_set.spec.inside("ordinals").integer("start", 0, _INT32, 0)
+    start = stateful_set.spec.inside("ordinals").integer("start", 0, MAX_INT32, 0)
     return range(start, start + replicas)
 
 
@@ -318,5 +318,5 @@ def _updates(controller: ApiObject, pod: ApiObject) -> bool:
     if controller.kind not in ("StatefulSet", "DaemonSet") or strategy.text("type") == "OnDelete":
         return False
     # A rolling update leaves the first `partition` pods alone.
-    partition = strategy.inside("rollingUpdate").integer("partition", 0, _INT32, 0)
+    partition = strategy.inside("rollingUpdate").integer("partition", 0, MAX_INT32, 0)
     return _ordinal(pod) not in _ordinals(controller, partition)

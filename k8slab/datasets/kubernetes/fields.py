@@ -13,6 +13,7 @@ from typing import Any, Final, Generic, Never, TypeAlias, TypeVar
 from k8slab.domain.api_parsing import UNVALIDATED, describe, expect_integer, reject_field
 from k8slab.domain.instants import SECOND_NS, to_ns
 from k8slab.errors import InputError, QuantityError
+from k8slab.limits import MAX_INT64
 from k8slab.units import parse_quantity
 
 ExactAmounts: TypeAlias = dict[str, Fraction]
@@ -23,7 +24,6 @@ _CLUSTER_SCOPED: Final = (
     "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceFlavor", "Cohort",
     "ClusterQueue", "WorkloadPriorityClass", "Configuration", "Topology", "NodeClaim",
 )  # fmt: skip
-_LARGEST: Final = 2**63 - 1
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")
 _NUMBER_AND_UNIT: Final = re.compile(r" ?[0-9.,]+ ?[A-Za-z]{0,10} ?")
 _TIMESTAMP: Final = re.compile(
@@ -340,7 +340,7 @@ class Fields:
                 raise QuantityError(f'{where} is {describe(value)}; expected a quantity such as "500m"') from None
             if not isinstance(value, str) or not _BINARY.fullmatch(value):
                 raise
-            exact = Fraction(_LARGEST)
+            exact = Fraction(MAX_INT64)
         if exact < 0:
             raise InputError(f"{where} is {value!r}; expected 0 or more")
         return exact
@@ -353,7 +353,7 @@ class Fields:
         time_ns = _parse_timestamp(value) if isinstance(value, str) else None
         if isinstance(value, datetime):  # YAML may parse timestamps.
             time_ns = to_ns(value)
-        if time_ns is None or not -_LARGEST < time_ns < _LARGEST:
+        if time_ns is None or not -MAX_INT64 < time_ns < MAX_INT64:
             self.fail(key, value, "a time such as 2026-01-31T12:00:00Z, from 1678 to 2262")
         return time_ns
 

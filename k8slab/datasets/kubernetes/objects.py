@@ -18,11 +18,11 @@ from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.pod_spec import Owner, Selector
 from k8slab.domain.selectors import selects
 from k8slab.errors import InputError
+from k8slab.limits import MAX_INT32
 
 # The kind and name of a pod's controller, and the pod's labels.
 _OwnedPod = tuple[str, str, Mapping[str, str]]
 
-_INT32: Final = 2**31 - 1
 # The kinds that have a scale subresource. The kinds in _WITHOUT_SCALE are known to lack it.
 _WITH_SCALE: Final = ("ReplicaSet", "StatefulSet", "ReplicationController", "Deployment")
 # The kinds whose selectors the default topology spread constraints use.
@@ -74,7 +74,7 @@ def _budget_with_scalable_pods(obj: ApiObject) -> DisruptionBudget:
         obj.namespace,
         obj.name,
         _selector(obj),
-        allowed=obj.status.integer("disruptionsAllowed", 0, _INT32, 0),
+        allowed=obj.status.integer("disruptionsAllowed", 0, MAX_INT32, 0),
         disrupted=tuple(sorted(obj.status.inside("disruptedPods").content)),
         spec=_budget_spec(obj),
         failure=_sync_failure(obj, []) if _needs_scale(obj) else "",

@@ -9,6 +9,7 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.pods import is_pending
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL, TOPOLOGY_KEY
+from k8slab.limits import MAX_INT32
 
 # The labels and annotations by which a pod names the PodGroup of a scheduler other than kube-scheduler.
 _GROUP_KEYS: Final = (
@@ -18,7 +19,6 @@ _GROUP_KEYS: Final = (
     "scheduling.volcano.sh/group-name",
 )
 _UNMODELED_FIELDS: Final = ("minResources", "minTaskMember", "networkTopology", "subGroupPolicy")
-_INT32: Final = 2**31 - 1
 
 
 def with_gang_labels(pod: ApiObject, dump: Dump) -> ApiObject:
@@ -78,7 +78,7 @@ def _gang_labels(pod: ApiObject, dump: Dump) -> dict[str, str]:
             dump.report.add("pod-group-field", f"spec.{field}", pod.count * is_pending(pod))
     # The PodGroups of scheduler-plugins and Volcano have minMember in place of a policy.
     if (policy := group.spec.child("schedulingPolicy")) is None:
-        return {GANG: name, MIN_COUNT_LABEL: str(max(group.spec.integer("minMember", 0, _INT32), 1))}
+        return {GANG: name, MIN_COUNT_LABEL: str(max(group.spec.integer("minMember", 0, MAX_INT32), 1))}
     labels = _policy_labels(name, policy)
     topology = group.spec.inside("schedulingConstraints").items("topology")
     if len(topology) > 1:
@@ -120,7 +120,7 @@ def _workload_labels(pod: ApiObject, reference: Fields, dump: Dump) -> dict[str,
 def _policy_labels(name: str, policy: Fields) -> dict[str, str]:
     """Return the labels for the policy "gang", and none for "basic"."""
     if (gang := policy.child("gang")) is not None:
-        return {GANG: name, MIN_COUNT_LABEL: str(gang.integer("minCount", 1, _INT32))}
+        return {GANG: name, MIN_COUNT_LABEL: str(gang.integer("minCount", 1, MAX_INT32))}
     if policy.get("basic") is None:
         policy.fail("gang", None, "the policy gang or basic")
     return {}

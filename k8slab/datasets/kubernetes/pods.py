@@ -41,6 +41,7 @@ from k8slab.domain.pod_spec import (
 )
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import UnknownName
+from k8slab.limits import MAX_INT32
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -54,7 +55,6 @@ _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED: Final = "preferredDuringSchedulingIgnoredDuringExecution"
 _STATUS_FIELDS: Final = ("containerStatuses", "initContainerStatuses", "resources", "allocatedResources")
 _LARGEST_WEIGHT: Final = 100
-_INT32: Final = 2**31 - 1
 _NOT_TERMINATING, _DELETED, _PREEMPTED = range(len(LEAVING))
 # All readers share this cache: a controller's next pod has the spec of its running pods, but another reader parses it.
 _SPECS: Final[ResultsByContent[PodSpec]] = ResultsByContent()
@@ -91,7 +91,7 @@ def priority(pod: ApiObject) -> int:
     value = pod.spec.get("priority")
     if value is None:
         return 0
-    if isinstance(value, bool) or not isinstance(value, int) or not -(2**31) <= value <= _INT32:
+    if isinstance(value, bool) or not isinstance(value, int) or not -(2**31) <= value <= MAX_INT32:
         pod.spec.fail("priority", value, "a 32-bit integer")
     return int(value)
 

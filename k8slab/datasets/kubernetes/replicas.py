@@ -10,12 +10,12 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields, once_per_object
 from k8slab.datasets.kubernetes.pods import node_of
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
+from k8slab.limits import MAX_INT32
 
 REPLICA_FAILURE = "its status reports ReplicaFailure"
 SUSPENDED = "suspended"
 _PAUSED: Final = "paused"
 _JOB_ENDED: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
-_INT32: Final = 2**31 - 1
 # The assumed time from a dump to the change that is made to it.
 _DELAY_NS: Final = 5 * SECOND_NS
 
@@ -74,7 +74,7 @@ def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report
     # An autoscaler leaves a target with 0 replicas alone.
     if autoscaler is None or controller.is_live or not replicas:
         return replicas
-    maximum = autoscaler.spec.integer("maxReplicas", 1, _INT32, _INT32)
+    maximum = autoscaler.spec.integer("maxReplicas", 1, MAX_INT32, MAX_INT32)
     bounded = min(max(replicas, _replica_count(autoscaler.spec, "minReplicas")), maximum)
     if bounded != replicas:
         report.add("autoscaled", f"{controller.title} ({replicas:,} to {bounded:,})")
@@ -84,12 +84,12 @@ def desired_replicas(controller: ApiObject, autoscaler: ApiObject | None, report
 def desired_job_pods(job: ApiObject, pods: list[ApiObject]) -> int:
     """Return the number of pods that a Job runs at once, given the pods that have succeeded."""
     parallelism = _replica_count(job.spec, "parallelism")
-    recorded = (job.previous or job).status.integer("succeeded", 0, _INT32, 0)
+    recorded = (job.previous or job).status.integer("succeeded", 0, MAX_INT32, 0)
     succeeded = max(recorded, sum(pod.status.get("phase") == "Succeeded" for pod in pods))
     if job.spec.get("completions") is None:
         # Without `completions`, a Job creates no more pods after the first success.
         return 0 if succeeded else parallelism
-    return max(0, min(parallelism, job.spec.integer("completions", 0, _INT32) - succeeded))
+    return max(0, min(parallelism, job.spec.integer("completions", 0, MAX_INT32) - succeeded))
 
 
 def youngest_first(pods: list[ApiObject], now_ns: int | None) -> list[ApiObject]:
@@ -126,10 +126,10 @@ def strategy_fields(controller: ApiObject) -> dict[str, Any]:
         "type": given.text("type") or "RollingUpdate",
         "max_surge": rolling.get("maxSurge"),
         "max_unavailable": rolling.get("maxUnavailable"),
-        "partition": rolling.integer("partition", 0, _INT32, 0) if has_partition or kind != "StatefulSet" else None,
+        "partition": rolling.integer("partition", 0, MAX_INT32, 0) if has_partition or kind != "StatefulSet" else None,
         "paused": spec.flag("paused"),
-        "min_ready_ns": spec.integer("minReadySeconds", 0, _INT32, 0) * SECOND_NS,
-        "deadline_ns": spec.integer("progressDeadlineSeconds", 0, _INT32, 600) * SECOND_NS,
+        "min_ready_ns": spec.integer("minReadySeconds", 0, MAX_INT32, 0) * SECOND_NS,
+        "deadline_ns": spec.integer("progressDeadlineSeconds", 0, MAX_INT32, 600) * SECOND_NS,
     }
 
 

@@ -9,9 +9,9 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.config import FAIR_STRATEGIES, FairStrategy, WaitForPodsReady
+from k8slab.limits import MAX_INT32
 from k8slab.units import configured_duration_ns
 
-_INT32: Final = 2**31 - 1
 _DISABLE_PODS_READY: Final = "DisableWaitForPodsReady"
 # It is on by default, but Configurations from before Kueue 0.14 name it.
 _TOPOLOGY_AWARE: Final = "TopologyAwareScheduling"
@@ -59,14 +59,14 @@ def wait_for_pods_ready(settings: Fields, report: Report) -> WaitForPodsReady | 
     timeout_ns = _duration_ns(fields, "timeout", 0) or default.timeout_ns
     strategy = fields.inside("requeuingStrategy")
     has_limit = strategy.get("backoffLimitCount") is not None
-    base_s = strategy.integer("backoffBaseSeconds", 0, _INT32, default.backoff_base_ns // SECOND_NS)
-    max_s = strategy.integer("backoffMaxSeconds", 0, _INT32, default.backoff_max_ns // SECOND_NS)
+    base_s = strategy.integer("backoffBaseSeconds", 0, MAX_INT32, default.backoff_base_ns // SECOND_NS)
+    max_s = strategy.integer("backoffMaxSeconds", 0, MAX_INT32, default.backoff_max_ns // SECOND_NS)
     return WaitForPodsReady(
         timeout_ns=timeout_ns,
         recovery_timeout_ns=_duration_ns(fields, "recoveryTimeout", timeout_ns) or None,
         backoff_base_ns=base_s * SECOND_NS,
-        backoff_max_ns=(max_s or _INT32) * SECOND_NS,  # Kueue takes 0 for no limit.
-        backoff_limit=strategy.integer("backoffLimitCount", 0, _INT32) if has_limit else None,
+        backoff_max_ns=(max_s or MAX_INT32) * SECOND_NS,  # Kueue takes 0 for no limit.
+        backoff_limit=strategy.integer("backoffLimitCount", 0, MAX_INT32) if has_limit else None,
         orders_by_eviction=strategy.choice("timestamp", ("Eviction", "Creation"), "Eviction") == "Eviction",
     )
 

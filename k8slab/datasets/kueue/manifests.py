@@ -37,10 +37,10 @@ from k8slab.domain.pod_spec import HOSTNAME, Selector
 from k8slab.domain.selectors import selects
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32
 
 CONFIG_KINDS: Final = tuple(kind for kind in KUEUE_KINDS if kind != "Workload")
 NAMESPACE_NAME_LABEL: Final = "kubernetes.io/metadata.name"
-_INT32: Final = 2**31 - 1
 _DNS_SUBDOMAIN: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 _MAX_NAME_LENGTH: Final = 253
 # Kueue refuses weights above 0 and up to this one, because the shares would overflow.
@@ -108,7 +108,9 @@ class _Reader:
             cluster_queues=queues,
             fair_strategies=self._fair_strategies(settings, fair_sharing, [*cohorts.values(), *queues.values()]),
             local_queues={name: self._local_queue(obj) for name, obj in objects["LocalQueue"].items()},
-            priority_classes={name: obj.root.integer("value", -_INT32 - 1, _INT32) for name, obj in classes.items()},
+            priority_classes={
+                name: obj.root.integer("value", -MAX_INT32 - 1, MAX_INT32) for name, obj in classes.items()
+            },
             excluded_prefixes=settings.inside("resources").texts("excludeResourcePrefixes"),
             pods_ready=wait_for_pods_ready(settings, self._report),
         )
@@ -339,4 +341,4 @@ def _borrow_threshold(borrowing: Fields, reclaim: PreemptionPolicy) -> int | Non
         return None
     if reclaim == PreemptionPolicy.NEVER:
         borrowing.fail("policy", "LowerPriority", "Never, because reclaimWithinCohort is Never")
-    return borrowing.integer("maxPriorityThreshold", -_INT32 - 1, _INT32, _INT32)
+    return borrowing.integer("maxPriorityThreshold", -MAX_INT32 - 1, MAX_INT32, MAX_INT32)

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.domain.kueue.nodes import NodeSelector
 from k8slab.domain.topology.request import Slice, TopologyRequest
+from k8slab.limits import MAX_INT32
 
 _PREFIX: Final = "kueue.x-k8s.io/podset-"
 _REQUIRED: Final = f"{_PREFIX}required-topology"
@@ -21,7 +22,6 @@ _GROUP: Final = f"{_PREFIX}group-name"
 TOPOLOGY_ANNOTATIONS: Final = (_REQUIRED, _PREFERRED, _UNCONSTRAINED, _SLICE_LEVEL, _SLICE_SIZE, _SLICE_LAYERS, _GROUP)
 _TRUE: Final = ("1", "t", "T", "true", "True", "TRUE")
 _MAX_LAYERS: Final = 3
-_INT32: Final = 2**31 - 1
 
 
 class Requested(NamedTuple):
@@ -73,7 +73,9 @@ def _annotated_slices(annotations: Fields) -> tuple[Slice, ...]:
 
 
 def _layers(fields: Fields, key: str) -> tuple[Slice, ...]:
-    return tuple(Slice(item.required_text("topology"), item.integer("size", 1, _INT32)) for item in fields.items(key))
+    return tuple(
+        Slice(item.required_text("topology"), item.integer("size", 1, MAX_INT32)) for item in fields.items(key)
+    )
 
 
 def workload_request(pod_set: Fields) -> Requested:
@@ -81,7 +83,7 @@ def workload_request(pod_set: Fields) -> Requested:
     fields = pod_set.inside("topologyRequest")
     slices = _layers(fields, "podsetSliceRequiredTopologyConstraints")
     if level := fields.text("podSetSliceRequiredTopology"):
-        slices = slices or (Slice(level, fields.integer("podSetSliceSize", 1, _INT32)),)
+        slices = slices or (Slice(level, fields.integer("podSetSliceSize", 1, MAX_INT32)),)
     request = TopologyRequest(fields.text("required"), fields.text("preferred"), slices)
     if not (request.level or slices or fields.flag("unconstrained")):
         return Requested()  # Kueue also keeps the names of the pods' index labels in this field.
@@ -92,7 +94,7 @@ def assigned_domains(assignment: Fields) -> Iterator[tuple[NodeSelector, int]]:
     """Yield the node labels and the number of pods of each domain of a topologyAssignment."""
     levels = assignment.texts("levels")
     for domain in assignment.items("domains"):  # v1beta1
-        yield _selector(domain, "values", levels, domain.texts("values")), domain.integer("count", 0, _INT32)
+        yield _selector(domain, "values", levels, domain.texts("values")), domain.integer("count", 0, MAX_INT32)
     for part in assignment.items("slices"):
         counts = _pod_counts(part)
         columns = [_level_values(level, len(counts)) for level in part.items("valuesPerLevel")]
@@ -111,9 +113,9 @@ def _pod_counts(part: Fields) -> list[int]:
     counts = part.inside("podCounts")
     listed = counts.get("individual")
     if listed is None:
-        return [counts.integer("universal", 0, _INT32)] * domains
+        return [counts.integer("universal", 0, MAX_INT32)] * domains
     is_complete = isinstance(listed, list) and len(listed) == domains
-    if not is_complete or not all(isinstance(count, int) and 0 <= count <= _INT32 for count in listed):
+    if not is_complete or not all(isinstance(count, int) and 0 <= count <= MAX_INT32 for count in listed):
         counts.fail("individual", listed, "a number of pods for each domain")
     return list(listed)
 

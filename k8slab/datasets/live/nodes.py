@@ -12,13 +12,12 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.live.unreadable import read_each, readable_part
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, Taint
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.object_store import Body, ObjectKey, StoredObject
 from k8slab.domain.resources import PODS, ResourceSchema
+from k8slab.domain.state_codes import READY
 from k8slab.state.cluster_state import ClusterState
 
 _LOG: Final = logging.getLogger("k8slab")
-_READY: Final = NODE_STATES.index(NodeState.READY)
 
 
 class NodeStanding(NamedTuple):
@@ -41,7 +40,7 @@ class NodeStanding(NamedTuple):
 
     def is_worse_than(self, earlier: NodeStanding, resources: Iterable[str]) -> bool:
         """Return whether there is a new objection to a pod that requests these resources."""
-        if self.state not in (_READY, earlier.state) or not self.hard_taints <= earlier.hard_taints:
+        if self.state not in (READY, earlier.state) or not self.hard_taints <= earlier.hard_taints:
             return True
         return any(self.shortage.get(name, 0) > earlier.shortage.get(name, 0) for name in resources)
 

@@ -21,12 +21,12 @@ from k8slab.domain.devices import milli_units
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import BOUND_EVENT
 from k8slab.errors import InputError
 from k8slab.experiments.environments.contract import Agent, Reward, ask, checked_function, unit_box
 from k8slab.experiments.environments.simulated_env import Handoff, SimulatedEnvironment
 from k8slab.policies.source_code import lambda_safe_hash
 from k8slab.simulation.jobs.building import needs_job_scheduler
-from k8slab.state import EVENT_TYPES
 from k8slab.validation import check_integer
 
 if TYPE_CHECKING:
@@ -39,7 +39,6 @@ _JOB_FEATURES: Final = 9
 _DEFAULT_JOBS: Final = 256
 # Raises the offered load of the example trace from 50 % to 80 %.
 _DEFAULT_LOAD_FACTOR: Final = 1.6
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 
 
 def example_jobs(seed: int) -> Workload:
@@ -258,7 +257,7 @@ class JobQueueEnv(SimulatedEnvironment):
         journal = world.state.journal.columns(copy=False)
         event_type, pods, at_ns = (journal[name][self._seen :] for name in ("verb", "pod_row", "time_ns"))
         self._seen += len(pods)
-        jobs, at_ns = table.jobs_of(pods[event_type == _BOUND]), at_ns[event_type == _BOUND]
+        jobs, at_ns = table.jobs_of(pods[event_type == BOUND_EVENT]), at_ns[event_type == BOUND_EVENT]
         np.minimum.at(self._start_ns, jobs[jobs >= 0], at_ns[jobs >= 0])
         waits_ns = np.maximum(np.minimum(self._start_ns, now_ns) - table.submit_ns[: table.count], 0)
         waits_ns[self._jobs_that_cannot_start(scheduler)] = 0

@@ -10,8 +10,8 @@ import numpy as np
 from k8slab.domain.arrays import Ints
 from k8slab.domain.ports import TimePort
 from k8slab.domain.resources import ResourceSchema
+from k8slab.domain.state_codes import FAILED, PENDING, SUCCEEDED
 from k8slab.state import ClusterState
-from k8slab.state.columns import FAILED, PENDING, SUCCEEDED
 
 
 class PodStatus(NamedTuple):

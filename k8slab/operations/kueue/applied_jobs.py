@@ -12,9 +12,9 @@ from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.replicas import desired_job_pods
 from k8slab.domain.kueue.config import QUEUE_LABEL
+from k8slab.limits import MAX_INT32
 from k8slab.operations.kueue.gating import DEFAULT_QUEUE, Scope
 
-_INT32: Final = 2**31 - 1
 # The order of the pod sets of Kubeflow's kinds, whose manifests have them in a mapping.
 _KUBEFLOW_ROLES: Final = ("launcher", "chief", "master", "ps", "worker", "evaluator")
 
@@ -88,7 +88,7 @@ def workloads_of(title: str, controllers: list[ApiObject], dump: Dump) -> Iterat
 def _size(controller: ApiObject) -> int:
     if controller.kind == "Job":
         return desired_job_pods(controller, [])
-    return controller.spec.integer("replicas", 0, _INT32)
+    return controller.spec.integer("replicas", 0, MAX_INT32)
 
 
 def _kubeflow_rank(controller: ApiObject) -> int:
@@ -97,7 +97,7 @@ def _kubeflow_rank(controller: ApiObject) -> int:
 
 
 def _groups(title: str, source: ApiObject, controllers: list[ApiObject]) -> Iterator[AppliedJob]:
-    group_count = source.spec.integer("replicas", 1, _INT32, 1)
+    group_count = source.spec.integer("replicas", 1, MAX_INT32, 1)
     parts = [Part(obj, _size(obj) // group_count) for obj in controllers]
     pod_sets = {"main": parts}
     if source.spec.inside("leaderWorkerTemplate").get("leaderTemplate"):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
 
 from k8slab.datasets.kubernetes.admission import Admission
 from k8slab.datasets.kubernetes.dump import Dump
@@ -19,6 +18,7 @@ from k8slab.domain.kueue.quota import PodSet, Workload
 from k8slab.domain.kueue.scheduler import KueueScheduler
 from k8slab.domain.kueue.topology import why_invalid
 from k8slab.domain.resources import PODS
+from k8slab.limits import MAX_INT32
 from k8slab.operations.kueue.dump_nodes import held_nodes, read_nodes
 from k8slab.operations.kueue.workloads import (
     condition_of,
@@ -28,8 +28,6 @@ from k8slab.operations.kueue.workloads import (
     local_queue_of,
     pod_counts,
 )
-
-_INT32: Final = 2**31 - 1
 
 
 class DumpQueues:
@@ -74,7 +72,7 @@ class DumpQueues:
                 return None
             pod_sets = [pod_set._replace(topology=None, group="") for pod_set in pod_sets]
         created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self.now_ns
-        level = obj.spec.integer("priority", -_INT32 - 1, _INT32, 0)
+        level = obj.spec.integer("priority", -MAX_INT32 - 1, MAX_INT32, 0)
         workload = self.submit(obj, job_title(obj), queue, level, created_ns, pod_sets)
         reserved = condition_of(obj, "QuotaReserved")
         admitted_ns = (reserved and reserved.timestamp_ns("lastTransitionTime")) or created_ns
@@ -141,7 +139,7 @@ def _held_usage(workload: Workload, admission: Fields) -> dict[int, int]:
     """Return the quota that an admitted Workload holds, without the quota of its reclaimable pods."""
     usage: dict[int, int] = {}
     for assigned, pod_set in zip(admission.items("podSetAssignments"), workload.pod_sets, strict=False):
-        admitted_pods = assigned.integer("count", 0, _INT32, pod_set.size)
+        admitted_pods = assigned.integer("count", 0, MAX_INT32, pod_set.size)
         remaining_pods = min(admitted_pods, pod_set.size)
         amounts = {**dict(pod_set.requests), PODS: pod_set.size}
         for resource, value in assigned.quantities("resourceUsage").items():

@@ -7,8 +7,8 @@ from typing import Final
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.limits import MAX_INT32
 
-_INT32: Final = 2**31 - 1
 # Each kind can own the later ones.
 _OWNED_KINDS: Final = ("Deployment", "ReplicaSet", "Job", "StatefulSet", "Pod")
 
@@ -45,11 +45,11 @@ def holds_quota(workload: ApiObject) -> bool:
 
 def pod_counts(workload: ApiObject) -> dict[str, int]:
     """Return the number of pods in each pod set of a Workload, without those that are no longer needed."""
-    done = {one.text("name"): one.integer("count", 0, _INT32) for one in workload.status.items("reclaimablePods")}
+    done = {one.text("name"): one.integer("count", 0, MAX_INT32) for one in workload.status.items("reclaimablePods")}
     counts = {}
     for pod_set in workload.spec.items("podSets"):
         name = pod_set.text("name") or "main"
-        counts[name] = pod_set.integer("count", 0, _INT32, 1) - done.get(name, 0)
+        counts[name] = pod_set.integer("count", 0, MAX_INT32, 1) - done.get(name, 0)
     return counts
 
 

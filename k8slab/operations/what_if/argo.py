@@ -14,9 +14,9 @@ from k8slab.datasets.kubernetes.ownership import TEMPLATE_HASH
 from k8slab.datasets.kubernetes.pods import owner_of
 from k8slab.datasets.kubernetes.sources import Item
 from k8slab.datasets.kubernetes.templates import owner_references
+from k8slab.limits import MAX_INT32
 
 _ARGO_HASH: Final = "rollouts-pod-template-hash"
-_INT32: Final = 2**31 - 1
 
 
 def with_referenced_template(item: Item, deployments: list[ApiObject]) -> Item:
@@ -43,7 +43,7 @@ def convert_running(dump: Dump, rollout: ApiObject) -> str:
     replica_sets = [_for_deployment(obj, name) for obj in owned]
     for obj in replica_sets:
         dump.put(obj)
-    sizes = {obj: obj.spec.integer("replicas", 0, _INT32, 1) for obj in replica_sets}
+    sizes = {obj: obj.spec.integer("replicas", 0, MAX_INT32, 1) for obj in replica_sets}
     newest = max(sizes, key=lambda obj: (sizes[obj] > 0, str(obj.metadata.get("creationTimestamp"))))
     annotations = {EXPANDED_FROM: f"{rollout.kind}/{rollout.name}"}
     metadata = {"name": name, "namespace": rollout.namespace, "uid": name, "annotations": annotations}
@@ -85,9 +85,9 @@ def deployment_fields(rollout: ApiObject, deployment: ApiObject) -> dict[str, An
     limits = {"maxSurge": "100%", "maxUnavailable": 0}  # Both versions run at full size.
     if canary is not None and canary.get("trafficRouting") is None:
         limits = {key: canary.get(key) for key in limits if canary.get(key) is not None}
-    live = (deployment.previous or deployment).spec.integer("replicas", 0, _INT32, 1)
+    live = (deployment.previous or deployment).spec.integer("replicas", 0, MAX_INT32, 1)
     return {
-        "replicas": rollout.spec.integer("replicas", 0, _INT32, live),
+        "replicas": rollout.spec.integer("replicas", 0, MAX_INT32, live),
         "paused": rollout.spec.flag("paused"),
         "strategy": {"rollingUpdate": limits},
     }

@@ -26,6 +26,7 @@ from k8slab.domain.kueue.quota import Flavors, Workload
 from k8slab.domain.kueue.scheduler import Event, EventKind
 from k8slab.domain.kueue.topology import uneven_slices, why_invalid
 from k8slab.errors import UnknownName
+from k8slab.limits import MAX_INT32
 from k8slab.operations.kueue.applied_jobs import AppliedJob, Part, queued_controllers, source_title, workloads_of
 from k8slab.operations.kueue.changes import Applied, applied_objects, report_unsimulated, why_evicted
 from k8slab.operations.kueue.gating import MANAGED_LABEL
@@ -39,7 +40,6 @@ NOT_ADMITTED: Final = "not admitted"
 PREEMPTED: Final = "preempted"
 EVICTED: Final = "evicted"
 _VERBS: Final = {NOT_ADMITTED: "does not admit", PREEMPTED: "preempts", EVICTED: "evicts"}
-_INT32: Final = 2**31 - 1
 _MAX_NAMED: Final = 5
 
 
@@ -194,7 +194,9 @@ class _Admission:
         workloads = self._before.kueue_objects("Workload")
         with_admission = {obj.status.inside("admission").text("clusterQueue") for obj in workloads}
         for queue in self._before.kueue_objects("ClusterQueue"):
-            stated = max(queue.status.integer(key, 0, _INT32, 0) for key in ("reservingWorkloads", "admittedWorkloads"))
+            stated = max(
+                queue.status.integer(key, 0, MAX_INT32, 0) for key in ("reservingWorkloads", "admittedWorkloads")
+            )
             if stated and queue.name not in with_admission:
                 yield f"the Workloads of {queue.title}"
         known = {owner for obj in workloads for owner in owners_of(obj)}

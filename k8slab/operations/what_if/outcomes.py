@@ -12,7 +12,6 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.runtime.descheduling_frames import moves_frame
-from k8slab.application.disruption.evictor import CORDONED
 from k8slab.application.node_autoscaling.running_pods import is_node_bound
 from k8slab.application.runtime.labels import WORKLOAD
 from k8slab.domain.arrays import Ints, Mask
@@ -20,6 +19,7 @@ from k8slab.domain.columns import NEVER, Codes
 from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import CORDONED
 from k8slab.operations.what_if.reasons import Cause, Reason, released_reason
 from k8slab.operations.what_if.steady_state import SteadyState, evicting_nodes, eviction_refusal
 from k8slab.operations.what_if.untouched import untouched_rows

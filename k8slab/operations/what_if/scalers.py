@@ -12,13 +12,13 @@ from typing import Any, Final, NamedTuple
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
+from k8slab.limits import MAX_INT32
 from k8slab.operations.what_if.checks.components import changed_metadata_keys, scales
 from k8slab.operations.what_if.manifest_files import Manifest
 from k8slab.simulation.adoption.hpa_versions import SOURCES, as_version_2
 
 SCALABLE_KINDS: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 _HPA: Final = "HorizontalPodAutoscaler"
-_INT32: Final = 2**31 - 1
 _KEDA_MAXIMUM: Final = 100
 _KEDA_SETTINGS: Final = "autoscaling.keda.sh/"
 # The fields of a ScaledObject that only decide how many replicas it runs up to its maximum, and when.
@@ -45,14 +45,14 @@ class Retuned(NamedTuple):
 
 def replicas_of(controller: ApiObject) -> int:
     """Return the replicas of a controller, which default to 1."""
-    return controller.spec.integer("replicas", 0, _INT32, 1)
+    return controller.spec.integer("replicas", 0, MAX_INT32, 1)
 
 
 def maximum_of(scaler: ApiObject) -> int:
     """Return the most replicas that a HorizontalPodAutoscaler or a ScaledObject allows."""
     if scaler.kind == _HPA:
-        return scaler.spec.integer("maxReplicas", 1, _INT32, _INT32)
-    return scaler.spec.integer("maxReplicaCount", 0, _INT32, _KEDA_MAXIMUM)
+        return scaler.spec.integer("maxReplicas", 1, MAX_INT32, MAX_INT32)
+    return scaler.spec.integer("maxReplicaCount", 0, MAX_INT32, _KEDA_MAXIMUM)
 
 
 def scaler_of(controller: ApiObject, dump: Dump) -> ApiObject | None:
@@ -88,7 +88,7 @@ def changes_only_thresholds(entry: Manifest, dump: Dump) -> bool:
     old = entry.existing(dump)
     if target is None or any(key.startswith(_KEDA_SETTINGS) for key in changed_metadata_keys(old, new)):
         return False
-    if maximum_of(new) < max(1, new.spec.integer("minReplicaCount", 0, _INT32, 0)):
+    if maximum_of(new) < max(1, new.spec.integer("minReplicaCount", 0, MAX_INT32, 0)):
         return False
     if old is not None:
         return _without_tuning(old) == _without_tuning(new)
@@ -96,7 +96,7 @@ def changes_only_thresholds(entry: Manifest, dump: Dump) -> bool:
     created = dump.get(_HPA, f"{entry.namespace}/keda-hpa-{entry.name}")
     if created is None or not scales(created, target) or new.spec.get("idleReplicaCount") is not None:
         return False
-    return bool(new.spec.get("minReplicaCount") == created.spec.integer("minReplicas", 0, _INT32, 1))
+    return bool(new.spec.get("minReplicaCount") == created.spec.integer("minReplicas", 0, MAX_INT32, 1))
 
 
 def enforce_autoscalers(dump: Dump, before: Dump, objects: Collection[ApiObject]) -> None:
@@ -114,7 +114,7 @@ def enforce_autoscalers(dump: Dump, before: Dump, objects: Collection[ApiObject]
                 dump.report.add("no-target", f"{autoscaler.full_name} ({name})")
         elif autoscaler.title in applied or target.title in applied:
             replicas = replicas_of(target)
-            minimum = autoscaler.spec.integer("minReplicas", 0, _INT32, 1)
+            minimum = autoscaler.spec.integer("minReplicas", 0, MAX_INT32, 1)
             wanted = _wanted_now(before.get(_HPA, autoscaler.full_name), autoscaler)
             bounded = min(max(replicas, minimum, wanted), maximum_of(autoscaler))
             if replicas and bounded != replicas:  # An autoscaler leaves a target with 0 replicas alone.
@@ -149,7 +149,7 @@ def _wanted_now(old: ApiObject | None, new: ApiObject) -> int:
     ratio = max((amount / targets[metric] for metric, amount in measured.items() if targets.get(metric)), default=0)
     if ratio <= 1 + _TOLERANCE:
         return 0
-    return math.ceil(ratio * old.status.integer("currentReplicas", 0, _INT32, 0))
+    return math.ceil(ratio * old.status.integer("currentReplicas", 0, MAX_INT32, 0))
 
 
 def _targets(autoscaler: ApiObject) -> dict[str, Fraction]:

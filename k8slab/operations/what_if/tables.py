@@ -14,12 +14,12 @@ from k8slab.domain.columns import Codes
 from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.domain.state_codes import READY
 from k8slab.operations.what_if.findings.readiness import Readiness
 from k8slab.operations.what_if.findings.simulated_change import Harm
 from k8slab.operations.what_if.outcomes import BLOCKED, FAILURES, RUNNING, Comparison, Outcome, Pod
 from k8slab.operations.what_if.rollouts import RolloutRow
 from k8slab.operations.what_if.steady_state import SteadyState
-from k8slab.state.columns import READY
 
 _STATUSES: Final = np.array([state.value.replace("_", " ") for state in NODE_STATES], dtype=object)
 

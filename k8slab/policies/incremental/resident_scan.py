@@ -24,6 +24,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.devices import tracked_devices
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
+from k8slab.domain.state_codes import NODE_ADDED_EVENT, NODE_REMOVED_EVENT
 from k8slab.policies.engine.compiled import EncodedProblem, active_scores, tie_break_args, unsupported_field
 from k8slab.policies.engine.device_scan import DeviceScan, cannot_score_devices, scan_inputs, split_device_plugins
 from k8slab.policies.engine.dispatch import _cannot_scan
@@ -42,8 +43,6 @@ if TYPE_CHECKING:
     from k8slab.policies.engine.device_scores import ScoredDevices
 
 _IS_NODE_EVENT: Final = np.array([name.startswith("NODE_") for name in EVENT_TYPES])
-_NODE_ADDED: Final = EVENT_TYPES.index("NODE_ADDED")
-_NODE_REMOVED: Final = EVENT_TYPES.index("NODE_REMOVED")
 _CHANGES_CLASS: Final = np.array([name in ("POD_UPDATED", "LEAVING") for name in EVENT_TYPES])
 # Copying this many topology counts takes as long as undoing the placement of one pod.
 _COPIED_PER_POD: Final = 32_768
@@ -144,7 +143,7 @@ class ResidentScan(DeviceScan):
 
     def _sync_nodes(self, nodes: NodeColumns, event_types: list[int]) -> bool:
         """Follow events of nodes. Return False if they have changed more than the static tables can express."""
-        if _NODE_ADDED in event_types or self._node_attributes != lasting_attributes(nodes):
+        if NODE_ADDED_EVENT in event_types or self._node_attributes != lasting_attributes(nodes):
             return False
         snapshot = SchedulingSnapshot(nodes, self._snapshot.pods)
         # The first soft taint gives weight to a score that the tables lack, and removing the last takes it away.
@@ -152,7 +151,7 @@ class ResidentScan(DeviceScan):
             return False
         self._problem = replace(self._problem, pod_class=self._class_of_sample)
         self._load_static(snapshot, 0, len(snapshot.pods))
-        if _NODE_REMOVED in event_types and prepares(self._run.policy):
+        if NODE_REMOVED_EVENT in event_types and prepares(self._run.policy):
             self._encode_plugins()  # `prepare` can read the capacity of the cluster.
         return True
 

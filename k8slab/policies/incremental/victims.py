@@ -20,6 +20,7 @@ from k8slab.domain.pod_spec import PodTerm, Selector
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
 from k8slab.domain.runtime.fast_paths import PLACEMENT
 from k8slab.domain.selectors import selects
+from k8slab.domain.state_codes import POD_UPDATED_EVENT
 from k8slab.policies.engine.compiled import is_static
 from k8slab.policies.engine.preemption import (
     SearchCache,
@@ -46,7 +47,6 @@ if TYPE_CHECKING:
 
 _PREEMPTED: Final = LEAVING.index("preempted")
 _NODE_EVENTS: Final = {code for code, event_type in enumerate(EVENT_TYPES) if event_type.startswith("NODE_")}
-_POD_UPDATED: Final = EVENT_TYPES.index("POD_UPDATED")
 # The minimum number of nodes or pods that can be added before the arrays are rebuilt.
 _RESERVE: Final = 64
 
@@ -258,7 +258,11 @@ class VictimFinder:
             return
         # An event type is one byte, so the set of the bytes is the set of the event types.
         event_types = {*self._state.record(version).event_type.tobytes()}
-        if pod_count == self._state.pod_count and _POD_UPDATED not in event_types and not event_types & _NODE_EVENTS:
+        if (
+            pod_count == self._state.pod_count
+            and POD_UPDATED_EVENT not in event_types
+            and not event_types & _NODE_EVENTS
+        ):
             return
         specs = self._state.pod_columns(np.zeros(0, dtype=np.int64)).specs.values
         for spec in specs[self._spec_count :]:
@@ -288,7 +292,7 @@ class VictimFinder:
             moved = record.pod
             if event_types & _NODE_EVENTS:
                 self._searches = SearchCache(self._policy, state.schema, len(self._nodes.version))
-        if _POD_UPDATED in event_types:
+        if POD_UPDATED_EVENT in event_types:
             self._budget_selectors = None
         self._synced_version = state.version
         pods = state.pod_node, state.pod_priority, state.pod_started, state.pod_request

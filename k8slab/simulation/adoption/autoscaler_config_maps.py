@@ -9,11 +9,11 @@ from typing import Any, Final, NamedTuple
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.errors import InputError
 from k8slab.files.documents import parse_documents
+from k8slab.limits import MAX_INT32
 
 # Before version 1.30, the status was text, with two lines per group that matter here.
 _TEXT_HEADER: Final = "Cluster-autoscaler status at"
 _TEXT_GROUP: Final = re.compile(r"^\s*Name:\s+(\S+)\s+Health:(.*)", re.MULTILINE)
-_LARGEST: Final = 2**31 - 1
 
 
 class ListedGroup(NamedTuple):
@@ -57,10 +57,10 @@ def _group_of_yaml(entry: Fields) -> ListedGroup:
     counts = health.inside("nodeCounts", "registered")
     return ListedGroup(
         entry.required_text("name"),
-        health.integer("minSize", 0, _LARGEST, 0),
-        health.integer("maxSize", 0, _LARGEST),
-        None if counts.get("total") is None else counts.integer("total", 0, _LARGEST),
-        health.integer("cloudProviderTarget", 0, _LARGEST, 0),
+        health.integer("minSize", 0, MAX_INT32, 0),
+        health.integer("maxSize", 0, MAX_INT32),
+        None if counts.get("total") is None else counts.integer("total", 0, MAX_INT32),
+        health.integer("cloudProviderTarget", 0, MAX_INT32, 0),
     )
 
 

@@ -16,6 +16,7 @@ from k8slab.domain.api_parsing import parse_selector
 from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
+from k8slab.limits import MAX_INT32
 from k8slab.simulation.adoption.hpa_versions import SOURCES, as_version_2
 from k8slab.simulation.adoption.workloads import AdoptedWorkload
 from k8slab.simulation.pod_autoscaling.horizontal import HorizontalAutoscaler
@@ -25,7 +26,6 @@ from k8slab.units import parse_quantity
 
 Scalable = ImportedDeployment | ImportedStatefulSet
 
-_INT32: Final = 2**31 - 1
 _DEFAULT_UTILIZATION: Final = 80
 _AMOUNTS: Final = ("averageUtilization", "averageValue", "value")
 
@@ -78,7 +78,7 @@ def read_autoscaler(
     """
     hpa = as_version_2(hpa)
     metrics = [_metric(hpa, entry, pods, report, modeled) for entry in _metric_entries(hpa)]
-    minimum, maximum = hpa.spec.integer("minReplicas", 0, _INT32, 1), hpa.spec.integer("maxReplicas", 1, _INT32)
+    minimum, maximum = hpa.spec.integer("minReplicas", 0, MAX_INT32, 1), hpa.spec.integer("maxReplicas", 1, MAX_INT32)
     try:
         return HorizontalAutoscaler(
             workload, minimum, maximum, metrics, name=hpa.full_name, behavior=hpa.spec.get("behavior")

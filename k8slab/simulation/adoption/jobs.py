@@ -10,8 +10,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.replicas import desired_job_pods
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
+from k8slab.limits import MAX_INT32
 
-_INT32: Final = 2**31 - 1
 _DEFAULT_BACKOFF_LIMIT: Final = 6
 # The exit codes of a container that SIGKILL or SIGTERM ends.
 _SIGNAL_CODES: Final = {137, 143}
@@ -25,10 +25,10 @@ def job_fields(job: ApiObject, pods: list[ApiObject], now_ns: int | None, *, dea
     """
     spec, status, parallelism = job.spec, (job.previous or job).status, desired_job_pods(job, pods)
     succeeded = sum(pod.status.get("phase") == "Succeeded" for pod in pods)
-    succeeded = max(succeeded, status.integer("succeeded", 0, _INT32, 0))
-    completions = spec.integer("completions", 0, _INT32, parallelism + succeeded)
+    succeeded = max(succeeded, status.integer("succeeded", 0, MAX_INT32, 0))
+    completions = spec.integer("completions", 0, MAX_INT32, parallelism + succeeded)
     per_index, max_failed, seconds = (
-        None if spec.get(key) is None else spec.integer(key, 0, _INT32)
+        None if spec.get(key) is None else spec.integer(key, 0, MAX_INT32)
         for key in ("backoffLimitPerIndex", "maxFailedIndexes", "activeDeadlineSeconds")
     )
     ranges = re.findall(r"(\d+)(?:-(\d+))?", str(status.get("failedIndexes") or ""))
@@ -45,12 +45,14 @@ def job_fields(job: ApiObject, pods: list[ApiObject], now_ns: int | None, *, dea
         max_failed_indexes=None if max_failed is None else max_failed - failed_indexes,
         deadline_ns=max(0, seconds * SECOND_NS - elapsed_ns) if deadline and seconds is not None else NEVER,
     )
-    failures_allowed = spec.integer("backoffLimit", 0, _INT32, _DEFAULT_BACKOFF_LIMIT if per_index is None else _INT32)
+    failures_allowed = spec.integer(
+        "backoffLimit", 0, MAX_INT32, _DEFAULT_BACKOFF_LIMIT if per_index is None else MAX_INT32
+    )
     remaining = max(1, completions - succeeded - failed_indexes)
     return {
         "parallelism": min(parallelism, remaining),
         "completions": remaining,
-        "backoff_limit": max(0, failures_allowed - status.integer("failed", 0, _INT32, 0)),
+        "backoff_limit": max(0, failures_allowed - status.integer("failed", 0, MAX_INT32, 0)),
         "job_rules": rules,
     }
 

@@ -13,9 +13,9 @@ from k8slab.datasets.cluster import Cluster
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.columns import Taint
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT, SCALE_DOWN_DISABLED
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
+from k8slab.domain.state_codes import READY
 from k8slab.domain.taints import taint_text
 from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
 from k8slab.simulation.adoption.node_descriptions import as_quantities, node_type
@@ -25,7 +25,6 @@ from k8slab.simulation.node_autoscaling.node_labels import TRANSIENT_TAINTS, nod
 from k8slab.simulation.node_autoscaling.node_prices import NodePrices
 
 _LABELS_OF_ONE_NODE: Final = (HOSTNAME, SCALE_DOWN_DISABLED, DO_NOT_DISRUPT)
-_READY: Final = NODE_STATES.index(NodeState.READY)
 
 
 class GroupReader:
@@ -70,7 +69,7 @@ class GroupReader:
         kind, rows = max(by_kind.items(), key=lambda item: len(item[1]))
         if len(by_kind) > 1:
             self._report.add("mixed-group", f"{name} ({' in '.join(filter(None, kind))})")
-        return [row for row in rows if self._cluster.states[row] == _READY] or rows
+        return [row for row in rows if self._cluster.states[row] == READY] or rows
 
     def _lasting_taints(self, rows: list[int]) -> list[Taint]:
         first, *others = (self._cluster.taints[row] or () for row in rows)

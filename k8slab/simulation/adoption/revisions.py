@@ -15,9 +15,9 @@ from k8slab.datasets.kubernetes.kinds.template_form import digest
 from k8slab.datasets.kubernetes.ownership import REVISION_HASH, TEMPLATE_HASH, deployments_by_replica_set, is_applied
 from k8slab.datasets.kubernetes.pruning import DAEMON_GENERATION
 from k8slab.datasets.kubernetes.replicas import strategy_fields
+from k8slab.limits import MAX_INT32
 from k8slab.simulation.adoption.pod_templates import created_at, newest
 
-_INT32: Final = 2**31 - 1
 ROLLING_KINDS: Final[dict[str, Kind]] = {kind: kind for kind in ("Deployment", "StatefulSet", "DaemonSet")}
 # The status fields that count all pods of a controller, and its updated pods.
 _STATUS_COUNTS: Final = {"DaemonSet": ("currentNumberScheduled", "updatedNumberScheduled")}
@@ -45,7 +45,7 @@ class Revision:
     def size(self) -> int:
         """The desired number of pods."""
         active = sum(not pod.metadata.get("deletionTimestamp") for pod in self.pods)
-        return active if self.replica_set is None else self.replica_set.spec.integer("replicas", 0, _INT32, active)
+        return active if self.replica_set is None else self.replica_set.spec.integer("replicas", 0, MAX_INT32, active)
 
     @property
     def created_at(self) -> str:

@@ -15,11 +15,11 @@ from k8slab.domain.health.node_lifecycle.taint_eviction import admitted_tolerati
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe, ProbeKind
 from k8slab.domain.instants import SECOND_NS
+from k8slab.limits import MAX_INT32
 from k8slab.simulation.workloads.imported import EVICTED_IN, GONE_IN, READY_IN
 from k8slab.simulation.workloads.specs import GRACE_KEY, grace_label
 from k8slab.units import format_duration
 
-_INT32: Final = 2**31 - 1
 _DEFAULT_GRACE_SECONDS: Final = 30
 # A pod that is not ready this long after its probes would first allow it is taken to be broken.
 _STARTING_SLACK_NS: Final = 30 * SECOND_NS
@@ -56,12 +56,12 @@ def _probe(container: Fields, kind: ProbeKind) -> Probe | None:
     if not fields.content:
         return None
     # The API server replaces 0 with the default.
-    successes = fields.integer("successThreshold", 0, _INT32, 0) or 1
+    successes = fields.integer("successThreshold", 0, MAX_INT32, 0) or 1
     return Probe(
         kind,
-        initial_delay_seconds=fields.integer("initialDelaySeconds", 0, _INT32, 0),
+        initial_delay_seconds=fields.integer("initialDelaySeconds", 0, MAX_INT32, 0),
         success_threshold=successes if kind is ProbeKind.READINESS else 1,
-        period_seconds=fields.integer("periodSeconds", 0, _INT32, 0) or 10,
+        period_seconds=fields.integer("periodSeconds", 0, MAX_INT32, 0) or 10,
     )
 
 

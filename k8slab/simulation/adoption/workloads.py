@@ -35,6 +35,7 @@ from k8slab.datasets.kubernetes.templates import (
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.resources import PODS, unit_of
 from k8slab.domain.taints import toleration_text
+from k8slab.limits import MAX_INT32
 from k8slab.simulation.adoption.jobs import job_fields
 from k8slab.simulation.adoption.mutations import only_recommends
 from k8slab.simulation.adoption.pod_templates import NextPod, copy_of, newest, next_pod
@@ -51,7 +52,6 @@ from k8slab.simulation.workloads.imported import (
 )
 from k8slab.simulation.workloads.specs import MOST_AT_ONCE
 
-_INT32: Final = 2**31 - 1
 # The kinds whose objects affect the conversion of one workload at most. A LimitRange, say, may affect all.
 _LOCAL_KINDS: Final = frozenset({
     *CONTROLLER_KINDS, "Pod", "HorizontalPodAutoscaler", "Service", "PodDisruptionBudget", "Node", "CSINode",
@@ -267,7 +267,7 @@ class _Converter:
             **common,
             replicas=replicas,
             parallel=parallel,
-            first_ordinal=controller.spec.inside("ordinals").integer("start", 0, _INT32, 0),
+            first_ordinal=controller.spec.inside("ordinals").integer("start", 0, MAX_INT32, 0),
         )
 
     def _replicas(self, controller: ApiObject, pods: list[ApiObject]) -> int:
@@ -282,7 +282,7 @@ def _rollout(controller: ApiObject, old: list[Revision], current: Revision, numb
     """Return the state of a rollout, without its templates."""
     live = controller.previous or controller
     sizes = [revision.size for revision in (*old, current)]
-    replicas = live.spec.integer("replicas", 0, _INT32, sum(sizes)) if live.is_live else sum(sizes)
+    replicas = live.spec.integer("replicas", 0, MAX_INT32, sum(sizes)) if live.is_live else sum(sizes)
     if sum(map(bool, sizes)) == 1 and len(old) == 1 and old[0].replica_set is None and controller.previous:
         sizes = [replicas, 0]  # The controller replaces any missing pods.
     stable = live.status.text("currentRevision")

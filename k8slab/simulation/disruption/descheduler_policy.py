@@ -23,6 +23,7 @@ from k8slab.domain.disruption.descheduler_policy import (
 )
 from k8slab.domain.pod_spec import Requirement, Selector
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32
 from k8slab.simulation.disruption.descheduler_validation import check_evictor, check_metrics_providers, check_strategy
 from k8slab.units import configured_duration_ns
 
@@ -30,7 +31,6 @@ _API_VERSION: Final = "descheduler/v1alpha2"
 _EVICTOR: Final = "DefaultEvictor"
 # This plugin evicts only pods that have ended, which hold no resources.
 _FAILED_PODS: Final = "RemoveFailedPods"
-_MAX: Final = 2**31 - 1
 _POLICY_FIELDS: Final = (
     "apiVersion kind metadata profiles nodeSelector maxNoOfPodsToEvictPerNode maxNoOfPodsToEvictPerNamespace "
     "maxNoOfPodsToEvictTotal evictionFailureEventNotification metricsCollector metricsProviders gracePeriodSeconds"
@@ -179,7 +179,7 @@ def _read_protections(arguments: Fields, unmodeled: list[str]) -> Protections:
     _check_keys(threshold, "name value")
     if threshold.text("name") not in ("", "system-cluster-critical"):
         unmodeled.append("priorityThreshold.name (give its value instead)")
-    priority = threshold.integer("value", -_MAX, names.SYSTEM_CRITICAL, names.SYSTEM_CRITICAL)
+    priority = threshold.integer("value", -MAX_INT32, names.SYSTEM_CRITICAL, names.SYSTEM_CRITICAL)
     evicts_critical = arguments.flag("evictSystemCriticalPods") or "SystemCriticalPods" in disabled
     return Protections(
         daemon_sets=not (arguments.flag("evictDaemonSetPods") or "DaemonSetPods" in disabled),
@@ -189,7 +189,7 @@ def _read_protections(arguments: Fields, unmodeled: list[str]) -> Protections:
         without_budget=arguments.flag("ignorePodsWithoutPDB") or "PodsWithoutPDB" in extra,
         priority=None if evicts_critical else priority,
         selector=_selector(arguments, "labelSelector"),
-        min_replicas=arguments.integer("minReplicas", 0, _MAX, 0),
+        min_replicas=arguments.integer("minReplicas", 0, MAX_INT32, 0),
         min_age_ns=configured_duration_ns(arguments.text("minPodAge") or "0s", arguments.where("minPodAge")),
         prefer_no_eviction=arguments.choice("noEvictionPolicy", ("Preferred", "Mandatory"), "Preferred") == "Mandatory",
         node_fit=arguments.flag("nodeFit"),
@@ -227,12 +227,12 @@ def _read_strategy(name: str, arguments: Fields) -> Strategy:
         case names.RESTARTS:
             return replace(
                 strategy,
-                restart_threshold=arguments.integer("podRestartThreshold", 1, _MAX),
+                restart_threshold=arguments.integer("podRestartThreshold", 1, MAX_INT32),
                 counts_init_restarts=arguments.flag("includingInitContainers"),
             )
         case names.LIFETIME:
             # Without a limit, pods of any age match the other filters.
-            return replace(strategy, max_lifetime_s=arguments.integer("maxPodLifeTimeSeconds", 0, _MAX, -1))
+            return replace(strategy, max_lifetime_s=arguments.integer("maxPodLifeTimeSeconds", 0, MAX_INT32, -1))
     return strategy
 
 
@@ -250,7 +250,7 @@ def _with_thresholds(strategy: Strategy, arguments: Fields) -> Strategy:
         thresholds=thresholds,
         targets=targets,
         deviation=deviation,
-        number_of_nodes=arguments.integer("numberOfNodes", 0, _MAX, 0),
+        number_of_nodes=arguments.integer("numberOfNodes", 0, MAX_INT32, 0),
         max_per_node=_limit(arguments.inside("evictionLimits"), "node"),
         only_thresholded_resources=bool(_choices(arguments, "evictionModes", ("OnlyThresholdingResources",))),
     )
@@ -288,7 +288,7 @@ def _choices(fields: Fields, key: str, options: Collection[str]) -> tuple[str, .
 
 
 def _limit(fields: Fields, key: str) -> int | None:
-    return None if fields.get(key) is None else fields.integer(key, 0, _MAX)
+    return None if fields.get(key) is None else fields.integer(key, 0, MAX_INT32)
 
 
 def _percentages(fields: Fields, key: str) -> dict[str, float]:

@@ -13,13 +13,13 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
+from k8slab.domain.state_codes import PENDING, RUNNING
 from k8slab.errors import InputError
 from k8slab.simulation.jobs.deferral import Deferral
 from k8slab.simulation.jobs.load_factor import LATEST_NS
 from k8slab.simulation.runtime.world import World
 from k8slab.simulation.workloads.arrivals import DAY_NS
 from k8slab.simulation.workloads.specs import Job, Part
-from k8slab.state.columns import PENDING, RUNNING
 from k8slab.units import counted, duration_ns, format_duration
 
 # How long pods may wait on an otherwise idle cluster, if a controller could still make room for them.

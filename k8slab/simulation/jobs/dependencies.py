@@ -11,8 +11,8 @@ from k8slab.datasets.dependencies import filled_cells, job_names, read_dependenc
 from k8slab.datasets.workload import Workload
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.job_columns import DEPENDS_ON
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.simulation.runtime.world import World
-from k8slab.state.columns import SUCCEEDED
 
 
 class Dependencies:

@@ -12,9 +12,9 @@ from k8slab.application.workloads.controller import WorkloadController
 from k8slab.domain.arrays import Ints
 from k8slab.domain.job_columns import GANG, MIN_COUNT_LABEL
 from k8slab.domain.ports.state import is_terminating
+from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.workloads.kubelets import Kubelets
 from k8slab.state.cluster_state import ClusterState
-from k8slab.state.columns import FAILED
 
 
 class BarePods(NamedTuple):

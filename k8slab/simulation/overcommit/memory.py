@@ -21,11 +21,11 @@ from k8slab.domain.health.node_lifecycle.node_taints import MEMORY_PRESSURE
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import MEMORY
+from k8slab.domain.state_codes import FAILED
 from k8slab.simulation.disruption.evictor import ensure_evictor, pods_of_kind
 from k8slab.simulation.overcommit.delivered import capacity_for_pods
 from k8slab.simulation.overcommit.limits import PodLimits
 from k8slab.simulation.overcommit.pod_containers import PodContainers
-from k8slab.state.columns import FAILED
 from k8slab.state.tables import Column
 from k8slab.units import format_amount
 

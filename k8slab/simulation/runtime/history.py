@@ -13,12 +13,11 @@ import numpy.typing as npt
 from k8slab.application.runtime.event_log import EventLog
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.resources import CPU, MEMORY, ResourceSchema
+from k8slab.domain.state_codes import READY
 from k8slab.state import EVENT_TYPES, ClusterState
 
 _EVENT_CODES: Final = {event_type: code for code, event_type in enumerate(EVENT_TYPES)}
-_READY: Final = NODE_STATES.index(NodeState.READY)
 
 
 @dataclass(frozen=True, eq=False)
@@ -306,5 +305,5 @@ class History:
     def _is_ready(self, event_type: int, node: int, value: int) -> bool:
         """Return whether a node is ready after a journal entry. Nodes added during the run start ready."""
         if event_type == _EVENT_CODES["NODE_ADDED"]:
-            return node >= len(self._initial_states) or int(self._initial_states[node]) == _READY
-        return event_type == _EVENT_CODES["NODE_STATE"] and value == _READY
+            return node >= len(self._initial_states) or int(self._initial_states[node]) == READY
+        return event_type == _EVENT_CODES["NODE_STATE"] and value == READY

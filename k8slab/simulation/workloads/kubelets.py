@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -12,12 +12,11 @@ from k8slab import kernels
 from k8slab.application.runtime.calendar import Rank
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.models import POD_PHASES, PodPhase
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.state_codes import SUCCEEDED
 from k8slab.simulation.runtime.timers import Timers
 from k8slab.state.tables import Column
 
-_SUCCEEDED: Final = POD_PHASES.index(PodPhase.SUCCEEDED)
 # A predicted container fault: its time, the pod row and the container's start time.
 PredictedFault = tuple[int, int, int]
 
@@ -325,7 +324,7 @@ class Kubelets:
             _, finished = self._timers.take_before(now_ns + 1)
             if self._any_down and self.is_stalled is not None:
                 finished = finished[~self.is_stalled(finished)]
-            self._state.finish(np.sort(finished), _SUCCEEDED)
+            self._state.finish(np.sort(finished), SUCCEEDED)
             self._seen = self._state.version
 
     def _catch_up(self) -> None:

@@ -15,9 +15,10 @@ from k8slab._advice import advice
 from k8slab._suggestions import SuggestsConstructors
 from k8slab.domain.arrays import Floats, Ints
 from k8slab.domain.columns import NEVER
-from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, ScalePort
+from k8slab.domain.ports import ClusterStatePort, ScalePort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.resources import CPU, MEMORY, is_gpu
+from k8slab.domain.state_codes import LEAVING_EVENT
 from k8slab.errors import InputError
 from k8slab.kernels.pod_autoscaling.horizontal_columns import UsageSources
 from k8slab.simulation.distributions import Duration
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
     from k8slab.simulation.workloads.usage_series import PodSeries
 
 _PPM: Final = 1_000_000
-_TERMINATING: Final = EVENT_TYPES.index("LEAVING")
 
 
 @dataclass(frozen=True)
@@ -203,7 +203,7 @@ class PodUsage:
             return self._terminating_ns
         record = state.record(self._seen)
         self._seen = state.version
-        (entries,) = (record.event_type == _TERMINATING).nonzero()
+        (entries,) = (record.event_type == LEAVING_EVENT).nonzero()
         if len(entries):
             rows = record.pod[entries]
             if rows.max() >= len(self._terminating_ns):

@@ -3,10 +3,11 @@
 import numpy as np
 import pytest
 
-from k8slab.application.disruption.evictor import CORDONED, OPERATOR, Cordon, Evictor, is_cordoned
+from k8slab.application.disruption.evictor import OPERATOR, Cordon, Evictor, is_cordoned
 from k8slab.application.runtime.labels import GRACE_SECONDS
 from k8slab.domain.columns import Codes, Taint
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
+from k8slab.domain.state_codes import CORDONED
 from tests.support.scheduling.small_states import add_pod, state_of
 
 SECOND = 10**9

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from k8slab.application.disruption.evictor import Evictor
-from k8slab.application.health.node_lifecycle import UNKNOWN, NodeLifecycleController
+from k8slab.application.health.node_lifecycle import NodeLifecycleController
 from k8slab.application.runtime.calendar import Calendar
 from k8slab.application.runtime.event_log import EventLog
 from k8slab.domain.columns import Codes, Taint, Toleration
@@ -39,6 +39,7 @@ from k8slab.domain.health.node_lifecycle.zones import (
 )
 from k8slab.domain.instants import SECOND_NS as S
 from k8slab.domain.pod_spec import ZONE
+from k8slab.domain.state_codes import UNKNOWN
 from k8slab.errors import InputError
 from k8slab.infrastructure import VirtualClock
 from k8slab.state import ClusterState

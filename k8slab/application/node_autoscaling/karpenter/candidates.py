@@ -21,10 +21,10 @@ from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
 from k8slab.domain.node_autoscaling.karpenter.budgets import ActiveBudget, allowed_disruptions
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort
+from k8slab.domain.state_codes import NODE_ADDED_EVENT
 
 # Pod events that restart a node's consolidate_after timer.
 _POD_EVENTS = np.isin(EVENT_TYPES, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
-_NODE_ADDED = EVENT_TYPES.index("NODE_ADDED")
 # A cordoned node is neither being disrupted nor NotReady, so it does not use a budget.
 _IS_UNREADY = np.array([state in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])
 
@@ -125,8 +125,8 @@ class CandidateFinder:
         record = self._state.record(self._version)
         self._version = version
         # An event type is one byte, so this searches the event types.
-        if _NODE_ADDED in record.event_type.tobytes():
-            joined = record.event_type == _NODE_ADDED
+        if NODE_ADDED_EVENT in record.event_type.tobytes():
+            joined = record.event_type == NODE_ADDED_EVENT
             self._last_event_ns[record.node[joined]] = self._joined_ns[record.node[joined]] = record.at_ns[joined]
         kernels.disruption.record_pod_events(
             *record, _POD_EVENTS, self._state.pod_node, self._pods.all_statuses(), self._last_event_ns

@@ -16,11 +16,9 @@ from k8slab.application.node_autoscaling.feasibility import FeasibilityCache
 from k8slab.application.node_autoscaling.node_provider import NodeProviderPort
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import with_room
-from k8slab.domain.models import NODE_STATES, NodeState
 from k8slab.domain.ports import ClusterStatePort
+from k8slab.domain.state_codes import READY
 from k8slab.kernels.node_autoscaling.node_claims_columns import ClaimNodes
-
-_READY = NODE_STATES.index(NodeState.READY)
 
 
 class SortedNodeIndex:
@@ -97,7 +95,7 @@ class SortedNodeIndex:
             self._by_name,
             alive,
             state.node_state,
-            _READY,
+            READY,
             marked,
             state.allocatable,
             state.requested,

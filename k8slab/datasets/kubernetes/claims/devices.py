@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from k8slab.datasets.kubernetes.claims.pods import milli_amount, milli_amounts
 from k8slab.datasets.kubernetes.fields import Fields
 from k8slab.domain.api_parsing import parse_node_terms
@@ -18,8 +16,7 @@ from k8slab.domain.claims.objects import (
     Share,
 )
 from k8slab.domain.pod_spec import DeviceAmounts, NodeTerms
-
-_LARGEST: Final = 2**63 - 1
+from k8slab.limits import MAX_INT64
 
 
 def device_slice(name: str, spec: Fields) -> DeviceSlice:
@@ -29,8 +26,8 @@ def device_slice(name: str, spec: Fields) -> DeviceSlice:
     return DeviceSlice(
         driver,
         pool.required_text("name"),
-        generation=pool.integer("generation", 0, _LARGEST, 0),
-        slice_count=pool.integer("resourceSliceCount", 0, _LARGEST, 1),
+        generation=pool.integer("generation", 0, MAX_INT64, 0),
+        slice_count=pool.integer("resourceSliceCount", 0, MAX_INT64, 1),
         node=spec.text("nodeName"),
         nodes=None if per_device else _selected_nodes(spec),
         devices=tuple(_device(driver, device, per_device) for device in spec.items("devices")),
@@ -99,7 +96,7 @@ def _device(driver: str, device: Fields, selects_nodes: bool) -> Device:
 
 def _attribute(name: str, value: Fields) -> Attribute:
     if value.get("int") is not None:
-        return Attribute(name, "int", value.integer("int", -_LARGEST - 1, _LARGEST))
+        return Attribute(name, "int", value.integer("int", -MAX_INT64 - 1, MAX_INT64))
     if value.get("bool") is not None:
         return Attribute(name, "bool", value.flag("bool"))
     kind = "string" if value.get("version") is None else "version"

@@ -33,6 +33,7 @@ from k8slab.domain.claims.objects import (
     VolumeClaim,
 )
 from k8slab.domain.pod_spec import ZONE, DeviceClaimSpec, NodeTerm, NodeTerms, Requirement, Selector
+from k8slab.limits import MAX_INT64
 
 _DEFAULT_CLASS: Final = (
     "storageclass.kubernetes.io/is-default-class",
@@ -47,7 +48,6 @@ _MIGRATED: Final = {
     "cinder": ("cinder.csi.openstack.org", "volumeID", "kubernetes.io/cinder"),
 }
 _DRIVER_OF_PROVISIONER: Final = {provisioner: driver for driver, _, provisioner in _MIGRATED.values()}
-_LARGEST: Final = 2**63 - 1
 
 
 def claim_objects(dump: Dump) -> ClaimObjects:
@@ -247,7 +247,7 @@ def _capacity(root: Fields) -> StorageCapacity:
 
 def _node_driver(driver: Fields) -> NodeDriver:
     allocatable = driver.inside("allocatable")
-    limit = None if allocatable.get("count") is None else allocatable.integer("count", 0, _LARGEST)
+    limit = None if allocatable.get("count") is None else allocatable.integer("count", 0, MAX_INT64)
     return NodeDriver(driver.required_text("name"), limit, driver.texts("topologyKeys"))
 
 

@@ -21,6 +21,7 @@ from k8slab.domain.pod_spec import (
     VolumeRequest,
     VolumeUse,
 )
+from k8slab.limits import MAX_INT64
 
 # The volume sources that kube-scheduler's filters examine.
 _SOURCES: Final = frozenset({
@@ -32,7 +33,6 @@ CLASS_PREFIX: Final = "deviceclass.resource.kubernetes.io/"
 EXTENDED_CLASSES: Final = "k8slab.io/extended-resources"
 _CLASS_ANNOTATION: Final = "volume.beta.kubernetes.io/storage-class"
 _OPERATORS: Final = ("Equal", "Exists")
-_LARGEST: Final = 2**63 - 1
 
 
 @once_per_object
@@ -187,7 +187,7 @@ def _device_request(name: str, fields: Fields) -> DeviceRequest:
         name,
         fields.required_text("deviceClassName"),
         cel_selectors(fields),
-        count=fields.integer("count", 0, _LARGEST, 1) or 1,
+        count=fields.integer("count", 0, MAX_INT64, 1) or 1,
         takes_all=fields.choice("allocationMode", ("ExactCount", "All"), "ExactCount") == "All",
         admin_access=fields.flag("adminAccess"),
         tolerations=device_tolerations(fields),

@@ -15,6 +15,7 @@ from k8slab.datasets.kubernetes.kinds.merging import merged
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.kueue.config import QUEUE_LABEL
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32
 
 WORKLOAD_KIND: Final = "WorkloadKind"
 # The annotation of a generated controller that holds KIND/NAME of the object that it stands for.
@@ -22,7 +23,6 @@ EXPANDED_FROM: Final = "k8slab.io/expanded-from"
 
 Entry = Mapping[str, Any]
 
-_INT32: Final = 2**31 - 1
 _ENTRY_KEYS: Final = ("pods", "controller", "nameLabel", "suspend", "notModeled")
 _POD_KEYS: Final = (
     "each", "name", "template", "defaultTemplate", "sidecar", "replicas", "atLeast", "atMost", "minus", "times",
@@ -300,11 +300,11 @@ def _count(scope: Fields, pods: Fields) -> int:
     def number(key: str, default: int) -> int:
         paths = str(pods.get(key))
         if found := _find(scope, paths):
-            return found.parent.integer(found.key, 0, _INT32)
+            return found.parent.integer(found.key, 0, MAX_INT32)
         last = paths.rpartition("|")[2]
         return int(last) if re.fullmatch("[0-9]{1,9}", last) else default
 
-    replicas = min(max(number("replicas", 1), number("atLeast", 0)), number("atMost", _INT32))
+    replicas = min(max(number("replicas", 1), number("atLeast", 0)), number("atMost", MAX_INT32))
     return max(0, replicas - number("minus", 0)) * number("times", 1)
 
 

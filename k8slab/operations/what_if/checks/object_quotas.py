@@ -11,9 +11,9 @@ from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.datasets.kubernetes.templates import same_template, template_pod
+from k8slab.limits import MAX_INT32
 from k8slab.operations.what_if.checks.object_counts import count_resources, counts_objects
 
-_INT32: Final = 2**31 - 1
 _REPLICA_SETS: Final = "count/replicasets.apps"
 _COUNTED_KINDS: Final = (
     "Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service", "LimitRange",
@@ -130,7 +130,7 @@ def _claims(dump: Dump, namespace: str) -> list[_Claims]:
     existing = _in_namespace(dump, "PersistentVolumeClaim", namespace)
     claims = [_Claims(obj.spec, 1) for obj in existing]
     for stateful_set in _in_namespace(dump, "StatefulSet", namespace):
-        replicas = stateful_set.spec.integer("replicas", 0, _INT32, 1)
+        replicas = stateful_set.spec.integer("replicas", 0, MAX_INT32, 1)
         for template in stateful_set.spec.items("volumeClaimTemplates"):
             prefix = f"{template.inside('metadata').text('name')}-{stateful_set.name}"
             created = sum(claim.name.rpartition("-")[0] == prefix for claim in existing)

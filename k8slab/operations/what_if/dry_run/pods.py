@@ -17,11 +17,11 @@ from k8slab.datasets.kubernetes.selection import is_scheduled_by
 from k8slab.datasets.kubernetes.templates import owner_references, same_template, template_pod
 from k8slab.domain.object_store import Body, ObjectKey
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
+from k8slab.limits import MAX_INT32
 from k8slab.operations.what_if.dry_run.dependencies import DERIVED_FIELDS, Decision, Dependencies
 from k8slab.operations.what_if.manifest_files import PodResult, Remark
 from k8slab.simulation.adoption.server_admission import ServerAdmission
 
-_INT32: Final = 2**31 - 1
 # An owner reference needs one, and the owner may not exist yet.
 _OWNER_UID: Final = "00000000-0000-0000-0000-000000000000"
 _MAX_PREFIX_CHARS: Final = 50
@@ -69,7 +69,8 @@ def validate_pod(
 
 def _creates_pods(old: ApiObject, new: ApiObject) -> bool:
     grows = any(
-        new.spec.integer(key, 0, _INT32, 1) > old.spec.integer(key, 0, _INT32, 1) for key in ("replicas", "parallelism")
+        new.spec.integer(key, 0, MAX_INT32, 1) > old.spec.integer(key, 0, MAX_INT32, 1)
+        for key in ("replicas", "parallelism")
     )
     resumes = any(old.spec.flag(key) and not new.spec.flag(key) for key in ("suspend", "paused"))
     return grows or resumes or not same_template(template_pod(old), template_pod(new))

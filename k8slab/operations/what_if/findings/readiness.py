@@ -11,12 +11,12 @@ import numpy as np
 
 from k8slab.domain.columns import NEVER
 from k8slab.domain.ports import EVENT_TYPES
+from k8slab.domain.state_codes import BOUND_EVENT
 from k8slab.operations.what_if.outcomes import Pod
 from k8slab.operations.what_if.steady_state import SteadyState
 
 _STARTS: Final = ("BOUND", "READY", "RESTARTED")
 _ENDS: Final = ("LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED")
-_BOUND: Final = EVENT_TYPES.index("BOUND")
 _CHANGES_READINESS: Final = np.array([event in (*_STARTS, *_ENDS) for event in EVENT_TYPES])
 
 
@@ -49,7 +49,7 @@ class Readiness:
         selected = selected[_CHANGES_READINESS[journal["verb"][selected]]]
         # Most entries are the bindings of the dump's pods, which come first.
         rows = journal["pod_row"][selected]
-        is_ready_at_start = (journal["verb"][selected] == _BOUND) & (journal["time_ns"][selected] == 0)
+        is_ready_at_start = (journal["verb"][selected] == BOUND_EVENT) & (journal["time_ns"][selected] == 0)
         is_ready_at_start &= state.pod_startup_ns[rows] == 0
         first_other = int(np.logical_and.accumulate(is_ready_at_start).sum())
         self._ready.update(rows[:first_other].tolist())
