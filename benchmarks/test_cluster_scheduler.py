@@ -16,10 +16,10 @@ from benchmarks.measuring import report
 from benchmarks.sizes import check_answer, sized
 from k8slab.domain.object_store import Create, ObjectKey
 from k8slab.infrastructure import KubernetesApi
-from tests.servers.control_plane import ControlPlane
-from tests.servers.processes import Server, wait_until
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest
 from tests.support.paths import ROOT
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.processes import Server, wait_until
 
 NODES, PODS = sized(1000, 10), sized(2000, 20)
 TURNS = sized(("kube-scheduler", "k8slab", "k8slab", "kube-scheduler"), ("kube-scheduler", "k8slab"))

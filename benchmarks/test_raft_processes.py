@@ -22,9 +22,9 @@ from benchmarks.measuring import report
 from benchmarks.sizes import assert_full_size, check_answer, sized
 from k8slab.application import ConsensusManager
 from k8slab.infrastructure import SqliteLogStore
-from tests.servers.processes import Server, free_port, program, wait_until
 from tests.support.orchestrator.orchestrators import pod
 from tests.support.raft.raft_processes import ProcessCluster, run_in_threads
+from tests.support.servers.processes import Server, free_port, program, wait_until
 
 COMMITS, VALUE_BYTES, PODS = sized(1600, 32), 100, sized(500, 5)
 CLIENTS = (1, 16)

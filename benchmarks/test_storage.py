@@ -22,7 +22,7 @@ from benchmarks.sizes import check_answer, sized
 from k8slab import KubernetesOrchestrator, Node, NodeState, Pod, PodPhase
 from k8slab.domain.columns import Codes
 from k8slab.infrastructure import SqlStorage
-from tests.servers.databases import Postgres
+from tests.support.servers.databases import Postgres
 
 pytestmark = pytest.mark.servers
 CALLS = sized(1_000, 20)

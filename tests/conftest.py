@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from tests.servers.control_plane import ControlPlane
-from tests.servers.databases import Postgres, Redis
-from tests.servers.prometheus import Prometheus
 from tests.support.kernel_cache import share_kernel_cache
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.databases import Postgres, Redis
+from tests.support.servers.prometheus import Prometheus
 
 # Use a headless backend. This must be set before matplotlib is imported.
 os.environ["MPLBACKEND"] = "Agg"

@@ -13,7 +13,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import Codes
 from k8slab.domain.job_columns import GANG, JOB, TENANT
 from k8slab.domain.resources import ResourceSchema
-from k8slab.simulation.adoption.group_members import POOL_KEYS
+from k8slab.simulation.adoption.node_autoscalers.group_members import POOL_KEYS
 from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL
 from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from k8slab.cli.comparison_output import print_document, print_summary
 from k8slab.cli.console import print_message, report_spinner
 from k8slab.cli.inputs import ClusterFile, WorkloadFile, load_inputs, report_version
 from k8slab.cli.options import (
@@ -29,7 +28,8 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
-from k8slab.cli.results import (
+from k8slab.cli.output.comparison_output import print_document, print_summary
+from k8slab.cli.output.results import (
     COMPARISON_FILES,
     REPORT,
     RunLog,

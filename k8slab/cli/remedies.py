@@ -9,7 +9,7 @@ import typer
 from rich.console import Console
 
 from k8slab.cli.console import plain, print_message, print_table
-from k8slab.cli.results import REMEDIES
+from k8slab.cli.output.results import REMEDIES
 from k8slab.errors import InputError, Interrupted
 from k8slab.files.csv_writer import csv_text
 

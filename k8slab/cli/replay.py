@@ -24,14 +24,8 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
-from k8slab.cli.remedies import (
-    MaxRunsOption,
-    RemediesOption,
-    remedy_files,
-    write_remedies,
-)
-from k8slab.cli.replay_output import explain_jobs, print_replay_answer, print_replay_json, print_replay_tables
-from k8slab.cli.results import (
+from k8slab.cli.output.replay_output import explain_jobs, print_replay_answer, print_replay_json, print_replay_tables
+from k8slab.cli.output.results import (
     REPLAY_FILES,
     REPORT,
     explorer_files,
@@ -39,6 +33,12 @@ from k8slab.cli.results import (
     result_folder,
     saved_on_interrupt,
     write_explorer,
+)
+from k8slab.cli.remedies import (
+    MaxRunsOption,
+    RemediesOption,
+    remedy_files,
+    write_remedies,
 )
 from k8slab.cli.simulate import parse_time
 from k8slab.cli.suite import BetterOption, MetricOption, SuiteOption, refuse_suite_options, suite_command

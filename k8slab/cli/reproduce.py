@@ -21,7 +21,7 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
-from k8slab.cli.results import (
+from k8slab.cli.output.results import (
     REPORT,
     REPRODUCTION_FILES,
     result_folder,

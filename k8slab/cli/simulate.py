@@ -22,15 +22,7 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
-from k8slab.cli.remedies import (
-    MaxRunsOption,
-    RemediesOption,
-    print_remedies,
-    remedies_document,
-    remedy_files,
-    write_remedies,
-)
-from k8slab.cli.results import (
+from k8slab.cli.output.results import (
     REPORT,
     explorer_files,
     report_files,
@@ -38,6 +30,14 @@ from k8slab.cli.results import (
     saved_on_interrupt,
     simulation_files,
     write_explorer,
+)
+from k8slab.cli.remedies import (
+    MaxRunsOption,
+    RemediesOption,
+    print_remedies,
+    remedies_document,
+    remedy_files,
+    write_remedies,
 )
 from k8slab.cli.simulation_input import load_simulation
 from k8slab.cli.usage_option import UsageOption, read_usage_option

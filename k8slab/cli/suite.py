@@ -12,7 +12,7 @@ import typer
 
 from k8slab.cli.console import print_json, print_message, print_table, report_spinner, show_answer
 from k8slab.cli.options import seed_range
-from k8slab.cli.results import REPORT, result_folder, saved_on_interrupt
+from k8slab.cli.output.results import REPORT, result_folder, saved_on_interrupt
 from k8slab.domain.notices import collected_warnings, warn_of_input
 from k8slab.errors import InputError, K8slabError
 

@@ -19,7 +19,7 @@ from k8slab.cli.options import (
     seed_range,
     seeds_option,
 )
-from k8slab.cli.results import REPORT, result_folder
+from k8slab.cli.output.results import REPORT, result_folder
 from k8slab.errors import InputError, UnknownName
 from k8slab.files.documents import parse_toml
 from k8slab.files.text import read_text

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from k8slab.application.custom_controllers.snapshots import WorkloadStatus as WorkloadStatus
     from k8slab.application.custom_controllers.view import ClusterView as ClusterView
     from k8slab.application.jobs.active_job import ActiveJob as ActiveJob
-    from k8slab.application.jobs.allocation import Capacity as Capacity
+    from k8slab.application.jobs.allocating.allocation import Capacity as Capacity
     from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling as ConservativeBackfilling
     from k8slab.application.jobs.baselines.gavel import GavelLas as GavelLas
     from k8slab.application.jobs.baselines.optimus import Optimus as Optimus
@@ -115,7 +115,7 @@ _EXPORTS = {
     "k8slab.application.custom_controllers.snapshots": ["NodeGroupStatus", "NodeStatus", "PodStatus", "WorkloadStatus"],
     "k8slab.application.custom_controllers.view": ["ClusterView"],
     "k8slab.application.jobs.active_job": ["ActiveJob"],
-    "k8slab.application.jobs.allocation": ["Capacity"],
+    "k8slab.application.jobs.allocating.allocation": ["Capacity"],
     "k8slab.application.jobs.progress": ["Checkpoints"],
     "k8slab.application.jobs.queue_policy": ["QueuePolicy"],
     "k8slab.application.jobs.queued_job": ["QueuedJob"],

@@ -11,7 +11,7 @@ import k8slab
 from k8slab.analysis import plots, style
 from k8slab.analysis.count_plot import plot_counts
 from k8slab.analysis.page import section
-from k8slab.analysis.runtime.outage_marks import shade_outages
+from k8slab.analysis.runtime.plots.outage_marks import shade_outages
 from k8slab.analysis.runtime.report import render
 from k8slab.analysis.table_layout import column_groups, has_long_word, is_long
 from k8slab.analysis.what_if import lead

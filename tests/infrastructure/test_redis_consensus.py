@@ -20,10 +20,10 @@ from k8slab.domain.ports import ConsensusPort
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.errors import InputError
 from k8slab.infrastructure import RedisConsensus, SqlStorage
-from tests.servers.databases import PASSWORD, Forwarder, Redis
-from tests.servers.processes import wait_until
 from tests.support.orchestrator.durable import Lab, pod, process_command
 from tests.support.paths import ROOT
+from tests.support.servers.databases import PASSWORD, Forwarder, Redis
+from tests.support.servers.processes import wait_until
 
 servers = pytest.mark.servers
 # No lease expires and no thread acts during a test. The test ends leases and calls the elections itself.

@@ -12,10 +12,10 @@ from k8slab.domain.object_store import AccessDenied, StoreUnavailable
 from k8slab.domain.raft.errors import NotCommitted
 from k8slab.errors import InputError
 from k8slab.infrastructure import RedisConsensus, SqlStorage
-from tests.servers.databases import PASSWORD, SentinelGroup
-from tests.servers.processes import wait_until
 from tests.support.orchestrator.durable import Lab, pod
 from tests.support.orchestrator.redis_failovers import count_losses, crash_with_lagging_replicas, planned
+from tests.support.servers.databases import PASSWORD, SentinelGroup
+from tests.support.servers.processes import wait_until
 
 pytestmark = pytest.mark.servers
 

@@ -18,7 +18,7 @@ from k8slab.analysis.jobs.report import ReplayPlots
 from k8slab.analysis.node_autoscaling.backtest_plots import BacktestPlots
 from k8slab.analysis.plots import ComparisonPlots, PlacementPlots
 from k8slab.analysis.raft.plots import LabPlots
-from k8slab.analysis.runtime.run_plots import RunPlots
+from k8slab.analysis.runtime.plots.run_plots import RunPlots
 from k8slab.analysis.sweeps.plots import SweepPlots
 from k8slab.domain.health.probe_times import Probes
 from k8slab.domain.health.probes import Probe

@@ -18,10 +18,10 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
-from tests.servers.control_plane import ApiError, ControlPlane
-from tests.servers.kubelets import Kubelets, pod_path
 from tests.support.kubernetes.random_changes import PRIORITY_CLASS, TAINT, node, random_case, workload
 from tests.support.paths import ROOT
+from tests.support.servers.control_plane import ApiError, ControlPlane
+from tests.support.servers.kubelets import Kubelets, pod_path
 
 RECORDED = json.loads(gzip.decompress((ROOT / "tests" / "recorded" / "random_changes.json.gz").read_bytes()))
 FIRST, LAST = map(int, os.environ.get("K8SLAB_CHANGES", "0-19").split("-"))

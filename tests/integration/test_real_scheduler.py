@@ -6,10 +6,10 @@ import random
 import pytest
 
 import k8slab
-from tests.servers.control_plane import ControlPlane
-from tests.servers.processes import wait_until
 from tests.support.claims.claim_manifests import KINDS, random_claims
 from tests.support.kubernetes.random_manifests import random_node, random_pod
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.processes import wait_until
 
 pytestmark = pytest.mark.servers
 

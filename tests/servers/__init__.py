@@ -1,1 +1,1 @@
-"""Real servers on the loopback interface, for the tests with the marker `servers`."""
+"""The tests that start real servers."""

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from tests.servers.databases import SentinelGroup
 from tests.support.documentation import ADAPTERS_PAGE, blocks, read, run_examples
+from tests.support.servers.databases import SentinelGroup
 
 pytestmark = pytest.mark.servers
 

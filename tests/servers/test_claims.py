@@ -12,10 +12,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 import k8slab
-from tests.servers.control_plane import ControlPlane, collection_path
-from tests.servers.processes import wait_until
 from tests.support.claims.random_claims import random_objects
 from tests.support.claims.random_devices import PODS_PER_NODE, random_devices
+from tests.support.servers.control_plane import ControlPlane, collection_path
+from tests.support.servers.processes import wait_until
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 

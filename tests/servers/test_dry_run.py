@@ -11,12 +11,12 @@ from typer.testing import CliRunner
 import k8slab
 from k8slab.cli import app
 from k8slab.datasets.kubernetes.kinds.merging import merged
-from tests.servers.control_plane import ControlPlane
-from tests.servers.kubelets import Kubelets
-from tests.servers.processes import wait_until
-from tests.servers.webhook import Webhook
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec
 from tests.support.paths import ROOT
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.kubelets import Kubelets
+from tests.support.servers.processes import wait_until
+from tests.support.servers.webhook import Webhook
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarning")]
 CONTROLLERS = "deployment,replicaset,serviceaccount,resourcequota"

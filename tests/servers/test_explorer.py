@@ -8,9 +8,9 @@ from playwright.sync_api import expect
 import k8slab
 from k8slab.analysis.explorer import document
 from k8slab.simulation import Karpenter, NodePool
-from tests.servers.browser import chromium, jupyter_lab
 from tests.support.explorer import MARKUP, shrinking_run, small_run, successive_nodes_run, two_cause_run
 from tests.support.paths import ROOT
+from tests.support.servers.browser import chromium, jupyter_lab
 
 pytestmark = pytest.mark.servers
 TIMEOUT_MS = 120_000  # only detects a hang

@@ -9,8 +9,8 @@ import pytest
 from k8slab.datasets.kubernetes.dump import API_VERSIONS, Dump
 from k8slab.datasets.kubernetes.kinds.field_table import SCHEMAS, Use
 from k8slab.datasets.kubernetes.pruning import redact
-from tests.servers.control_plane import ControlPlane
 from tests.support.kubernetes.cluster_objects import manifest, pod_spec
+from tests.support.servers.control_plane import ControlPlane
 
 pytestmark = pytest.mark.servers
 

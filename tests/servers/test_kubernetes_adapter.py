@@ -23,14 +23,14 @@ from k8slab.errors import InputWarning
 from k8slab.infrastructure import VirtualClock
 from k8slab.infrastructure.kubernetes import api as api_module
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
-from tests.servers.control_plane import ControlPlane
-from tests.servers.fault_proxy import FaultProxy
-from tests.servers.processes import Server, wait_until
-from tests.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
 from tests.support.kubernetes import autoscaled
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest, running_scheduler
 from tests.support.orchestrator.object_store_contract import CHECKS
 from tests.support.paths import ROOT
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.fault_proxy import FaultProxy
+from tests.support.servers.processes import Server, wait_until
+from tests.support.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
 
 pytestmark = pytest.mark.servers
 

@@ -9,9 +9,9 @@ from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.verdict import is_refusal, unevaluated
-from tests.servers.control_plane import ControlPlane, collection_path
-from tests.servers.processes import program
 from tests.support.kubernetes.cluster_objects import manifest, pod_spec
+from tests.support.servers.control_plane import ControlPlane, collection_path
+from tests.support.servers.processes import program
 
 pytestmark = pytest.mark.servers
 

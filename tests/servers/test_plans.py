@@ -12,11 +12,11 @@ import pytest
 
 import k8slab
 from k8slab.simulation import InstanceCatalogue, InstanceType
-from tests.servers.control_plane import ControlPlane
-from tests.servers.kubelets import Kubelets
-from tests.servers.processes import program, wait_until
 from tests.support.kubernetes.mixed_pools import PRIORITY_CLASSES, controller, pod_count, pool_objects, template
 from tests.support.kubernetes.random_changes import ZONE, node
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.kubelets import Kubelets
+from tests.support.servers.processes import program, wait_until
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarning")]
 POOLS = {"pool0": 30, "pool1": 34, "pool2": 38, "pool3": 44, "pool4": 50}

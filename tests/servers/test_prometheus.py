@@ -11,9 +11,9 @@ from k8slab.domain.object_store import AccessDenied
 from k8slab.errors import InputError, InputWarning
 from k8slab.infrastructure import PrometheusExporter, PrometheusSource
 from k8slab.simulation import RecordedLoad
-from tests.servers.processes import wait_until
-from tests.servers.prometheus import Prometheus
 from tests.support.orchestrator.orchestrators import pod
+from tests.support.servers.processes import wait_until
+from tests.support.servers.prometheus import Prometheus
 
 pytestmark = pytest.mark.servers
 START_S = 1_767_571_200

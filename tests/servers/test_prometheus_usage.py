@@ -11,8 +11,8 @@ import k8slab
 from k8slab.errors import InputError, InputWarning
 from k8slab.infrastructure import PrometheusSource
 from k8slab.simulation import RecordedUsage
-from tests.servers.prometheus import Prometheus
 from tests.support.paths import ROOT
+from tests.support.servers.prometheus import Prometheus
 from tests.support.simulation.measured_usage import MIB, container, deployment, node
 
 pytestmark = pytest.mark.servers

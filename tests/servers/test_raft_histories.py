@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.servers.processes import wait_until
 from tests.support.orchestrator.orchestrators import NAMES
 from tests.support.raft import histories
 from tests.support.raft.raft_processes import ProcessCluster
+from tests.support.servers.processes import wait_until
 
 pytestmark = pytest.mark.servers
 CHANGES_PER_LEADER = 8

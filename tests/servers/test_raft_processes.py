@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from k8slab.infrastructure import SqliteLogStore
-from tests.servers.processes import wait_until
 from tests.support.orchestrator.orchestrators import NAMES
 from tests.support.raft.raft_processes import SECRET, ProcessCluster
+from tests.support.servers.processes import wait_until
 
 pytestmark = pytest.mark.servers
 PODS_PER_BATCH = 20

@@ -9,8 +9,8 @@ from k8slab import simulation as sim
 from k8slab.conformance.kube_scheduler import KubeScheduler
 from k8slab.conformance.runner import CaseResult, Conformance, Difference
 from k8slab.experiments.fgd.reproduce import reproduce_fgd
-from tests.servers.browser import chromium
 from tests.support.explorer import small_run
+from tests.support.servers.browser import chromium
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")]
 SCREEN = {"width": 1200, "height": 800}

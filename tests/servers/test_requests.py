@@ -11,9 +11,9 @@ from typer.testing import CliRunner
 
 import k8slab
 from k8slab.cli import app
-from tests.servers.control_plane import ControlPlane
-from tests.servers.prometheus import Prometheus
 from tests.support.kubernetes.cluster_objects import running
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.prometheus import Prometheus
 from tests.support.simulation.measured_usage import MIB, container, deployment, node
 
 pytestmark = [pytest.mark.servers, pytest.mark.filterwarnings("ignore::UserWarning")]

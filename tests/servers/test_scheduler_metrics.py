@@ -4,10 +4,10 @@ import sys
 
 import pytest
 
-from tests.servers.control_plane import ControlPlane
-from tests.servers.processes import Server, free_port, wait_until
-from tests.servers.prometheus import Prometheus
 from tests.support.paths import ROOT
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.processes import Server, free_port, wait_until
+from tests.support.servers.prometheus import Prometheus
 
 pytestmark = pytest.mark.servers
 

@@ -13,11 +13,11 @@ import k8slab
 from k8slab.application.cluster_scheduler import bindings, loop
 from k8slab.cli import app
 from k8slab.infrastructure.kubernetes.api import KubernetesApi
-from tests.servers.control_plane import ControlPlane
-from tests.servers.fault_proxy import FaultProxy
-from tests.servers.processes import wait_until
-from tests.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
 from tests.support.kubernetes.kubernetes_api import SCHEDULER, node_manifest, pod_manifest, running_scheduler
+from tests.support.servers.control_plane import ControlPlane
+from tests.support.servers.fault_proxy import FaultProxy
+from tests.support.servers.processes import wait_until
+from tests.support.servers.scheduling import account, documented, placement, wait_for_binding, wait_for_event
 
 pytestmark = pytest.mark.servers
 

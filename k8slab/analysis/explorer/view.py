@@ -18,8 +18,8 @@ from k8slab.analysis.explorer.placement_timeline import placement_timeline
 from k8slab.analysis.explorer.run_timeline import run_timeline
 from k8slab.analysis.explorer.timeline import Axis, Timeline
 from k8slab.analysis.page import template
+from k8slab.analysis.runtime.plots.time_axis import run_caption
 from k8slab.analysis.runtime.record import RunRecord
-from k8slab.analysis.runtime.time_axis import run_caption
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
 from k8slab.extras import require

@@ -12,7 +12,7 @@ from matplotlib.ticker import NullFormatter
 
 from k8slab.analysis import style
 from k8slab.analysis.jobs.job_frames import after_warmup, has_interruptions
-from k8slab.analysis.runtime.time_axis import UNIT_SECONDS, scale_time_axis, time_unit
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, scale_time_axis, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns

@@ -10,8 +10,8 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis.runtime.metric_text import format_metric
+from k8slab.analysis.runtime.plots.time_axis import scale_time_axis
 from k8slab.analysis.runtime.reporter import Frames, Metrics, Reporter, Section
-from k8slab.analysis.runtime.time_axis import scale_time_axis
 from k8slab.domain.arrays import Floats
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.kueue.preemption import REASONS

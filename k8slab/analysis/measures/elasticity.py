@@ -154,7 +154,7 @@ class Elasticity(Reporter):
         ]
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.runtime.autoscaling_plots import plot_supply_and_demand
+        from k8slab.analysis.runtime.plots.autoscaling_plots import plot_supply_and_demand
 
         plots = {"Supply and demand over time": partial(plot_supply_and_demand, run.frames[self.name])}
         return [Section(f"Elasticity of {self.workload}", " ".join(self.assumptions(run)), plots)]

@@ -8,7 +8,7 @@ import numpy as np
 import pandas as pd
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import scale_time_axis
+from k8slab.analysis.runtime.plots.time_axis import scale_time_axis
 from k8slab.domain.arrays import Floats
 from k8slab.domain.instants import SECOND_NS
 

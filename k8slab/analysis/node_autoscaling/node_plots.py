@@ -10,7 +10,7 @@ import pandas as pd
 from matplotlib.axes import Axes
 
 from k8slab.analysis import style
-from k8slab.analysis.runtime.time_axis import run_caption, scale_time_axis
+from k8slab.analysis.runtime.plots.time_axis import run_caption, scale_time_axis
 from k8slab.errors import InputError
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from matplotlib.figure import Figure
 
 from k8slab.analysis import style
 from k8slab.analysis.pod_autoscaling.frame import COLUMNS, by_activity, recommendations_of
-from k8slab.analysis.runtime.time_axis import UNIT_SECONDS, run_caption, time_unit
+from k8slab.analysis.runtime.plots.time_axis import UNIT_SECONDS, run_caption, time_unit
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, UnknownName
 

@@ -40,7 +40,7 @@ class HealthReporter(Reporter):
         return {} if unavailable is None else {"unavailable_mean": (unavailable, "percent")}
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.runtime.failure_plots import detectors, failures
+        from k8slab.analysis.runtime.plots.failure_plots import detectors, failures
 
         if not len(run.frames.detections) and not run.frames.health["pod"].isna().any():
             return []

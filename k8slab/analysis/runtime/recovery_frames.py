@@ -67,8 +67,8 @@ class RecoveryReporter(Reporter):
         }
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.runtime.failure_plots import recoveries
         from k8slab.analysis.runtime.headline import recovery_sentence
+        from k8slab.analysis.runtime.plots.failure_plots import recoveries
 
         if not (sentence := recovery_sentence(run)):
             return []

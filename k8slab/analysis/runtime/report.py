@@ -15,9 +15,9 @@ from k8slab.analysis.methods import run_methods
 from k8slab.analysis.page import embed_plot, folded, section, template
 from k8slab.analysis.runtime.input_summary import completed_rows, inputs_table
 from k8slab.analysis.runtime.metric_text import format_metric, metric_label
+from k8slab.analysis.runtime.plots.run_plots import timeline
 from k8slab.analysis.runtime.record import RunRecord, built_in_reporters
 from k8slab.analysis.runtime.recovery_frames import RecoveryReporter
-from k8slab.analysis.runtime.run_plots import timeline
 from k8slab.analysis.runtime.sections import render_sections
 from k8slab.analysis.trials.report import means_figures
 from k8slab.units import format_duration

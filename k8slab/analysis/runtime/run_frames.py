@@ -81,7 +81,7 @@ class ClusterReporter(Reporter):
         return metrics
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.runtime.run_plots import pending, utilization
+        from k8slab.analysis.runtime.plots.run_plots import pending, utilization
 
         sections = []
         if all(np.isnan(value) for name, (value, _) in run.metrics.items() if name.endswith("_requested_mean")):
@@ -105,7 +105,7 @@ class PodAutoscalingReporter(Reporter):
         return {"autoscaling": partial(autoscaling_frame, run.world)}
 
     def sections(self, run: RunRecord) -> list[Section]:
-        from k8slab.analysis.runtime.autoscaling_plots import autoscaling
+        from k8slab.analysis.runtime.plots.autoscaling_plots import autoscaling
 
         steps = run.frames.scaling
         counts = steps[steps["desired"] != steps["replicas"]]["autoscaler"].value_counts()

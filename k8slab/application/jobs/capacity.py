@@ -29,7 +29,7 @@ from k8slab.policies.plugins.gpu_fit import model_codes
 from k8slab.policies.pod_class_index import KeyColumns, PodClassIndex
 
 if TYPE_CHECKING:
-    from k8slab.application.jobs.reservations import Room
+    from k8slab.application.jobs.allocating.reservations import Room
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds, RunningPods
     from k8slab.kernels.jobs.turns import WaitingJobs
 

@@ -13,12 +13,12 @@ then calls this method instead of ``__call__``, unless the object is wrapped or 
 """
 
 from k8slab.application.jobs.active_job import ActiveJob
-from k8slab.application.jobs.allocation_capacity import Capacity, NodeCapacity
-from k8slab.application.jobs.amounts import dominant_share, nodes_for, request, total, usual_size
-from k8slab.application.jobs.bids import Bid
-from k8slab.application.jobs.division import Division
+from k8slab.application.jobs.allocating.allocation_capacity import Capacity, NodeCapacity
+from k8slab.application.jobs.allocating.amounts import dominant_share, nodes_for, request, total, usual_size
+from k8slab.application.jobs.allocating.bids import Bid
+from k8slab.application.jobs.allocating.division import Division
+from k8slab.application.jobs.allocating.reservations import Demand, Profile, Reservation, Room
 from k8slab.application.jobs.queued_job import QueuedJob
-from k8slab.application.jobs.reservations import Demand, Profile, Reservation, Room
 from k8slab.domain.columns import NEVER
 from k8slab.units import duration_ns
 

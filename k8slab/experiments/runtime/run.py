@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     import pandas as pd
 
     from k8slab.analysis.explorer.view import Explorer
-    from k8slab.analysis.runtime.run_plots import RunPlots
+    from k8slab.analysis.runtime.plots.run_plots import RunPlots
     from k8slab.domain.models import SelfHealingEvent
     from k8slab.experiments.explain.remedies.result import Remedies
     from k8slab.experiments.runtime.counterfactual import Counterfactual
@@ -321,7 +321,7 @@ class Run(RunRecord, RunExplanations):
     @property
     def plot(self) -> RunPlots:
         """The plots of the run, such as `run.plot.timeline()`."""
-        from k8slab.analysis.runtime.run_plots import RunPlots
+        from k8slab.analysis.runtime.plots.run_plots import RunPlots
 
         return RunPlots(self)
 

@@ -30,7 +30,7 @@ from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.given_up import given_up
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import read_problem
-from k8slab.operations.plans.node_caveats import price_caveats
+from k8slab.operations.plans.new_nodes.node_caveats import price_caveats
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.trial import Trial

@@ -17,14 +17,14 @@ from k8slab.domain.notices import Notice
 from k8slab.experiments.progress import progress_bar
 from k8slab.kernels.plans.drains import Orders
 from k8slab.operations.plans.answers.consolidation import drain_steps
+from k8slab.operations.plans.commands.rehearsal import Rehearsal, rehearse
+from k8slab.operations.plans.commands.simulated_cluster import Harm, harms_of
 from k8slab.operations.plans.disturbance import Disturbances, GentleSearch
 from k8slab.operations.plans.drain_estimate import DrainEstimate, shuffle_counts
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.model import Problem
-from k8slab.operations.plans.rehearsal import Rehearsal, rehearse
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.simulated_cluster import Harm, harms_of
 from k8slab.operations.what_if.answers import ChangeAnswer
 from k8slab.operations.what_if.caveats import ONE_ORDER
 from k8slab.operations.what_if.change import Change

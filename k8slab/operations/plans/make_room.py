@@ -22,14 +22,14 @@ from k8slab.errors import InputError, UnknownName
 from k8slab.operations.plans.allowances import Allow
 from k8slab.operations.plans.answers import PLAN_TAINT, RoomPlan
 from k8slab.operations.plans.answers.room import RULED_OUT, move_steps
+from k8slab.operations.plans.commands.rehearsal import Rehearsal, rehearse
+from k8slab.operations.plans.commands.simulated_cluster import Harm
+from k8slab.operations.plans.commands.steps import Evict, Matching
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.limits import Cause, limits_frame
 from k8slab.operations.plans.model import Problem, read_problem
-from k8slab.operations.plans.rehearsal import Rehearsal, rehearse
 from k8slab.operations.plans.room import Move, RoomSearch
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.simulated_cluster import Harm
-from k8slab.operations.plans.steps import Evict, Matching
 from k8slab.operations.plans.verification import Verifier
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Baseline, Evaluation, adopt_without_autoscalers

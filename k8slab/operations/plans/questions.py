@@ -17,7 +17,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.operations.plans.sizing.rule import ByResource, Floor, SizingRule
 from k8slab.operations.what_if.change import Names
 from k8slab.operations.what_if.evaluation import Baseline
-from k8slab.simulation.adoption.group_members import group_name
+from k8slab.simulation.adoption.node_autoscalers.group_members import group_name
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue, as_catalogue
 from k8slab.validation import check_integer, check_number
 
@@ -206,8 +206,8 @@ class PlanQuestions(ABC):
         InputError
             If an argument is invalid, or no instance type has room for the DaemonSet pods.
         """
-        from k8slab.operations.plans.cheapest import Survive
-        from k8slab.operations.plans.left_out import plan_usual_types
+        from k8slab.operations.plans.new_nodes.cheapest import Survive
+        from k8slab.operations.plans.new_nodes.left_out import plan_usual_types
         from k8slab.operations.plans.stranded import as_accepted, with_accepted
 
         if catalogue is None:

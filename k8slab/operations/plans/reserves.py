@@ -14,9 +14,9 @@ from k8slab.domain.columns import NodeColumns
 from k8slab.domain.pod_spec import ZONE
 from k8slab.domain.resources import CPU, MEMORY, PODS
 from k8slab.errors import InputError
+from k8slab.operations.plans.commands.simulated_cluster import Harm
 from k8slab.operations.plans.cron_jobs import CronJobs
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.what_if.steady_state import SteadyState
 
 

@@ -12,7 +12,7 @@ from k8slab.errors import InputError
 from k8slab.operations.plans.answers import CheapestNodesPlan, ConsolidationPlan
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.what_if.accepted import Pattern
+from k8slab.operations.what_if.applying.accepted import Pattern
 from k8slab.operations.what_if.change import Names, as_names
 from k8slab.operations.what_if.outcomes import Pod
 

@@ -17,12 +17,13 @@ from k8slab.application.workloads.rollouts import STUCK
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import Notice
 from k8slab.files.output import write_text
-from k8slab.operations.what_if import caveats, descheduling, kueue, outcomes
+from k8slab.operations.what_if import caveats, outcomes
+from k8slab.operations.what_if.applying import descheduling, kueue
+from k8slab.operations.what_if.applying.kueue import decisions_table, describe_decisions
 from k8slab.operations.what_if.autoscaling import Autoscaling
 from k8slab.operations.what_if.checks.verdict import is_refusal
 from k8slab.operations.what_if.findings.kinds import BY_NAME, DEFAULT_FAILURES, NOT_ADMITTED, OUTAGE, ROWS, Kind
 from k8slab.operations.what_if.findings.table import Finding, as_frame, findings_of, outcomes_of
-from k8slab.operations.what_if.kueue import decisions_table, describe_decisions
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.rollouts import as_table, describe_rollouts
 from k8slab.units import counted, format_duration, joined

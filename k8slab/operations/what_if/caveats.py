@@ -10,7 +10,7 @@ from k8slab.datasets.kubernetes.notice_kinds import Effect, effect_of
 from k8slab.domain.notices import Notice
 from k8slab.operations.what_if.checks.verdict import is_in_answer
 from k8slab.operations.what_if.pool_limits import full_pools
-from k8slab.simulation.adoption.cluster_autoscaler import has_cluster_autoscaler
+from k8slab.simulation.adoption.node_autoscalers.cluster_autoscaler import has_cluster_autoscaler
 from k8slab.units import counted, joined
 
 NO_BUDGETS: Final = Notice("no-budgets", "The dump has no PodDisruptionBudget, so none limits the drain.")

@@ -18,13 +18,13 @@ from k8slab.domain.taints import EFFECTS
 from k8slab.errors import InputError, UnknownName
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
 from k8slab.limits import NODES
-from k8slab.operations.what_if.accepted import Pattern
+from k8slab.operations.what_if.applying.accepted import Pattern
+from k8slab.operations.what_if.applying.manifest_files import Manifests, read_manifests
+from k8slab.operations.what_if.applying.manifests import apply_manifests, restart
+from k8slab.operations.what_if.applying.unchanged import mark_unchanged
 from k8slab.operations.what_if.checks.object_quotas import check_object_quotas
 from k8slab.operations.what_if.dry_run.validation import validate
-from k8slab.operations.what_if.manifest_files import Manifests, read_manifests
-from k8slab.operations.what_if.manifests import apply_manifests, restart
 from k8slab.operations.what_if.new_nodes import add_nodes, nodes_with_label
-from k8slab.operations.what_if.unchanged import mark_unchanged
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.units import counted, joined
 from k8slab.validation import check_integer

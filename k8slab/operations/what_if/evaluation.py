@@ -25,15 +25,19 @@ from k8slab.errors import InputError
 from k8slab.experiments import manifest
 from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.operations.kueue.gating import Scope, admitted_controllers, report_gated_pods
-from k8slab.operations.what_if import caveats, descheduling
-from k8slab.operations.what_if.accepted import (
+from k8slab.operations.what_if import caveats
+from k8slab.operations.what_if.answers import NOT_EVALUATED, Answer, ChangeAnswer, ReplicasAnswer
+from k8slab.operations.what_if.applying import descheduling
+from k8slab.operations.what_if.applying.accepted import (
     Acceptance,
     candidates_to_accept,
     differing_workloads,
     remaining_notices,
     select_accepted,
 )
-from k8slab.operations.what_if.answers import NOT_EVALUATED, Answer, ChangeAnswer, ReplicasAnswer
+from k8slab.operations.what_if.applying.kueue import Decision, admit_applied, decisions_table
+from k8slab.operations.what_if.applying.manifest_files import Manifests
+from k8slab.operations.what_if.applying.scalers import Retuned, retuned_scalers
 from k8slab.operations.what_if.autoscaling import autoscaling_of
 from k8slab.operations.what_if.change import Change, select_nodes, zones_by_node
 from k8slab.operations.what_if.checks import platforms, verdict
@@ -44,9 +48,7 @@ from k8slab.operations.what_if.findings.simulated_change import Side, SimulatedC
 from k8slab.operations.what_if.findings.table import Finding, find_harms, findings_of, lacking_volumes
 from k8slab.operations.what_if.forks import Forks
 from k8slab.operations.what_if.headroom import add_replicas, find_workload
-from k8slab.operations.what_if.kueue import Decision, admit_applied, decisions_table
 from k8slab.operations.what_if.losses import LossAnswer, loss_answer
-from k8slab.operations.what_if.manifest_files import Manifests
 from k8slab.operations.what_if.new_nodes import add_nodes
 from k8slab.operations.what_if.outcomes import (
     ALREADY_PENDING,
@@ -65,7 +67,6 @@ from k8slab.operations.what_if.pool_limits import limits_by_pool
 from k8slab.operations.what_if.reasons import Cause, Reason
 from k8slab.operations.what_if.relevance import Touched
 from k8slab.operations.what_if.rollouts import Rerun, rollout_table, waits_for_pending_pod
-from k8slab.operations.what_if.scalers import Retuned, retuned_scalers
 from k8slab.operations.what_if.scope import describe_scope
 from k8slab.operations.what_if.steady_state import FOREVER, SteadyState, force_delete, run_to_steady_state, start_run
 from k8slab.operations.what_if.tables import node_table, with_lowest_ready, workload_table

@@ -11,7 +11,7 @@ import numpy as np
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError
-from k8slab.operations.what_if.manifests import find_controller
+from k8slab.operations.what_if.applying.manifests import find_controller
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 

@@ -32,11 +32,11 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import PLAIN, PodSpec
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
-from k8slab.simulation.adoption.cluster_autoscaler import adopt_cluster_autoscaler, label_members
 from k8slab.simulation.adoption.descheduler import adopt_descheduler, history_labels
 from k8slab.simulation.adoption.horizontal import PodCounts, adopt_autoscalers, read_autoscaler
-from k8slab.simulation.adoption.node_pools import adopt_node_pools
-from k8slab.simulation.adoption.pod_ages import with_ages
+from k8slab.simulation.adoption.node_autoscalers.cluster_autoscaler import adopt_cluster_autoscaler, label_members
+from k8slab.simulation.adoption.node_autoscalers.node_pools import adopt_node_pools
+from k8slab.simulation.adoption.node_autoscalers.pod_ages import with_ages
 from k8slab.simulation.adoption.pod_owners import with_measured_cpu
 from k8slab.simulation.adoption.quotas import adopt_quotas, priority_classes
 from k8slab.simulation.adoption.timers import is_unhealthy, own_grace_label, timer_labels

@@ -8,11 +8,11 @@ from functools import partial
 import numpy as np
 
 from k8slab.application.jobs.active_job import JobInputs
-from k8slab.application.jobs.allocation import Allocator
+from k8slab.application.jobs.allocating.allocation import Allocator
+from k8slab.application.jobs.allocating.shared_state import copy_allocator
 from k8slab.application.jobs.preemptive_pass import PreemptivePass
 from k8slab.application.jobs.progress import Checkpoints, JobProgress
 from k8slab.application.jobs.scheduler import JobScheduler
-from k8slab.application.jobs.shared_state import copy_allocator
 from k8slab.application.jobs.speed import JobSpeeds, Speed
 from k8slab.application.jobs.table import JobTable
 from k8slab.domain.arrays import Floats, Ints

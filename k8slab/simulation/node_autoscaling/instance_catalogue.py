@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab.datasets.kubernetes.dump import Dump
-from k8slab.datasets.tables.catalogue import read_catalogue_rows
 from k8slab.datasets.tables.files import parse_table, read_table, save_table
 from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
-from k8slab.datasets.tables.price_lists import BURSTABLE, ZONES, Row, is_price_list
-from k8slab.datasets.tables.spot_column import parse_spot_cell, spot_cell
+from k8slab.datasets.tables.prices.catalogue import read_catalogue_rows
+from k8slab.datasets.tables.prices.price_lists import BURSTABLE, ZONES, Row, is_price_list
+from k8slab.datasets.tables.prices.spot_column import parse_spot_cell, spot_cell
 from k8slab.domain.api_parsing import expect_list
 from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.pod_spec import ZONE

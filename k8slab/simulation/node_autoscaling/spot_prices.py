@@ -63,7 +63,7 @@ class SpotPrices:
     def __init__(self, source: str | PathLike[str] | pd.DataFrame, *, start: str | datetime | None = None) -> None:
         import pandas as pd
 
-        from k8slab.datasets.tables.price_history import read_price_history
+        from k8slab.datasets.tables.prices.price_history import read_price_history
 
         if not isinstance(source, str | PathLike | pd.DataFrame):
             raise InputError(f"spot prices: got a {type(source).__name__}; expected a path or a pandas DataFrame")

@@ -61,7 +61,7 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
 
         parts = with_usage(parts, inputs.usage)
     if inputs.continues_dump:
-        from k8slab.simulation.adoption.pod_ages import in_queue_order
+        from k8slab.simulation.adoption.node_autoscalers.pod_ages import in_queue_order
 
         parts = in_queue_order(parts, inputs.autoscalers)
     parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)

@@ -24,7 +24,7 @@ from k8slab.state.cluster_state import ClusterState
 if TYPE_CHECKING:
     from k8slab.application.disruption.evictor import Evictor
     from k8slab.application.health.pod_restarts import PodRestarts
-    from k8slab.application.jobs.allocation import Allocator
+    from k8slab.application.jobs.allocating.allocation import Allocator
     from k8slab.application.jobs.progress import JobProgress
     from k8slab.application.kueue.controller import KueueController
     from k8slab.policies import Policy

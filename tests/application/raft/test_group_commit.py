@@ -9,7 +9,7 @@ from k8slab.application import ConsensusManager
 from k8slab.domain.raft import MemoryLogStore, RaftConfig
 from k8slab.domain.raft.errors import EntryTooLarge
 from k8slab.infrastructure import SqliteLogStore
-from tests.servers.processes import wait_until
+from tests.support.servers.processes import wait_until
 
 
 class CountingStore(MemoryLogStore):

@@ -14,8 +14,8 @@ from k8slab.domain.raft.errors import ForeignMessage, NotCommitted, PeerUnreacha
 from k8slab.errors import InputError, StateConflict
 from k8slab.infrastructure import LocalNetwork, VirtualClock, ZmqNetwork
 from k8slab.infrastructure.raft import codec, zmq_connection
-from tests.servers.processes import free_port, wait_until
 from tests.support.orchestrator.orchestrators import pod
+from tests.support.servers.processes import free_port, wait_until
 
 SECRET, OTHER_SECRET = "correct-horse-battery", "another-secret-entirely"
 

@@ -11,9 +11,9 @@ import sqlalchemy as sa
 from k8slab import KubernetesOrchestrator
 from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.infrastructure import SqlStorage
-from tests.servers.databases import PgBouncer
-from tests.servers.processes import wait_until
 from tests.support.orchestrator.durable import Lab, pod
+from tests.support.servers.databases import PgBouncer
+from tests.support.servers.processes import wait_until
 
 
 @pytest.mark.servers

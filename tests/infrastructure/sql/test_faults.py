@@ -16,10 +16,10 @@ from k8slab import KubernetesOrchestrator
 from k8slab.domain.object_store import AccessDenied, StoreError, StoreUnavailable
 from k8slab.errors import InputError
 from k8slab.infrastructure import SqlStorage
-from tests.servers.databases import PASSWORD
-from tests.servers.processes import wait_until
 from tests.support.orchestrator.durable import Lab, pod, process_command, view
 from tests.support.paths import ROOT
+from tests.support.servers.databases import PASSWORD
+from tests.support.servers.processes import wait_until
 
 SLOW_URLS = [pytest.param("sqlite", marks=pytest.mark.long), pytest.param("postgres", marks=pytest.mark.servers)]
 

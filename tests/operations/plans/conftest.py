@@ -2,7 +2,7 @@
 
 import pytest
 
-from k8slab.operations.plans import rehearsal
+from k8slab.operations.plans.commands import rehearsal
 
 
 @pytest.fixture

@@ -11,12 +11,12 @@ from k8slab.domain.notices import Notice
 from k8slab.errors import InputError
 from k8slab.operations.plans import consolidation, drain_estimate, drains
 from k8slab.operations.plans.bounds import Cover, Solution
+from k8slab.operations.plans.commands.simulated_cluster import Harm
 from k8slab.operations.plans.consolidation import Consolidation
 from k8slab.operations.plans.drains import DrainSearch
 from k8slab.operations.plans.effort import Effort
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.simulated_cluster import Harm
 from k8slab.operations.what_if.caveats import NO_BUDGETS
 from tests.support.kubernetes.cluster_objects import budget, running
 from tests.support.kubernetes.packed import app, case_of, catalogue_of, job, what_if

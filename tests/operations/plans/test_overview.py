@@ -5,11 +5,11 @@ import pytest
 
 import k8slab
 from k8slab.operations.plans.answers.overview import Fact, overview, paragraph
-from k8slab.operations.plans.disruptions import rollout_outages
+from k8slab.operations.plans.commands.disruptions import rollout_outages
+from k8slab.operations.plans.commands.rehearsal import rehearse
+from k8slab.operations.plans.commands.steps import Drain
 from k8slab.operations.plans.drains import DrainSearch
-from k8slab.operations.plans.rehearsal import rehearse
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.steps import Drain
 from k8slab.simulation import InstanceCatalogue, InstanceType
 from tests.support.kubernetes.cluster_objects import budget, live_pod, node, pod_spec, running
 from tests.support.kubernetes.packed import job

@@ -4,10 +4,10 @@ import pytest
 
 import k8slab
 from k8slab.errors import InputError, UnknownName
-from k8slab.operations.plans.rehearsal import rehearse
+from k8slab.operations.plans.commands.rehearsal import rehearse
+from k8slab.operations.plans.commands.steps import Drain
 from k8slab.operations.plans.reserves import Reserves
 from k8slab.operations.plans.settled import Settled
-from k8slab.operations.plans.steps import Drain
 from tests.support.kubernetes.cluster_objects import live_pod, node, pod_spec, running
 from tests.support.kubernetes.packed import app, case_of, what_if
 from tests.support.kubernetes.plan_text import said

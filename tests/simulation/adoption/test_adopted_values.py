@@ -5,11 +5,11 @@ import pytest
 
 import k8slab
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.simulation.adoption.cluster_autoscaler import has_cluster_autoscaler
 from k8slab.simulation.adoption.descheduler import adopt_descheduler
 from k8slab.simulation.adoption.horizontal import PodCounts, _metric, _pod_counts
 from k8slab.simulation.adoption.inputs import _report_untainted_nodes, adopt
-from k8slab.simulation.adoption.pod_ages import INITIAL_AGE_S, with_ages
+from k8slab.simulation.adoption.node_autoscalers.cluster_autoscaler import has_cluster_autoscaler
+from k8slab.simulation.adoption.node_autoscalers.pod_ages import INITIAL_AGE_S, with_ages
 from tests.support.kubernetes.autoscaled import IMAGE
 from tests.support.kubernetes.cluster_objects import live_pod, manifest, node, pod_spec, running
 from tests.support.kubernetes.parsed import api_object, dump_of, parsed, reported

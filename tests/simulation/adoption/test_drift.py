@@ -3,7 +3,7 @@
 import pytest
 
 from k8slab.domain.pod_spec import Requirement
-from k8slab.simulation.adoption.drift import has_drifted
+from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
 from tests.support.kubernetes.parsed import api_object
 
 

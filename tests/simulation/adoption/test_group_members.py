@@ -4,8 +4,8 @@ import pytest
 
 from k8slab.datasets.kubernetes.pruning import redact
 from k8slab.datasets.kubernetes.report import Report
-from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup
-from k8slab.simulation.adoption.group_members import _pool_named_by, find_members, nodes_by_pool
+from k8slab.simulation.adoption.node_autoscalers.autoscaler_config_maps import ListedGroup
+from k8slab.simulation.adoption.node_autoscalers.group_members import _pool_named_by, find_members, nodes_by_pool
 from tests.support.kubernetes.autoscaled import node
 from tests.support.kubernetes.parsed import parsed
 

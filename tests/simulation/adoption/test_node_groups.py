@@ -5,9 +5,9 @@ import pytest
 import k8slab
 from k8slab.datasets.kubernetes.report import Report
 from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
-from k8slab.simulation.adoption import cluster_autoscaler
-from k8slab.simulation.adoption.autoscaler_config_maps import ListedGroup, read_status
-from k8slab.simulation.adoption.node_groups import GroupReader
+from k8slab.simulation.adoption.node_autoscalers import cluster_autoscaler
+from k8slab.simulation.adoption.node_autoscalers.autoscaler_config_maps import ListedGroup, read_status
+from k8slab.simulation.adoption.node_autoscalers.node_groups import GroupReader
 from tests.support.kubernetes.autoscaled import autoscaler, config_map, node, status
 from tests.support.kubernetes.cluster_objects import live_pod, pod_spec
 from tests.support.kubernetes.parsed import dump_of, parsed, reported

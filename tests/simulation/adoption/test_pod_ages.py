@@ -6,7 +6,7 @@ import pandas as pd
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.simulation.adoption.pod_ages import INITIAL_AGE_S, in_queue_order
+from k8slab.simulation.adoption.node_autoscalers.pod_ages import INITIAL_AGE_S, in_queue_order
 from k8slab.simulation.workloads.imported import ExistingPods
 
 MACHINE = sim.InstanceType(name="m", resources={"cpu": 4, "memory": "8Gi"}, price_per_hour=1)

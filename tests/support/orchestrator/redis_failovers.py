@@ -15,8 +15,8 @@ from contextlib import contextmanager, suppress
 from k8slab.domain.object_store import StoreUnavailable
 from k8slab.domain.raft.errors import NotCommitted
 from k8slab.infrastructure import RedisConsensus
-from tests.servers.databases import SentinelGroup
-from tests.servers.processes import wait_until
+from tests.support.servers.databases import SentinelGroup
+from tests.support.servers.processes import wait_until
 
 ENTRIES_BEFORE_AND_AFTER = 50
 RUNS = 3

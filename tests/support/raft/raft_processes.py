@@ -17,10 +17,10 @@ from queue import SimpleQueue
 from k8slab import KubernetesOrchestrator, facade
 from k8slab.domain.raft.errors import NotLeader
 from k8slab.infrastructure import SqliteLogStore, ZmqNetwork
-from tests.servers.processes import free_port, wait_until
 from tests.support.orchestrator.orchestrators import NAMES, pod
 from tests.support.paths import ROOT
 from tests.support.raft import histories
+from tests.support.servers.processes import free_port, wait_until
 
 SECRET = "a secret for the tests"
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import pandas as pd
 
 import k8slab
-from k8slab.application.jobs.allocation_capacity import NodeCapacity
+from k8slab.application.jobs.allocating.allocation_capacity import NodeCapacity
 from k8slab.domain.devices import MODEL_LABELS
 
 

@@ -10,7 +10,16 @@ import pandas as pd
 
 from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan, money, some
-from k8slab.operations.plans.steps import REMOVE_DRAINED, AwaitNodes, Comment, Cordon, Drain, Matching, MoveByHand, Step
+from k8slab.operations.plans.commands.steps import (
+    REMOVE_DRAINED,
+    AwaitNodes,
+    Comment,
+    Cordon,
+    Drain,
+    Matching,
+    MoveByHand,
+    Step,
+)
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 

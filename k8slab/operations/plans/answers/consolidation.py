@@ -9,7 +9,7 @@ from typing import Any, Final
 import pandas as pd
 
 from k8slab.operations.plans.answers.plan import Plan, money, some
-from k8slab.operations.plans.steps import REMOVE_DRAINED, Comment, Drain, Step
+from k8slab.operations.plans.commands.steps import REMOVE_DRAINED, Comment, Drain, Step
 from k8slab.operations.what_if.answers import UNSAFE, ChangeAnswer
 from k8slab.units import counted
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from k8slab.operations.plans.shell import filled
+from k8slab.operations.plans.commands.shell import filled
 
 MAX_LINES: Final = 10
 MAX_WORDS: Final = 80

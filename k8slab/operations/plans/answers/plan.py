@@ -16,8 +16,8 @@ from k8slab.files.output import write_text
 from k8slab.operations.plans.answers.disruptions import Disruptions
 from k8slab.operations.plans.answers.overview import Fact, Overview, overview, paragraph
 from k8slab.operations.plans.answers.replayed import Replayed
-from k8slab.operations.plans.steps import DRAIN as DRAIN
-from k8slab.operations.plans.steps import Comment, Patch, Step, script
+from k8slab.operations.plans.commands.steps import DRAIN as DRAIN
+from k8slab.operations.plans.commands.steps import Comment, Patch, Step, script
 from k8slab.operations.what_if.answers import UNSAFE, Answer
 from k8slab.units import counted, joined
 

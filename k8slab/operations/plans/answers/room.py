@@ -11,8 +11,8 @@ import pandas as pd
 
 from k8slab.operations.plans.answers.overview import Fact
 from k8slab.operations.plans.answers.plan import Plan
-from k8slab.operations.plans.steps import PLAN_TAINT as PLAN_TAINT
-from k8slab.operations.plans.steps import Comment, Evict, PrepareMoves, SetTaint, Step
+from k8slab.operations.plans.commands.steps import PLAN_TAINT as PLAN_TAINT
+from k8slab.operations.plans.commands.steps import Comment, Evict, PrepareMoves, SetTaint, Step
 from k8slab.operations.what_if.answers import UNSAFE
 from k8slab.units import counted
 

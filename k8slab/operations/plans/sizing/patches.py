@@ -9,8 +9,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject, Fields
 from k8slab.datasets.kubernetes.kinds.custom import EXPANDED_FROM
 from k8slab.datasets.kubernetes.requests import effective_requests
 from k8slab.domain.resources import CPU
+from k8slab.operations.plans.commands.steps import Comment, Patch, Step
 from k8slab.operations.plans.sizing.rule import RESOURCES
-from k8slab.operations.plans.steps import Comment, Patch, Step
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS
 from k8slab.simulation.adoption.revisions import ROLLING_KINDS
 from k8slab.units import amount, joined

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeVar
 
 from k8slab.operations.plans.answers import Plan
 from k8slab.operations.plans.answers.disruptions import Disruptions
-from k8slab.operations.plans.disruptions import rollout_outages
+from k8slab.operations.plans.commands.disruptions import rollout_outages
 from k8slab.operations.plans.sizing.resizing import overcommitted, resized
 from k8slab.operations.plans.sizing.rule import SizingRule
 from k8slab.operations.plans.sizing.trial import Trial

@@ -20,12 +20,12 @@ from k8slab.domain.arrays import Floats
 from k8slab.domain.notices import Notice
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError
+from k8slab.operations.plans.commands.steps import Patch, Step
 from k8slab.operations.plans.sizing import caveats
 from k8slab.operations.plans.sizing.caveats import notice_about
 from k8slab.operations.plans.sizing.measurements import WHOLE_POD, Measurements, Series, measure, running_workloads
 from k8slab.operations.plans.sizing.patches import patched
 from k8slab.operations.plans.sizing.rule import UNITS, SizingRule, divided
-from k8slab.operations.plans.steps import Patch, Step
 from k8slab.operations.what_if.evaluation import Baseline, adopt_without_autoscalers
 from k8slab.simulation.adoption.mutations import CONTAINER_LISTS, only_recommends, with_recommendation
 from k8slab.simulation.adoption.workloads import AdoptedWorkload

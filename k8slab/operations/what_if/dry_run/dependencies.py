@@ -10,7 +10,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.kind_table import api_group
 from k8slab.domain.object_store import Body, ObjectKey
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
-from k8slab.operations.what_if.manifest_files import Manifest
+from k8slab.operations.what_if.applying.manifest_files import Manifest
 
 # Validates the objects of a namespace that does not exist yet.
 _OTHER_NAMESPACE: Final = "default"

@@ -12,8 +12,8 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.kind_table import ADMISSION_GROUP, ADMISSION_KINDS
 from k8slab.datasets.kubernetes.ownership import CONTROLLER_KINDS
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
+from k8slab.operations.what_if.applying.manifest_files import Manifest
 from k8slab.operations.what_if.checks.applied_objects import is_open_label
-from k8slab.operations.what_if.manifest_files import Manifest
 
 # By API version, the kinds that can select namespaces. None stands for all kinds. A server need not serve them.
 _READERS: Final[Mapping[str, tuple[str, ...] | None]] = {

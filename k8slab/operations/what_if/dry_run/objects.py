@@ -20,9 +20,9 @@ from k8slab.datasets.kubernetes.templates import same_template, template_pod
 from k8slab.domain.object_store import Body, ObjectKey
 from k8slab.errors import InputError
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
+from k8slab.operations.what_if.applying.manifest_files import Manifest, Remark
+from k8slab.operations.what_if.applying.unchanged import is_same, leave_out
 from k8slab.operations.what_if.dry_run.dependencies import Decision, Dependencies
-from k8slab.operations.what_if.manifest_files import Manifest, Remark
-from k8slab.operations.what_if.unchanged import is_same, leave_out
 
 # The kinds, as (kind, API group), that configure k8slab or a component and that no API server has.
 _SETTINGS: Final = (

@@ -18,8 +18,8 @@ from k8slab.datasets.kubernetes.templates import owner_references, same_template
 from k8slab.domain.object_store import Body, ObjectKey
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi, Problem, Reply
 from k8slab.limits import MAX_INT32
+from k8slab.operations.what_if.applying.manifest_files import PodResult, Remark
 from k8slab.operations.what_if.dry_run.dependencies import DERIVED_FIELDS, Decision, Dependencies
-from k8slab.operations.what_if.manifest_files import PodResult, Remark
 from k8slab.simulation.adoption.server_admission import ServerAdmission
 
 # An owner reference needs one, and the owner may not exist yet.

@@ -10,11 +10,11 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.object_store import ObjectKey
 from k8slab.experiments.progress import progress_bar
 from k8slab.infrastructure.kubernetes.dry_run import DryRunApi
+from k8slab.operations.what_if.applying.manifest_files import Manifests
+from k8slab.operations.what_if.applying.manifests import apply_manifests
 from k8slab.operations.what_if.dry_run.namespace_labels import judge_namespace_labels
 from k8slab.operations.what_if.dry_run.objects import validate_objects
 from k8slab.operations.what_if.dry_run.pods import creating_controllers, validate_pod
-from k8slab.operations.what_if.manifest_files import Manifests
-from k8slab.operations.what_if.manifests import apply_manifests
 
 
 def validate(api: DryRunApi, manifests: Manifests, schedulers: Collection[str], *, progress: bool) -> Manifests:

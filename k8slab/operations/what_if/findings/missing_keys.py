@@ -15,8 +15,8 @@ from k8slab.datasets.kubernetes.kinds.merging import last_applied
 from k8slab.datasets.kubernetes.kinds.reapplying import reapplied
 from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.object_store import Body
+from k8slab.operations.what_if.applying.manifest_files import Manifest
 from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
-from k8slab.operations.what_if.manifest_files import Manifest
 from k8slab.operations.what_if.outcomes import pods_of
 from k8slab.operations.what_if.reasons import Reason
 from k8slab.units import joined

@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.datasets.kubernetes.kinds.merging import last_applied
 from k8slab.datasets.kubernetes.kinds.reapplying import reapplied
+from k8slab.operations.what_if.applying.manifest_files import Manifest
+from k8slab.operations.what_if.applying.scalers import SCALABLE_KINDS, maximum_of, replicas_of, scaler_of
 from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
-from k8slab.operations.what_if.manifest_files import Manifest
 from k8slab.operations.what_if.reasons import Reason
-from k8slab.operations.what_if.scalers import SCALABLE_KINDS, maximum_of, replicas_of, scaler_of
 
 
 def find(change: SimulatedChange) -> Iterator[Harm]:

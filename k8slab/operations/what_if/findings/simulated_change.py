@@ -12,7 +12,7 @@ import pandas as pd
 
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.domain.arrays import Ints
-from k8slab.operations.what_if.manifest_files import Manifest
+from k8slab.operations.what_if.applying.manifest_files import Manifest
 from k8slab.operations.what_if.outcomes import Comparison, Outcome
 from k8slab.operations.what_if.reasons import Reason
 from k8slab.operations.what_if.steady_state import SteadyState

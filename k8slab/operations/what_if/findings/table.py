@@ -12,6 +12,7 @@ import pandas as pd
 
 from k8slab.errors import InputError, UnknownName
 from k8slab.operations.what_if import outcomes
+from k8slab.operations.what_if.applying.kueue import ADMITTED
 from k8slab.operations.what_if.change import Names, as_names
 from k8slab.operations.what_if.findings.kinds import (
     DEFAULT_FAILURES,
@@ -23,7 +24,6 @@ from k8slab.operations.what_if.findings.kinds import (
     STUCK_ROLLOUT,
 )
 from k8slab.operations.what_if.findings.simulated_change import Harm, SimulatedChange
-from k8slab.operations.what_if.kueue import ADMITTED
 from k8slab.operations.what_if.outcomes import Outcome
 from k8slab.operations.what_if.reasons import WORDING, Reason
 from k8slab.policies.plugins.base import RejectionKind

@@ -8,7 +8,7 @@ import pytest
 
 import k8slab
 from k8slab import simulation as sim
-from k8slab.application.jobs import allocation
+from k8slab.application.jobs.allocating import allocation
 from tests.support.simulation.allocation_inputs import Recorded, nodes_of, pods_of
 
 pytestmark = pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")  # about starts that found no nodes

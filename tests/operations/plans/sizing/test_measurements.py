@@ -6,9 +6,9 @@ import pytest
 import k8slab
 from k8slab import simulation as sim
 from k8slab.errors import InputError
+from k8slab.operations.plans.commands.steps import script
 from k8slab.operations.plans.sizing.resizing import resized
 from k8slab.operations.plans.sizing.rule import SizingRule
-from k8slab.operations.plans.steps import script
 from tests.support.kubernetes.cluster_objects import running
 from tests.support.simulation.measured_usage import GIB, MIB, container, deployment, node, reply, series
 

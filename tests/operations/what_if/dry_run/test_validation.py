@@ -8,9 +8,9 @@ from k8slab.datasets.kubernetes.pruning import prune
 from k8slab.errors import InputError
 from k8slab.infrastructure.kubernetes.dry_run import Problem, Reply
 from k8slab.operations.what_if import change
+from k8slab.operations.what_if.applying.manifest_files import read_manifests
 from k8slab.operations.what_if.dry_run.pods import creating_controllers
 from k8slab.operations.what_if.dry_run.validation import validate
-from k8slab.operations.what_if.manifest_files import read_manifests
 from tests.support.kubernetes.cluster_objects import manifest, node, pod_spec, quota, running
 from tests.support.kubernetes.parsed import dump_of
 

@@ -1,0 +1,170 @@
+"""Plots of pod autoscalers: replica counts and metrics over time."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import matplotlib.pyplot as plt
+import numpy as np
+import pandas as pd
+from matplotlib.axes import Axes
+from matplotlib.figure import Figure
+
+from k8slab.analysis import style
+from k8slab.analysis.runtime.plots.time_axis import run_caption, scale_time_axis
+from k8slab.domain.instants import SECOND_NS
+from k8slab.errors import InputError, UnknownName
+from k8slab.units import counted
+
+if TYPE_CHECKING:
+    from k8slab.analysis.runtime.record import RunRecord
+
+
+def autoscaling(run: RunRecord, autoscaler: str | None = None) -> Figure:
+    """Plot a pod autoscaler's replica counts, and each of its metrics with the target.
+
+    Parameters
+    ----------
+    run : RunRecord
+        The run.
+    autoscaler : str, optional
+        The autoscaler's name. By default, the one with the most scaling events.
+
+    Returns
+    -------
+    matplotlib.figure.Figure
+        A figure with one panel for the replicas and one per metric.
+
+    Raises
+    ------
+    InputError
+        If the run has no pod autoscaler.
+    UnknownName
+        If no autoscaler has this name.
+    """
+    frame = run.frames.autoscaling
+    names = list(dict.fromkeys(frame["autoscaler"]))
+    if not names:
+        raise InputError("the run has no pod autoscaler. Pass one to Simulation(autoscalers=[...])")
+    if autoscaler is not None and autoscaler not in names:
+        raise UnknownName("autoscaler", autoscaler, names)
+    steps = run.frames.scaling
+    steps = steps[steps["desired"] != steps["replicas"]]
+    chosen = autoscaler if autoscaler is not None else max(names, key=lambda name: (steps["autoscaler"] == name).sum())
+    samples = frame[frame["autoscaler"] == chosen]
+    events = steps[steps["autoscaler"] == chosen]
+    metrics = list(dict.fromkeys(samples["metric"]))
+    height = 2.9 + 1.9 * len(metrics)
+    figure, axes = plt.subplots(
+        1 + len(metrics),
+        1,
+        figsize=(9.0, height),
+        sharex=True,
+        layout="constrained",
+        squeeze=False,
+        height_ratios=[1.3, *[1.0] * len(metrics)],
+        FigureClass=style.ReturnedFigure,
+    )
+    _, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    # The nanoseconds per unit of the time axis.
+    divisor = run.until_ns / scale_time_axis(np.array([0]), np.array([run.until_ns]))[0][-1]
+    _draw_replicas(axes[0, 0], samples[samples["metric"] == metrics[0]], events, divisor, run.until_ns)
+    note = f"{run_caption(run)} {counted(len(events), 'scaling event')}."
+    style.finish(axes[0, 0], f"Autoscaler {chosen}", "", "Replicas", note=note)
+    for ax, metric in zip(axes[1:, 0], metrics, strict=True):
+        _draw_metric(ax, samples[samples["metric"] == metric], divisor)
+        unit = samples.loc[samples["metric"] == metric, "unit"].iloc[0]
+        label = f"{style.resource_name(metric)} ({unit})" if unit else style.resource_name(metric)
+        style.finish(ax, "", "", style.sentence(label))
+    axes[-1, 0].set_xlabel(f"Simulated time ({scale})", fontsize=10, color=style.theme().ink)
+    return figure
+
+
+def elasticity(run: RunRecord, workload: str | None = None, ax: Axes | None = None) -> Axes:
+    """Plot a workload's serving replicas against its demand, as an `Elasticity` reporter measured them.
+
+    Parameters
+    ----------
+    run : RunRecord
+        The run.
+    workload : str, optional
+        The name of the workload, or of its reporter. By default, the workload of the first reporter.
+    ax : matplotlib.axes.Axes, optional
+        The axes to draw on. By default, a new figure is created.
+
+    Returns
+    -------
+    matplotlib.axes.Axes
+        The axes of the plot.
+
+    Raises
+    ------
+    InputError
+        If the run has no `Elasticity` reporter for the workload.
+    """
+    # A saved run has no reporters, so their frames identify them.
+    frames: dict[str, pd.DataFrame] = {}
+    for name in run.frames:
+        if name.endswith("elasticity") and {"workload", "demand", "supply"} <= set(run.frames[name]):
+            frames[name] = run.frames[name]
+            frames.setdefault(frames[name]["workload"].iloc[0], frames[name])
+    if not frames:
+        raise InputError("the run has no Elasticity reporter. Pass Simulation(reporters=[analysis.Elasticity(NAME)])")
+    if workload is not None and workload not in frames:
+        raise UnknownName("workload with an Elasticity reporter", workload, frames)
+    ax = style.new_axes(ax, 9.0, 4.0)
+    plot_supply_and_demand(frames[workload or next(iter(frames))], ax)
+    return ax
+
+
+def plot_supply_and_demand(frame: pd.DataFrame, ax: Axes) -> None:
+    """Draw both curves of an `Elasticity` reporter, and shade the area between them."""
+    edges, unit = scale_time_axis(frame["start_s"].to_numpy() * SECOND_NS, frame["end_s"].to_numpy() * SECOND_NS)
+    demand, supply = frame["demand"], frame["supply"]
+    ax.stairs(demand, edges, baseline=None, color=style.theme().ink, linewidth=1.2, label="demand", zorder=3)
+    ax.stairs(supply, edges, baseline=None, color=style.ACCENT, linewidth=1.5, label="supply", zorder=2)
+    area: dict[str, Any] = {"baseline": demand, "fill": True, "linewidth": 0}
+    ax.stairs(np.minimum(supply, demand), edges, color=style.SECOND, alpha=0.7, label="under-provisioned", **area)
+    ax.stairs(np.maximum(supply, demand), edges, color=style.ACCENT, alpha=0.2, label="over-provisioned", **area)
+    ax.set_ylim(0, 1.05 * max(demand.max(), supply.max(), 1))
+    ax.margins(x=0.0)
+    style.whole_ticks(ax.yaxis)
+    note = "Demand: the replicas that the load needs. Supply: the serving replicas."
+    style.finish(
+        ax, f"Supply and demand of {frame['workload'].iloc[0]}", f"Simulated time ({unit})", "Replicas", note=note
+    )
+    style.legend(ax)
+
+
+def _draw_replicas(ax: Any, samples: pd.DataFrame, events: pd.DataFrame, divisor: float, until_ns: int) -> None:
+    """Draw the desired replicas from the scaling events, and the ready replicas from the samples."""
+    first = int(samples["replicas"].iloc[0])
+    times = np.concatenate([[0], events["time_ns"].to_numpy(), [until_ns]]) / divisor
+    desired = np.concatenate([[first], events["desired"].to_numpy()])
+    # Use an area and a line, because two lines would mostly overlap.
+    ax.fill_between(
+        samples["time_ns"] / divisor,
+        samples["ready"],
+        step="post",
+        color=style.SECOND,
+        alpha=0.3,
+        linewidth=0,
+        label="ready",
+    )
+    ax.stairs(desired, times, baseline=None, color=style.ACCENT, linewidth=1.7, label="desired")
+    style.legend(ax)
+    ax.set_ylim(bottom=0)
+    ax.margins(x=0.0)
+    style.whole_ticks(ax.yaxis)
+
+
+def _draw_metric(ax: Any, samples: pd.DataFrame, divisor: float) -> None:
+    """Draw the sampled metric and its target."""
+    ax.plot(samples["time_ns"] / divisor, samples["value"], color=style.color(2), linewidth=1.0, label="observed")
+    # Use dashes, because dots merge in the plot and then do not match the legend.
+    ax.axhline(
+        samples["target"].iloc[0], color=style.theme().ink, linewidth=1.3, linestyle=style.DASHES[1], label="target"
+    )
+    style.legend(ax)
+    ax.set_ylim(bottom=0)
+    ax.margins(x=0.0)

@@ -1,0 +1,1 @@
+"""Queues with an allocation function, which sets the size and the nodes of every job."""

@@ -1,0 +1,199 @@
+"""Divide the nodes among jobs in order of precedence, for allocation functions that suspend jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from k8slab import kernels
+from k8slab.application.jobs.allocating.reservations import Demand, Profile, Reservation, Room, Staying
+from k8slab.domain.arrays import Mask
+from k8slab.domain.columns import NEVER
+
+if TYPE_CHECKING:
+    from k8slab.application.jobs.active_job import ActiveJob
+    from k8slab.application.jobs.allocating.allocation_capacity import Capacity
+    from k8slab.kernels.jobs.capacity import FreeCapacity, PodNeeds
+
+
+class _Restriction(NamedTuple):
+    """The needs of pods that are restricted to some nodes.
+
+    allowed : bool[N]  the nodes that the pods may use, or None for all nodes
+    avoided : bool[N]  the nodes that the pods must not use, or None
+    needs   : the pods' needs under both restrictions
+    """
+
+    allowed: Mask | None
+    avoided: Mask | None
+    needs: PodNeeds
+
+
+class Division:
+    """Grants jobs room on the nodes, one after the other.
+
+    A running job stays on its nodes unless an earlier grant has taken them. Another job gets idle room if there is any,
+    and otherwise the room of the running jobs that come last.
+
+    Parameters
+    ----------
+    capacity : Capacity
+        The capacity of this call.
+    bidders : iterable of ActiveJob
+        The jobs that will ask for room, in order.
+    kept : mapping of int to int, optional
+        The numbers of the running jobs that keep their room in any case, and until when in nanoseconds.
+
+    Attributes
+    ----------
+    rooms : dict of int to Room
+        The room of each job that has got a grant, by the job's number.
+    """
+
+    def __init__(self, capacity: Capacity, bidders: Iterable[ActiveJob], kept: Mapping[int, int] | None = None) -> None:
+        self.rooms: dict[int, Room] = {}
+        self._capacity = capacity
+        self._needs = capacity._needs
+        self._kept = kept or {}
+        self._sizes = capacity.sizes
+        self._held = {job.number: capacity.room_of(job) for job in bidders if job.number in self._sizes}
+        self._undecided = dict(self._held)
+        # The jobs whose room is not where they run.
+        self._moved: set[int] = set()
+        # `_ungranted` is the room that no job has been granted. `_idle` is the part on which no undecided job runs.
+        self._ungranted = Staying.until(kept, capacity).free if kept else capacity._free.copy()
+        self._idle = self._ungranted.copy()
+        for room in self._undecided.values():
+            self._add(self._idle, room, -1)
+        self._restriction = _Restriction(None, None, self._needs)
+
+    def grant(
+        self,
+        job: ActiveJob,
+        size: int,
+        allowed: Mask | None = None,
+        avoided: Mask | None = None,
+        accepts: Callable[[Room], bool] | None = None,
+        demand: Demand | None = None,
+    ) -> bool:
+        """Give a job room for a number of pods, in place of its earlier grant.
+
+        Parameters
+        ----------
+        job : ActiveJob
+            One of the bidders or of the kept jobs.
+        size : int
+            The number of pods.
+        allowed : bool[N], optional
+            The nodes that the job may use.
+        avoided : bool[N], optional
+            Nodes that the job leaves, or does not take, if there is idle room elsewhere.
+        accepts : callable, optional
+            Takes the `Room` that was found, and returns whether the job wants it.
+        demand : Demand, optional
+            The job's demand at this size, if the caller has it already.
+
+        Returns
+        -------
+        bool
+            False if there is no room. The job then keeps its earlier grant.
+        """
+        number = job.number
+        held = self._undecided.pop(number, None)
+        if held is not None:
+            if accepts is None and self._may_stay(held, size, allowed, avoided):  # as most jobs do
+                self._add(self._ungranted, held, -1)
+                self.rooms[number] = held
+                return True
+            self._add(self._idle, held, 1)
+        earlier = self.rooms.get(number) or (self._held_room(job) if number in self._kept else None)
+        if earlier is not None:
+            self._add_grant(earlier, 1)
+        current = self._own_room(job, size, allowed)
+        room = current
+        if current is None or (avoided is not None and any(avoided[current.nodes].tolist())):
+            demand = demand or self._capacity.demand(job, size)
+            if avoided is not None:
+                room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or current
+            room = room or self._take_room(demand, self._needs_within(allowed, None))
+        if room is None or (accepts is not None and not accepts(room)):
+            if earlier is not None:
+                self._add_grant(earlier, -1)
+            return False
+        self._add_grant(room, -1)
+        self.rooms[number] = room
+        if room is current:
+            self._moved.discard(number)
+        else:
+            self._moved.add(number)
+        return True
+
+    def profile(self, end_ns: Mapping[int, int] | None = None) -> Profile:
+        """Return the kept jobs and the grants as reservations, for `Capacity.follow`.
+
+        Parameters
+        ----------
+        end_ns : mapping of int to int, optional
+            When the reservation of each of these jobs ends, by the job's number. By default, none ends.
+
+        Returns
+        -------
+        Profile
+        """
+        capacity = self._capacity
+        running = dict.fromkeys([*self._kept, *self.rooms], NEVER) if end_ns is None else dict(end_ns)
+        reserved = {}
+        for job, room in self.rooms.items():
+            if job in self._moved or len(room.pods) != self._sizes[job]:
+                reserved[job] = Reservation(capacity.now_ns, running.pop(job), room)
+        return Profile(capacity, running, reserved)
+
+    def _held_room(self, job: ActiveJob) -> Room:
+        return self._held.get(job.number) or self._capacity.room_of(job)
+
+    def _may_stay(self, held: Room, size: int, allowed: Mask | None, avoided: Mask | None) -> bool:
+        """Return whether an undecided job asks for all the room that it holds, and may keep it."""
+        if size != len(held.pods) or (avoided is not None and any(avoided[held.nodes].tolist())):
+            return False
+        is_allowed = allowed is None or all(allowed[held.nodes].tolist())
+        return is_allowed and bool(kernels.reservations.has_room(self._ungranted, self._needs, *held))
+
+    def _own_room(self, job: ActiveJob, size: int, allowed: Mask | None) -> Room | None:
+        """Return the room of a job's first `size` running pods, or None if the job cannot keep that much room."""
+        if size > job.size:
+            return None
+        room = self._held_room(job).first(size)
+        if allowed is not None and not all(allowed[room.nodes].tolist()):
+            return None
+        return room if kernels.reservations.has_room(self._ungranted, self._needs, *room) else None
+
+    def _needs_within(self, allowed: Mask | None, avoided: Mask | None) -> PodNeeds:
+        """Return the needs of pods that are restricted to some nodes. Consecutive grants mostly share the result."""
+        if allowed is None and avoided is None:
+            return self._needs
+        if self._restriction.allowed is not allowed or self._restriction.avoided is not avoided:
+            table = self._needs.allowed if allowed is None else self._needs.allowed & allowed
+            table = table if avoided is None else table & ~avoided
+            self._restriction = _Restriction(allowed, avoided, self._needs._replace(allowed=table))
+        return self._restriction.needs
+
+    def _take_room(self, demand: Demand, needs: PodNeeds) -> Room | None:
+        """Return idle room, after displacing as few of the last running jobs as it takes."""
+        room = self._pack(self._ungranted, demand, needs)
+        if room is None or not self._undecided:  # Without undecided jobs, all ungranted room is idle.
+            return room
+        while (room := self._pack(self._idle, demand, needs)) is None:
+            self._add(self._idle, self._undecided.popitem()[1], 1)
+        return room
+
+    def _pack(self, free: FreeCapacity, demand: Demand, needs: PodNeeds) -> Room | None:
+        domain = kernels.capacity.first_domain(free, needs, demand.pods, len(demand.pods), demand.domains, 0)
+        return demand.found_room(needs) if domain >= 0 else None
+
+    def _add_grant(self, room: Room, sign: int) -> None:
+        self._add(self._ungranted, room, sign)
+        self._add(self._idle, room, sign)
+
+    def _add(self, free: FreeCapacity, room: Room, sign: int) -> None:
+        """Release room with a sign of 1, or charge it with -1."""
+        kernels.capacity.add_pods(free, self._needs, *room, sign)

@@ -1,0 +1,1 @@
+"""Tables of instance types and their prices."""

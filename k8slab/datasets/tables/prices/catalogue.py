@@ -1,0 +1,98 @@
+"""Read a table of instance types into rows of plain strings."""
+
+from __future__ import annotations
+
+import difflib
+from contextlib import suppress
+from decimal import Decimal
+
+from k8slab.datasets.tables.amounts import read_quantities
+from k8slab.datasets.tables.cells import cell_text, split_price
+from k8slab.datasets.tables.headings import PRICE, SPOT_PRICE, quantity_resource, resource_named_by, squash
+from k8slab.datasets.tables.prices import price_lists
+from k8slab.datasets.tables.prices.price_lists import Row
+from k8slab.datasets.tables.prices.spot_column import read_spot_prices
+from k8slab.datasets.tables.table import Table
+from k8slab.domain.notices import Notice
+from k8slab.domain.resources import CPU, MEMORY, unit_of
+from k8slab.errors import InputError, UnknownName
+
+
+def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
+    """Return the location and the cells of each row. Resources are quantities, and other numbers are plain."""
+    _check_columns(table)
+    has_gaps = price_lists.may_have_gaps(table)
+    price_lists.keep_region(table, region)
+    price_lists.drop_unavailable(table, has_gaps=has_gaps)
+    price_lists.skip_unreadable_cells(table)
+    bursts = price_lists.read_bursts(table)
+    columns: dict[str, list[str]] = {}
+    skipped = [*table.unknown, *price_lists.unpaired_columns(table)]
+    for column, heading in table.headings.items():
+        resource = None if ":" in column else quantity_resource(column) or resource_named_by(column)
+        if resource:
+            suffix = table.suffixes.get(column) if column == resource else "m" if unit_of(resource) == "milli" else ""
+            table.frame[column] = table.frame[column].map(cell_text)
+            quantities = read_quantities(table, column, resource, suffix)
+            columns[resource] = [str(quantities[row] or "") for row in range(len(quantities))]
+        elif column == table.layout.key or column in table.layout.fields or column in price_lists.COLUMNS:
+            columns[column] = [(cell_text(cell) or "").strip() for cell in table.frame[column]]
+        elif column == SPOT_PRICE:
+            columns[column] = read_spot_prices(table)
+        else:
+            skipped.append(heading)
+    table.report_columns(skipped, "Labels belong in the labels column, as key=value.")
+    columns[PRICE] = _hourly_prices(table, columns[PRICE])
+    rows = []
+    for row in range(len(table.frame)):
+        where, cells = f"{table.origin}, {table.locate(row)}", {name: texts[row] for name, texts in columns.items()}
+        for name in ("launch_failure", "boot_sigma", "limit"):
+            if name in cells:
+                cells[name] = _plain_number(table, cells[name], name, where)
+        if bursts[row]:
+            cells[price_lists.BURSTABLE] = "true"
+        rows.append(price_lists.with_standard_cells(Row(where, cells)))
+    return price_lists.merge_zones(rows, table.layout.key) if price_lists.is_price_list(table) else rows
+
+
+def _check_columns(table: Table) -> None:
+    present = {resource_named_by(column) or column for column in table.headings}
+    absent = {table.layout.key, CPU, MEMORY, *table.layout.fields} - present
+    for heading in table.unknown:
+        if difflib.get_close_matches(heading.lower(), absent, cutoff=0.8):  # a misspelling, not an extra column
+            raise InputError(f"{table.origin}: {UnknownName('column', heading, absent)}")
+    for column in (table.layout.key, PRICE):
+        if column in absent:
+            found = ", ".join([*table.headings.values(), *table.unknown])[:400]
+            raise InputError(f"{table.origin}: no column {column}; it has {found or 'none'}")
+
+
+def _hourly_prices(table: Table, prices: list[str]) -> list[str]:
+    numbers, first, has_period = [], "", "h" in squash(table.headings[PRICE]).replace("chf", "")
+    for row, (number, currency, hours) in enumerate(map(split_price, prices)):
+        where, first = f"{table.origin}, {table.locate(row)}", first or currency
+        if currency not in ("", first):
+            raise InputError(
+                f"{where}: the price is in {currency}, but earlier prices are in {first}. Use one currency."
+            )
+        number, has_period = _plain_number(table, number, PRICE, where), has_period or hours is not None
+        with suppress(ArithmeticError):  # the caller reports a price that is not a number
+            number = number if hours in (None, 1) else f"{Decimal(number) / (hours or 1):.12g}"
+        numbers.append(number)
+    if not has_period:
+        message = f"{table.origin}: column {table.headings[PRICE]!r} names no period and was read as {PRICE}"
+        table.notices.append(Notice("doubtful-unit", message))
+    return numbers
+
+
+def _plain_number(table: Table, text: str, column: str, where: str) -> str:
+    try:
+        if column == "launch_failure" and text.endswith("%"):
+            return str(Decimal(table.numbers.number(text[:-1])) / 100)
+        number = table.numbers.number(text, whole=column == "limit")
+    except ArithmeticError:
+        return text
+    except InputError as error:
+        raise InputError(f"{where}, column {table.headings[column]}: {error}") from None
+    # pandas writes 3.0 for a whole number in a column that has empty cells.
+    return number.removesuffix(".0") if column == "limit" else number

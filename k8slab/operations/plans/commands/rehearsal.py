@@ -1,0 +1,64 @@
+"""Simulate the steps of a plan in several orders of placement."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import Final, NamedTuple
+
+from k8slab.experiments.progress import hidden_progress, progress_bar
+from k8slab.operations.plans.answers.disruptions import Disruptions
+from k8slab.operations.plans.commands.simulated_cluster import Harm, SimulatedCluster
+from k8slab.operations.plans.commands.steps import Drain, Step
+from k8slab.operations.what_if.evaluation import Baseline
+from k8slab.operations.what_if.steady_state import SteadyState
+
+# Finds further harm in the cluster that the steps leave.
+Check = Callable[[SteadyState], list[Harm]]
+
+_FEWEST_ORDERS: Final = 3
+# Up to so many pods, there are also orders in which the pods of each node leave one at a time.
+_SMALL_CLUSTER: Final = 2000
+_SHUFFLED_ORDERS: Final = 4
+
+
+class Rehearsal(NamedTuple):
+    """The number of orders that were simulated, and the harm and the cluster at the end of the last one.
+
+    disruptions : those of all orders together
+    """
+
+    orders: int
+    harms: list[Harm]
+    end: SteadyState
+    disruptions: Disruptions
+
+
+def rehearse(
+    baseline: Baseline,
+    steps: Sequence[Step],
+    fail_on: Collection[str],
+    check: Check = lambda end: [],
+    at_least: int = 0,
+) -> Rehearsal:
+    """Simulate the steps in each order, until one does harm.
+
+    fail_on  : as in `Settled`
+    at_least : the fewest orders without shuffling. These are the orders of a what-if question
+    """
+    shuffled = _SHUFFLED_ORDERS if baseline.dump.count("Pod") <= _SMALL_CLUSTER else 0
+    has_drain = any(isinstance(step, Drain) for step in steps)
+    orders = [False] * max(at_least, _FEWEST_ORDERS) + [True] * (shuffled if has_drain else 0)
+    disruptions = Disruptions()
+    with progress_bar("simulating the commands", len(orders), show=baseline.progress, announce=False) as bar:
+        for order, shuffles in enumerate(orders):
+            with hidden_progress():
+                cluster = SimulatedCluster(baseline, order, bar, shuffles=shuffles)
+            for step in steps:
+                step.simulate(cluster)
+            end, harms, found = cluster.finish(fail_on)
+            disruptions |= found
+            harms = harms or check(end)
+            if harms:
+                break
+            bar.advance()
+    return Rehearsal(order + 1, harms, end, disruptions)

@@ -1,0 +1,1 @@
+"""Configure cluster-autoscaler and Karpenter from a dump."""

@@ -1,0 +1,131 @@
+"""Find the nodes of each group of cluster-autoscaler.
+
+Only the cloud provider knows them, but it derives the names of groups, the names of machines and a label of each node
+from the name of their pool.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from k8slab.datasets.kubernetes.fields import ApiObject
+from k8slab.datasets.kubernetes.report import Report
+from k8slab.domain.node_autoscaling.disruption_labels import CONTROL_PLANE_ROLES
+from k8slab.domain.node_autoscaling.node_template import GROUP_LABEL
+from k8slab.domain.pod_spec import ZONE
+from k8slab.simulation.adoption.node_autoscalers.autoscaler_config_maps import ListedGroup
+from k8slab.simulation.node_autoscaling.karpenter import POOL_LABEL
+from k8slab.simulation.node_autoscaling.node_labels import VIRTUAL_LABELS
+
+# The labels and annotations that name a node's pool. The first that a node has counts.
+POOL_KEYS: Final = (
+    "eks.amazonaws.com/nodegroup", "alpha.eksctl.io/nodegroup-name", "cloud.google.com/gke-nodepool",
+    "kubernetes.azure.com/agentpool", "agentpool", "kops.k8s.io/instancegroup", "cluster.x-k8s.io/deployment-name",
+    "cluster.x-k8s.io/owner-name", "worker.gardener.cloud/pool", "doks.digitalocean.com/node-pool-id",
+    "k8s.scaleway.com/pool", "lke.linode.com/pool-id", "alibabacloud.com/nodepool-id", "hcloud/node-group",
+    "magnum.openstack.org/nodegroup", "oci.oraclecloud.com/node-pool-id", "oci.oraclecloud.com/instancepool-id",
+    GROUP_LABEL, "nodegroup",
+)  # fmt: skip
+# The annotations with the name of a node's Machine or MachineSet, in Cluster API and OpenShift.
+_MACHINE_KEYS: Final = ("cluster.x-k8s.io/owner-name", "cluster.x-k8s.io/machine", "machine.openshift.io/machine")
+# The names that EKS, eksctl, AKS and kOps give to the group of a pool.
+_GROUP_OF_POOL: Final = re.compile(
+    r"eks-(.+)-[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|eksctl-.+?-nodegroup-(.+)-NodeGroup-\w+"
+    r"|aks-(\w+)-[0-9]+-vmss|([\w-]+)\.[\w.-]+"
+)
+
+
+def nodes_by_pool(nodes: Iterable[ApiObject]) -> dict[str, list[ApiObject]]:
+    """Return the worker nodes by the name of their pool, which is "" if no label tells it."""
+    pools = defaultdict(list)
+    for node in filter(_is_worker, nodes):
+        pools[_pool_of(node)].append(node)
+    return dict(pools)
+
+
+def group_name(node: ApiObject) -> str:
+    """Return the name of a node's NodePool or node group, or "" if no label tells it."""
+    return node.labels.get(POOL_LABEL) or _pool_of(node)
+
+
+def find_members(
+    nodes: Iterable[ApiObject], groups: Sequence[ListedGroup], report: Report
+) -> dict[str, list[ApiObject]]:
+    """Return the nodes of each group that has any, by its name."""
+    pools = nodes_by_pool(nodes)
+    inhabited = [group for group in groups if group.registered != 0 or group.target]
+    pool_of_group = {group.name: _pool_named_by(group.name, pools) for group in inhabited}
+    members = defaultdict(list)
+    unmatched = defaultdict(list)
+    for pool, pool_nodes in pools.items():
+        named = [name for name, other in pool_of_group.items() if pool and other == pool]
+        for node in pool_nodes:
+            if name := _group_of_machine(node, pool_of_group) or _only_group_for(node, named):
+                members[name].append(node)
+            else:
+                unmatched[pool].append(node)
+    left = [group for group in inhabited if group.name not in members]
+    for group in left:
+        same_size = [pool for pool in unmatched.values() if group.registered in (None, len(pool))]
+        rivals = [other for other in left if group.registered is None or other.registered in (None, group.registered)]
+        if len(same_size) == 1 and len(rivals) == 1:
+            members[group.name] = same_size[0]
+            report.add("guessed-group", group.name)
+    return dict(members)
+
+
+def _is_worker(node: ApiObject) -> bool:
+    labels = node.labels
+    is_virtual = any(labels.get(key) == value for key, value in VIRTUAL_LABELS.items())
+    return not is_virtual and POOL_LABEL not in labels and CONTROL_PLANE_ROLES.isdisjoint(labels)
+
+
+def _pool_of(node: ApiObject) -> str:
+    values = {**node.metadata.inside("annotations").content, **node.labels}
+    return next((str(values[key]) for key in POOL_KEYS if values.get(key)), "")
+
+
+def _stem(group: str) -> str:
+    """Return a group's name without the URL of Google Cloud, or the kind and namespace of Cluster API."""
+    return group.rpartition("/")[2].removesuffix("-grp")
+
+
+def _pool_named_by(group: str, pools: Iterable[str]) -> str:
+    """Return the pool whose name a group's name contains, or ""."""
+    stem = _stem(group)
+    if stem in pools:
+        return stem
+    if match := _GROUP_OF_POOL.fullmatch(stem):
+        return next(filter(None, match.groups()))
+    contained = [pool for pool in pools if pool and re.search(rf"(^|[-_.]){re.escape(pool)}($|[-_.])", stem)]
+    return max(contained, key=len, default="")
+
+
+def _machine_names(node: ApiObject) -> list[str]:
+    annotations = node.metadata.inside("annotations")
+    return [node.name, *(annotations.text(key).rpartition("/")[2] for key in _MACHINE_KEYS)]
+
+
+def _group_of_machine(node: ApiObject, groups: Iterable[str]) -> str:
+    """Return the group whose name, with one suffix, is that of a node's machine, or ""."""
+    stems = {name.rpartition("-")[0] for name in _machine_names(node)}
+    if scale_set := re.search(
+        r"virtualMachineScaleSets/([^/]+)|^(.+-vmss)\w{6}$", node.spec.text("providerID") or node.name
+    ):
+        stems = {scale_set[1] or scale_set[2]}
+    return _only_group_for(node, [group for group in groups if _stem(group) in stems])
+
+
+def _only_group_for(node: ApiObject, groups: list[str]) -> str:
+    """Return the one of these groups that suits a node, or "". The groups of a pool differ in zone or machine names."""
+    if len(groups) > 1:
+        zone = node.labels.get(ZONE)
+        groups = [group for group in groups if zone and zone in group] or groups
+    if len(groups) > 1:
+        groups = [
+            group for group in groups if any(name.startswith(f"{_stem(group)}-") for name in _machine_names(node))
+        ]
+    return groups[0] if len(groups) == 1 else ""

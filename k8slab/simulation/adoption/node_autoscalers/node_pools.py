@@ -1,0 +1,326 @@
+"""Convert Karpenter NodePool objects (karpenter.sh/v1), and assign existing nodes to their pools."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any, Final
+
+import numpy as np
+
+from k8slab.application.node_autoscaling.karpenter.pools import CAPACITY_TYPE, DEFAULT_START, NODE_LIMIT, UNDERUTILIZED
+from k8slab.datasets.cluster import Cluster
+from k8slab.datasets.kubernetes.dump import Dump
+from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.domain.columns import Codes, Taint
+from k8slab.domain.instants import SECOND_NS
+from k8slab.domain.node_autoscaling.disruption_labels import DO_NOT_DISRUPT
+from k8slab.domain.pod_spec import ZONE, PodSpec, Requirement
+from k8slab.domain.resources import unit_of
+from k8slab.domain.selectors import node_value_matches
+from k8slab.domain.taints import EFFECTS, taint_text
+from k8slab.errors import InputError
+from k8slab.simulation.adoption.node_autoscalers.drift import has_drifted
+from k8slab.simulation.adoption.node_autoscalers.node_claims import (
+    drifted_by_provider,
+    pod_event_ages,
+    report_booting_nodes,
+    report_older_version,
+)
+from k8slab.simulation.adoption.node_autoscalers.offered_types import offered_types
+from k8slab.simulation.adoption.node_descriptions import node_type
+from k8slab.simulation.adoption.provider_labels import is_provider_label, lacks_label
+from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
+from k8slab.simulation.node_autoscaling.instance_types import (
+    GROUP_LABEL,
+    PLATFORM_LABELS,
+    TYPE_LABEL,
+    InstanceType,
+    NodeGroup,
+)
+from k8slab.simulation.node_autoscaling.karpenter import (
+    MAX_GROUP_SIZE,
+    MAX_MIN_VALUES,
+    OFFERING_LABELS,
+    POOL_LABEL,
+    Karpenter,
+    NodePool,
+)
+from k8slab.simulation.node_autoscaling.node_labels import node_labels, pod_specs
+from k8slab.simulation.workloads.specs import Part
+from k8slab.units import amount
+
+_OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt", "Gte", "Lte")
+_ON_DEMAND: Final = "on-demand"
+
+
+def adopt_node_pools(
+    dump: Dump, cluster: Cluster, parts: Sequence[Part], catalogue: InstanceCatalogue | None
+) -> tuple[list[Karpenter], Cluster]:
+    """Return a Karpenter with the dump's pools, and the cluster with the nodes of the pools labeled as theirs.
+
+    Pools that no instance type suits are reported and left out. The list is empty if no pool remains.
+    """
+    reader = _PoolReader(dump, cluster, parts, catalogue)
+    pools = [pool for item in dump.of("NodePool") if (pool := reader.read(item))]
+    if not pools:
+        return [], cluster
+    ages = _node_ages(dump, [cluster.names[row] for row in reader.group_of_row])
+    if dump.taken_ns is None and any(pool.expire_after != "Never" for pool in pools):
+        dump.report.add("node-age", count=len(ages))
+    starts = DEFAULT_START if dump.taken_ns is None else datetime.fromtimestamp(dump.taken_ns / SECOND_NS, UTC)
+    event_ages = _pod_event_ages(dump, pools, [cluster.names[row] for row in reader.group_of_row])
+    karpenter = Karpenter(node_pools=pools, node_ages=ages or None, starts=starts, pod_event_ages=event_ages or None)
+    report_booting_nodes(dump)
+    report_older_version(dump)
+    if POOL_LABEL not in cluster.labels:
+        return [karpenter], cluster
+    for row in np.flatnonzero(cluster.labels[POOL_LABEL].codes >= 0).tolist():
+        if row not in reader.group_of_row:
+            dump.report.add("unmanaged-node", cluster.names[row])
+    groups = Codes.of(reader.group_of_row.get(row) for row in range(len(cluster)))
+    return [karpenter], replace(cluster, labels={**cluster.labels, GROUP_LABEL: groups})
+
+
+def _node_ages(dump: Dump, names: list[str]) -> dict[str, float]:
+    """Return the age of each of these nodes in seconds, at the time of the dump."""
+    nodes = [node for name in names if (node := dump.get("Node", name))]
+    created = {node.name: at_ns for node in nodes if (at_ns := node.metadata.timestamp_ns("creationTimestamp"))}
+    now_ns = max(*created.values(), dump.taken_ns or 0, 0)
+    return {name: (now_ns - at_ns) / SECOND_NS for name, at_ns in created.items()}
+
+
+def _pod_event_ages(dump: Dump, pools: list[NodePool], names: list[str]) -> dict[str, float]:
+    """Return the result of `pod_event_ages`, and report the other nodes if their pool has a delay."""
+    ages = pod_event_ages(dump, names)
+    delayed = {pool.name for pool in pools if pool.delays_consolidation}
+    for name in names:
+        if name not in ages and (node := dump.get("Node", name)) and node.labels.get(POOL_LABEL) in delayed:
+            dump.report.add("no-node-claim", name)
+    return ages
+
+
+class _PoolReader:
+    """Converts NodePools. `group_of_row` has the node group of each node that a converted pool manages."""
+
+    def __init__(
+        self, dump: Dump, cluster: Cluster, parts: Sequence[Part], catalogue: InstanceCatalogue | None
+    ) -> None:
+        self._cluster, self._report = cluster, dump.report
+        self._drifted_by_provider = drifted_by_provider(dump)
+        self._has_catalogue = catalogue is not None
+        self._nodes = {node.name: node for node in dump.of("Node")}
+        running = [] if cluster.bound is None else [cluster.bound]
+        specs = {spec for part in (*parts, *running) for spec in pod_specs(part)}
+        self._selected = sorted({rule for spec in specs for rule in _node_rules(spec)}, key=repr)
+        required = (rule for pool in dump.of("NodePool") for rule in _requirements(pool))
+        keys = dict.fromkeys(rule.key for rule in (*required, *self._selected))
+        self._types = offered_types(cluster, self._nodes, catalogue, keys, dump.report)
+        self._described = {TYPE_LABEL, CAPACITY_TYPE, *PLATFORM_LABELS}.union(*(item.labels for item in self._types))
+        self.group_of_row: dict[int, str] = {}
+
+    def read(self, pool: ApiObject) -> NodePool | None:
+        """Return a pool, or None if it cannot launch any node."""
+        requirements, template = _requirements(pool), pool.spec.inside("template")
+        types = [item for item in self._types if all(self._suits(item, rule) for rule in requirements)]
+        on_zones = [rule for rule in requirements if rule.key == ZONE]
+        zones = _zones(self._cluster, on_zones)
+        column = self._cluster.labels.get(POOL_LABEL)
+        rows = [] if column is None else np.flatnonzero(column.equals(pool.name)).tolist()
+        members = {row: node_labels(self._cluster, row) for row in rows}
+        labels = template.inside("metadata").pairs("labels") or {}
+        choices = self._label_choices(pool, requirements, labels, members.values())
+        if not (types and all(choices.values())) or (on_zones and self._cluster.zones and not zones):
+            self._report.add("no-instance-type", pool.name)
+            return None
+        if template.inside("metadata", "annotations").get(DO_NOT_DISRUPT) in ("true", True):
+            labels[DO_NOT_DISRUPT] = "true"
+        self._report_ignored(pool)
+        min_values = self._min_values(pool, types)
+        drifted = self._drifted_nodes(pool, requirements, rows)
+        drifted_types = list({item.name: item for item in drifted.values()}.values())
+        try:
+            converted = NodePool(
+                name=pool.name,
+                instance_types=types,
+                zones=zones,
+                label_choices=choices or None,
+                labels={key: value for key, value in labels.items() if key not in choices},
+                drifted_types=drifted_types or None,
+                min_values=min_values or None,
+                **_settings(pool),
+            )
+            current = {row: has for row, has in members.items() if row not in drifted}
+            self._assign(current, converted.groups(types), list(choices))
+            group_of_type = {group.instance_type.name: group.name for group in converted.groups([], drifted_types)}
+            self.group_of_row |= {row: group_of_type[item.name] for row, item in drifted.items()}
+            return self._with_bounds(converted, pool, types, [row for row in rows if row not in self.group_of_row])
+        except InputError as error:
+            raise InputError(f"{pool}: {error}") from error
+
+    def _drifted_nodes(
+        self, pool: ApiObject, requirements: list[Requirement], rows: list[int]
+    ) -> dict[int, InstanceType]:
+        """Return the instance type of each drifted node, by row, and report these nodes."""
+        offered = {_type_key(_labels_of(item)): item for item in self._types}
+        drifted = {}
+        for row in rows:
+            node = self._nodes[self._cluster.names[row]]
+            is_drifted = node.name in self._drifted_by_provider or has_drifted(node, pool, requirements)
+            if TYPE_LABEL not in node.labels or not is_drifted:
+                continue
+            if listed := offered.get(_type_key(node.labels)):
+                drifted[row] = listed
+                self._report.add("drifted-node", node.name)
+            elif observed := node_type(self._cluster, row, self._nodes):
+                drifted[row] = observed
+                self._report.add("drifted-node", f"{node.name} (at an estimated price)")
+        return drifted
+
+    def _suits(self, instance_type: InstanceType, rule: Requirement) -> bool:
+        is_known = rule.key in self._described or lacks_label(instance_type, rule.key)
+        return not is_known or _satisfies(_labels_of(instance_type), [rule])
+
+    def _label_choices(
+        self,
+        pool: ApiObject,
+        requirements: list[Requirement],
+        fixed: Mapping[str, str],
+        members: Iterable[Mapping[str, str]],
+    ) -> dict[str, list[str]]:
+        """Return the values that the pool can give to each of its own labels."""
+        choices = {}
+        for key in dict.fromkeys(rule.key for rule in requirements if rule.key not in (*self._described, ZONE)):
+            rules = [rule for rule in requirements if rule.key == key]
+            if is_provider_label(key):
+                if not all(lacks_label(item, key) for item in self._types):
+                    self._report.add("node-pool-setting", f"the requirement on {key} of {pool.name}")
+            elif all(rule.operator != "DoesNotExist" for rule in rules):
+                in_use = [labels[key] for labels in members if key in labels]
+                values = [fixed[key]] if key in fixed else _candidate_values(rules, self._selected, in_use)
+                choices[key] = [value for value in dict.fromkeys(values) if _satisfies({key: value}, rules)]
+        return choices
+
+    def _report_ignored(self, pool: ApiObject) -> None:
+        spec = pool.spec.inside("template", "spec")
+        if spec.get("startupTaints"):
+            self._report.add("node-pool-setting", f"startupTaints of {pool.name}")
+
+    def _min_values(self, pool: ApiObject, types: list[InstanceType]) -> dict[str, int]:
+        """Return the pool's minValues by label, and report those that the known types cannot answer."""
+        min_values: dict[str, int] = {}
+        for entry in pool.spec.inside("template", "spec").items("requirements"):
+            key = entry.required_text("key")
+            if entry.get("minValues") is None or key in OFFERING_LABELS:
+                continue
+            count = entry.integer("minValues", 1, MAX_MIN_VALUES)
+            # Without a catalog, the types are a small part of the provider's, and would seem too few.
+            if self._has_catalogue and any(key in _labels_of(item) for item in types):
+                min_values[key] = max(count, min_values.get(key, 0))
+            else:
+                self._report.add("node-pool-setting", f"minValues of {pool.name} for {key}")
+        return min_values
+
+    def _assign(self, members: Mapping[int, Mapping[str, str]], groups: Sequence[NodeGroup], own: list[str]) -> None:
+        """Find each node's group: the one of its type, capacity type and zone that shares the most own labels."""
+        candidates: dict[tuple[str, str, str], list[NodeGroup]] = {}
+        for group in groups:
+            labels = _labels_of(group.instance_type)
+            candidates.setdefault((labels[TYPE_LABEL], labels[CAPACITY_TYPE], group.zone), []).append(group)
+        for row, has in members.items():
+            found = candidates.get((has.get(TYPE_LABEL, ""), has.get(CAPACITY_TYPE, _ON_DEMAND), has.get(ZONE, "")), [])
+            shared = [sum(group.labels[key] == has.get(key) for key in own) for group in found]
+            if found:
+                self.group_of_row[row] = found[shared.index(max(shared))].name
+
+    def _with_bounds(
+        self, converted: NodePool, pool: ApiObject, types: list[InstanceType], unmanaged: list[int]
+    ) -> NodePool:
+        """Add the limits and replicas, less what the pool's nodes take that the simulation does not manage."""
+        used = [item.capacity_amounts() for row in unmanaged if (item := node_type(self._cluster, row, self._nodes))]
+        limits: dict[str, Any] = {}
+        for name, value in pool.spec.quantities("limits").items():
+            if name == NODE_LIMIT:
+                limits[name] = max(int(value) - len(unmanaged), 0)
+            elif any(name in item.amounts() for item in types):  # no other limit can be reached
+                rest = max(amount(name, value) - sum(amounts.get(name, 0) for amounts in used), 0)
+                limits[name] = f"{rest}m" if unit_of(name) == "milli" else rest
+        if pool.spec.get("replicas") is None:
+            return replace(converted, limits=limits)
+        replicas = max(pool.spec.integer("replicas", 0, MAX_GROUP_SIZE) - len(unmanaged), 0)
+        return replace(converted, limits=limits, replicas=replicas)
+
+
+def _settings(pool: ApiObject) -> dict[str, Any]:
+    """Return the arguments of NodePool that do not depend on the cluster."""
+    spec, disruption = pool.spec.inside("template", "spec"), pool.spec.inside("disruption")
+    policy = disruption.text("consolidationPolicy") or UNDERUTILIZED
+    return {
+        "weight": pool.spec.integer("weight", 0, 100, 0),
+        "taints": [_taint(entry) for entry in spec.items("taints")],
+        "consolidation_policy": UNDERUTILIZED if policy == "WhenUnderutilized" else policy,  # its name in v1beta1
+        "consolidate_after": disruption.text("consolidateAfter") or 0,
+        # The default budget applies to an absent field, and an empty list sets no limit.
+        "budgets": [{}] if disruption.get("budgets") is None else list(map(_budget, disruption.items("budgets"))),
+        "expire_after": spec.text("expireAfter") or disruption.text("expireAfter") or "720h",
+        "termination_grace_period": spec.text("terminationGracePeriod") or None,
+    }
+
+
+def _node_rules(spec: PodSpec) -> Iterator[Requirement]:
+    """Yield everything that a pod requires or prefers of a node's labels."""
+    yield from (Requirement(key, "In", (value,)) for key, value in spec.node_selector)
+    for term in (*(spec.node_required or ()), *(term for _, term in spec.node_preferred)):
+        yield from term.expressions
+
+
+def _candidate_values(rules: list[Requirement], selected: list[Requirement], in_use: list[str]) -> list[str]:
+    """Return the values of a label that are worth offering. The first is for pods that select none."""
+    if listed := [value for rule in rules if rule.operator == "In" for value in rule.values]:
+        return listed
+    # Karpenter draws a random number within the bounds unless a pod names a value.
+    named = [rule for rule in (*rules, *selected) if rule.key == rules[0].key]
+    bounds = [(rule.operator, value) for rule in named if rule.operator in ("Gt", "Lt") for value in rule.values]
+    numbers = [str(int(value) + (1 if operator == "Gt" else -1)) for operator, value in bounds if value.isdecimal()]
+    return ["0", *numbers, *(value for rule in named if rule.operator == "In" for value in rule.values), *in_use]
+
+
+def _requirements(pool: ApiObject) -> list[Requirement]:
+    return list(map(_requirement, pool.spec.inside("template", "spec").items("requirements")))
+
+
+def _requirement(entry: Fields) -> Requirement:
+    key, operator, values = entry.required_text("key"), entry.choice("operator", _OPERATORS), entry.texts("values")
+    if operator not in ("Gte", "Lte"):
+        return Requirement(key, operator, values)
+    if len(values) != 1 or not values[0].isdecimal():
+        entry.fail("values", list(values), "one integer")
+    if operator == "Lte":
+        return Requirement(key, "Lt", (str(int(values[0]) + 1),))
+    return Requirement(key, "Gt", (str(int(values[0]) - 1),)) if int(values[0]) else Requirement(key, "Exists")
+
+
+def _satisfies(labels: Mapping[str, str], requirements: Iterable[Requirement]) -> bool:
+    return all(node_value_matches(rule, labels.get(rule.key)) for rule in requirements)
+
+
+def _labels_of(instance_type: InstanceType) -> dict[str, str]:
+    return {**PLATFORM_LABELS, CAPACITY_TYPE: _ON_DEMAND, TYPE_LABEL: instance_type.name, **instance_type.labels}
+
+
+def _type_key(labels: Mapping[str, str]) -> tuple[str, str]:
+    return labels.get(TYPE_LABEL, ""), labels.get(CAPACITY_TYPE, _ON_DEMAND)
+
+
+def _zones(cluster: Cluster, requirements: list[Requirement]) -> list[str]:
+    named = [zone for rule in requirements if rule.operator == "In" for zone in rule.values]
+    return [zone for zone in dict.fromkeys((*cluster.zones, *named)) if _satisfies({ZONE: zone}, requirements)]
+
+
+def _taint(entry: Fields) -> str:
+    return taint_text(Taint(entry.required_text("key"), entry.text("value"), entry.choice("effect", EFFECTS)))
+
+
+def _budget(entry: Fields) -> dict[str, Any]:
+    return {**entry.content, "nodes": str(entry.content.get("nodes", "10%"))}
