@@ -25,13 +25,13 @@ def describe_scope(change: Change, dump: Dump, *, tests_maximum: bool = False, h
     if tests_maximum:
         checked.append("room for the autoscaler's maximum")
     if change.apply is not None:
-        unchecked += ["images", "network rules"]
+        unchecked += ["images", "probe results", "network rules"]
         if not has_findings:
             unchecked += ["Services", "Secrets and ConfigMaps"]
         else:
             checked.append("keys of applied Secrets and ConfigMaps")
             if dump.count("Service"):
-                checked.append("Service selectors and ports")
+                checked.append("Service selectors and named ports")
             else:
                 unchecked.append("Services (the dump has none)")
         (checked if change.server_dry_run else unchecked).append("the API server's validation")

@@ -59,6 +59,7 @@ _DEFAULTS: Final[Mapping[str, Mapping[str, object]]] = {
     **dict.fromkeys(ADMISSION_KINDS, _ADMISSION_DEFAULTS),
     "ConfigMap": {"data": {}},
     "Secret": {"data": {}, "type": "Opaque"},
+    "Service": {"protocol": "TCP", "sessionAffinity": "None", "type": "ClusterIP"},
 }
 # Each release of a chart changes these labels. An operator may copy them to pods, but not for these kinds.
 _VERSION_LABELS: Final = ("app.kubernetes.io/version", "chart", "helm.sh/chart")
@@ -139,6 +140,8 @@ def _without_defaults(kind: str, value: Any) -> Any:
     if not is_object(value):
         return value
     defaults = _DEFAULTS.get(kind, {})
+    if kind == "Service" and "port" in value:
+        defaults = {**defaults, "targetPort": value["port"]}
     fields = {}
     for key, child in value.items():
         if kind in _WORKLOAD_KINDS and key == "template" and is_object(child):

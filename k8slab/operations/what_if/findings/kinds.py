@@ -80,11 +80,20 @@ ROWS: Final = (
     Kind(
         "no endpoints",
         fails=True,
-        wording="loses all endpoints ({pods} before)",
+        wording="loses all endpoints of a port ({pods} before)",
         help="A Service, or one of its ports, loses all endpoints.",
-        headline="No endpoint is left for {names}.",
+        headline="A port of {names} has no endpoint left.",
         module="findings.endpoints",
         advice="keep the Service's selector and targetPort in step with the labels and ports of its pods",
+    ),
+    Kind(
+        "never ready",
+        fails=True,
+        wording="{pods} that cannot become ready",
+        help="A probe names a port that its container lacks.",
+        headline="New pods of {names} never become ready.",
+        module="findings.probe_ports",
+        advice="give the probe the name of one of the container's ports",
     ),
     Kind(
         "missing key",

@@ -100,3 +100,31 @@ def test_service_of_one_stateful_pod_follows_that_pod():
     cluster = cluster_of(controller, *pods, stored(of_second))
     assert cluster.apply(manifest("StatefulSet", "db", spec(), replicas=2)).ok
     assert found(cluster.apply(manifest("StatefulSet", "db", replicas=1)), "no endpoints")
+
+
+def probed(port, probe):
+    container = {"name": "main", probe: {"httpGet": {"port": "http"}}}
+    return web(template=merged(spec(port), {"containers": [container]}))
+
+
+@pytest.mark.mostly_long
+@pytest.mark.parametrize(
+    ("port", "probe", "verdict"),
+    [
+        ("web", "readinessProbe", "unsafe"),
+        ("web", "startupProbe", "unsafe"),
+        ("web", "livenessProbe", "safe"),
+        ("http", "readinessProbe", "safe"),
+    ],
+)
+def test_probe_that_keeps_the_old_name_of_a_port_is_unsafe(port, probe, verdict):
+    answer = cluster_of(*application()).apply([probed(port, probe), service(targets=[port])])
+    assert answer.verdict == verdict
+    assert list(found(answer, "never ready")) == (["default/web"] if verdict == "unsafe" else [])
+
+
+@pytest.mark.parametrize(("port", "is_unchanged"), [({"port": 80}, True), ({"port": 80, "targetPort": 81}, False)])
+def test_service_that_omits_the_defaults_of_its_ports_is_unchanged(port, is_unchanged):
+    live = service(ports=[{"port": 80, "targetPort": 80, "protocol": "TCP"}], type="ClusterIP")
+    answer = cluster_of(*application(live)).apply(service(ports=[port]))
+    assert ("unchanged-object" in {notice.code for notice in answer.notices}) == is_unchanged
