@@ -129,7 +129,7 @@ def test_plan_with_everything_has_ten_lines_and_80_words():
     plan = cheapest(disruptions=disruptions, given_up=losses, moves=MOVES, by_hand=["shop/p"], resized=MOVES, **fields)
     assert (len(plan.overview), plan.overview[-1]) == (10, "It gives up zones, on-demand nodes and local data.")
     assert len(plan.text.split()) <= 80
-    assert all(name in " ".join(plan.complete_lists) for name in names)
+    assert set(names) <= {word.rstrip(",.") for word in " ".join(plan.complete_lists).split()}
 
 
 @pytest.mark.parametrize(

@@ -306,5 +306,6 @@ def test_bound_is_the_larger_of_the_cover_and_the_exact_one(cover, exact, lowest
 
 def test_only_nodes_that_may_go_need_a_price(mixed, monkeypatch):
     monkeypatch.setattr(mixed, "label", lambda _: ["medium", "rare", "other"])
+    monkeypatch.setattr(mixed, "prices", lambda _: np.array([0.19, np.nan, np.nan]))
     with pytest.raises(InputError, match=r"no price for rare\."):
         consolidation_of(mixed, catalogue_of(CASE))

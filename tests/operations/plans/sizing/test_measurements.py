@@ -1,5 +1,8 @@
 """Every form of usage gives requests, and each has patches."""
 
+import json
+import shlex
+
 import pandas as pd
 import pytest
 
@@ -86,12 +89,15 @@ def test_assumed_usage_gives_requests(baseline, usage, expected):
 def test_pod_usage_is_divided_into_whole_units_within_the_limits(baseline):
     result = resized(baseline, pd.DataFrame({"pod": [POD], "cpu": "333m", "memory": "3Gi"}))
     assert requests_of(result) == [["main", 166, 2 * GIB], ["proxy", 167, GIB]]
-    assert script(result.steps) == [
-        'kubectl patch deployment/web -n shop -p \'{"spec":{"template":{"spec":{"containers":['
-        '{"name":"main","resources":{"requests":{"cpu":"166m","memory":"2Gi"}}},'
-        '{"name":"proxy","resources":{"requests":{"cpu":"167m"}}}]}}}}\'',
-        "kubectl rollout status deployment/web -n shop",
+    _, patch, wait = script(result.steps)
+    *words, body = shlex.split(patch)
+    assert words == ["kubectl", "patch", "deployment/web", "-n", "shop", "-p"]
+    containers = [
+        {"name": "main", "resources": {"requests": {"cpu": "166m", "memory": "2Gi"}}},
+        {"name": "proxy", "resources": {"requests": {"cpu": "167m"}}},
     ]
+    assert json.loads(body) == {"spec": {"template": {"spec": {"containers": containers}}}}
+    assert wait == "kubectl rollout status deployment/web -n shop"
 
 
 def test_sidecar_is_resized_and_an_init_container_is_not():
@@ -111,7 +117,7 @@ def test_what_no_patch_changes_is_left_to_the_operator():
     held = running("StatefulSet", "db", ["ash"], updateStrategy={"type": "OnDelete"})
     usage = pd.DataFrame({"workload": ["web", "db", "report"], "cpu": "200m"})
     result = resized(baseline_of(*web, *held, *running("Job", "report", ["ash"])), usage)
-    lines = script(result.steps)
+    lines = script(result.steps)[1:]
     assert [line.split()[1] for line in lines] == ["patch", "rollout", "Set", "patch", "Replace", "Set"]
     assert "istio-proxy" not in lines[0]
     assert result.notices[-1].message.startswith("A patch alone does not change the requests of 3 workloads")
