@@ -169,7 +169,7 @@ def _plan_sections(tables: dict[str, pd.DataFrame]) -> list[Section]:
     if (unplaced := tables.get("unplaced")) is not None:
         found.append(table_section("Pods without a new node", unplaced[["pod", "from_node"]], unplaced["reason"]))
     if (to_create := tables.get("to_create")) is not None:
-        found.append(table_section("Nodes to create", to_create.round(3)))
+        found.append(table_section("Kinds of nodes to create", to_create.round(3)))
     details = [table_section("Node groups", tables["node_groups"])]
     moves = tables["moves"][["pod", "from_node", "to_node"]]
     if "placements" in tables:

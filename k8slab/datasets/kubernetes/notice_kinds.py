@@ -48,7 +48,7 @@ _ALL_NAMES: Final = 40
 # The most important notices come first.
 NOTICE_KINDS: Final = {
     "forbidden-kind": NoticeKind(
-        "kind", "The snapshot lacks {0} that RBAC did not allow it to list: {1}.", max_details=_ALL_NAMES
+        "kind", "The dump lacks {0} that RBAC did not allow `k8slab snapshot` to list: {1}.", max_details=_ALL_NAMES
     ),
     "insights-archive": NoticeKind(
         "node",
@@ -58,7 +58,7 @@ NOTICE_KINDS: Final = {
         Effect.INCOMPLETE_DUMP,
     ),
     "forbidden-config-map": NoticeKind(
-        "ConfigMap", "RBAC did not allow the snapshot to get {0} of cluster-autoscaler or the descheduler: {1}."
+        "ConfigMap", "RBAC did not allow `k8slab snapshot` to get {0} of cluster-autoscaler or the descheduler: {1}."
     ),
     "placed-again": NoticeKind("running pod", "No pods are pending, so placing {0} again."),
     "immovable": NoticeKind("running pod", "Kept {0} in place: {1}.", max_details=_ALL_NAMES),
@@ -66,7 +66,9 @@ NOTICE_KINDS: Final = {
     "unknown-kind": NoticeKind(
         "object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}.", max_details=_ALL_NAMES
     ),
-    "idle-cron-job": NoticeKind("CronJob", "Schedules are not modeled, so no run starts for {0}: {1}.", Effect.ROUTINE),
+    "idle-cron-job": NoticeKind(
+        "CronJob", "Started no run of {0}, and only plans keep room for one: {1}.", Effect.ROUTINE
+    ),
     "kueue-object": NoticeKind(
         "Kueue object", "The {0} in the input affect only Kueue's decisions on applied changes: {1}.", Effect.IN_ANSWER
     ),

@@ -34,7 +34,7 @@ from k8slab.operations.what_if.outcomes import PENDING, Pod
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.policies.trials.inputs import filters_only
 
-_NO_ROOM: Final = "no-room-for-cron-jobs"
+NO_ROOM: Final = "no-room-for-cron-jobs"
 
 
 class Run(NamedTuple):
@@ -139,10 +139,10 @@ class CronJobs:
         found = []
         if active := sorted(set(missing) - self._suspended):
             message = f"It leaves no room for the next run of {named(active)}."
-            found.append(Notice(_NO_ROOM, message, len(active)))
+            found.append(Notice(NO_ROOM, message, len(active)))
         if suspended := sorted(self._suspended.intersection(missing)):
             message = f"It leaves no room for the suspended {named(suspended)}."
-            found.append(Notice(_NO_ROOM, message, len(suspended)))
+            found.append(Notice(NO_ROOM, message, len(suspended)))
         return found
 
     def caveats(self) -> list[Notice]:

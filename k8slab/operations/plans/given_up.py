@@ -28,7 +28,7 @@ def given_up(cluster: Settled, problem: Problem, rows: Ints, end: SteadyState) -
     stays[end.drained] = False
     return [
         *(_lost_zones(cluster, stays) or _workloads_in_one_zone(cluster, after)),
-        *_only_spot_nodes(cluster, problem, rows, stays),
+        *(_only_spot_nodes(cluster, problem, rows, stays) or _workloads_moved_to_spot(cluster, after)),
         *_blocked_rollouts(cluster, after),
     ]
 
@@ -41,7 +41,7 @@ def given_up_by_migration(cluster: Settled, after: Settled, end: SteadyState) ->
     only_spot = [_ONLY_SPOT] if had_on_demand and after.spot[after.workers & stays].all() else []
     return [
         *(_lost_zones(after, stays) or _workloads_in_one_zone(cluster, after)),
-        *only_spot,
+        *(only_spot or _workloads_moved_to_spot(cluster, after)),
         *_blocked_rollouts(cluster, after),
     ]
 
@@ -57,20 +57,28 @@ def _lost_zones(cluster: Settled, stays: Mask) -> list[Notice]:
 
 
 def _workloads_in_one_zone(before: Settled, after: Settled) -> list[Notice]:
-    earlier = _zones_by_workload(before)
-    names = [name for name, zones in _zones_by_workload(after).items() if len(zones) == 1 and len(earlier[name]) > 1]
-    if not names:
-        return []
-    return [Notice("fewer-zones", f"It can put all pods of {some(sorted(names))} in one zone.", len(names))]
+    """Return the notices for the workloads that span several zones now, and afterward one zone or even one node."""
+    zones_before = np.array(before.label(ZONE))
+    zones_after = np.array(after.label(ZONE))
+    earlier = _nodes_by_workload(before)
+    by_place: dict[str, list[str]] = {"on one node": [], "in one zone": []}
+    for name, nodes in sorted(_nodes_by_workload(after).items()):
+        if len(set(zones_after[nodes])) == 1 and len(set(zones_before[earlier[name]])) > 1:
+            by_place["on one node" if len(set(nodes)) == 1 else "in one zone"].append(name)
+    return [
+        Notice("fewer-zones", f"It can put all pods of {some(names)} {place}.", len(names))
+        for place, names in by_place.items()
+        if names
+    ]
 
 
-def _zones_by_workload(cluster: Settled) -> defaultdict[str, set[str]]:
-    zones = cluster.label(ZONE)
-    found: defaultdict[str, set[str]] = defaultdict(set)
+def _nodes_by_workload(cluster: Settled) -> defaultdict[str, list[int]]:
+    """Return the node of each pod of the workloads other than Jobs and DaemonSets."""
+    found: defaultdict[str, list[int]] = defaultdict(list)
     for row in cluster.relocating.tolist():
         pod = cluster.pods[row]
         if pod.workload and not pod.is_batch:
-            found[pod.workload].add(zones[cluster.state.pod_node[row]])
+            found[pod.workload].append(cluster.state.pod_node.item(row))
     return found
 
 
@@ -84,10 +92,27 @@ def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask
         return [_ONLY_SPOT]
     model = problem.model
     is_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)
-    affected = rows[is_affected[model.mask_of[model.class_of]]].tolist()
-    if not affected:
+    affected = rows[is_affected[model.mask_of[model.class_of]]]
+    # A pod that runs on a spot node already, or on no node, loses nothing.
+    nodes = cluster.state.pod_node[affected]
+    affected = affected[(nodes >= 0) & ~is_spot[nodes]]
+    if not len(affected):
         return []
-    return [Notice("only-spot-nodes", f"It leaves only spot nodes for {cluster.listed(affected)}.", len(affected))]
+    message = f"It leaves only spot nodes for {cluster.listed(affected.tolist())}."
+    return [Notice("only-spot-nodes", message, len(affected))]
+
+
+def _workloads_moved_to_spot(before: Settled, after: Settled) -> list[Notice]:
+    """Return the notice for the workloads that have only on-demand nodes now, and a pod on a spot node afterward."""
+    earlier = _nodes_by_workload(before)
+    names = [
+        name
+        for name, nodes in _nodes_by_workload(after).items()
+        if earlier[name] and not before.spot[earlier[name]].any() and after.spot[nodes].any()
+    ]
+    if not names:
+        return []
+    return [Notice("moved-to-spot", f"It can move pods of {some(sorted(names))} to spot nodes.", len(names))]
 
 
 def _blocked_rollouts(before: Settled, after: Settled) -> list[Notice]:

@@ -46,7 +46,7 @@ def test_overview_names_the_zones_that_lose_all_nodes():
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("nodes", "expected"), [("ab", ["It can put all pods of default/web in one zone."]), ("b", [])]
+    ("nodes", "expected"), [("ab", ["It can put all pods of default/web on one node."]), ("b", [])]
 )
 def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
     objects = [node("a", "x"), node("b", "y"), node("c", "x"), *staying("b"), *staying("c", cpu="4")]
@@ -60,6 +60,34 @@ def test_overview_names_a_workload_that_ends_in_one_zone(nodes, expected):
 )
 def test_overview_says_if_only_spot_nodes_remain(labels, expected):
     assert given_up([node("a", labels=labels[0]), node("b", labels=labels[1]), *staying("b")]) == expected
+
+
+@pytest.mark.long
+def test_overview_names_a_workload_that_keeps_two_nodes_of_one_zone():
+    objects = [
+        node("a", "x"),
+        node("b", "y"),
+        node("c", "x"),
+        node("d", "y"),
+        *staying("b", "d"),
+        *staying("c", cpu="4"),
+    ]
+    web = running("Deployment", "web", "ab", pod_spec("3"))
+    assert given_up([*objects, *web]) == ["It can put all pods of default/web in one zone."]
+
+
+@pytest.mark.long
+def test_overview_names_the_workloads_that_move_to_spot_nodes_and_no_others():
+    objects = [node("a"), node("b", labels=SPOT), node("c"), *staying("b"), *staying("c", cpu="4")]
+    workloads = [*running("Deployment", "web", "a"), *running("Deployment", "worker", "b")]
+    assert given_up([*objects, *workloads]) == ["It can move pods of default/web to spot nodes."]
+
+
+@pytest.mark.long
+def test_pod_that_already_runs_on_a_spot_node_loses_no_on_demand_node():
+    tainted = node("gpu", taints=[{"key": "gpu", "effect": "NoSchedule"}])
+    objects = [node("a"), node("b", labels=SPOT), tainted, *staying("b", "gpu"), *running("Deployment", "web", "b")]
+    assert given_up(objects) == []
 
 
 @pytest.mark.long

@@ -216,7 +216,7 @@ class CheapestNodesPlan(Plan):
             return f"There are no commands, because no new node was found for {left}."
         change = f"Replacing {counted(len(self.replaced), 'node')} with {len(self._new_nodes):,}"
         if self.current_cost_per_hour is None:
-            return f"{change} has an unknown saving, because the catalog lacks prices."
+            return f"{change} has an unknown saving, because {self._missing_prices}."
         saving = self.current_cost_per_hour - self.drain_cost_per_hour
         if saving > -_TOLERANCE:
             return f"{change} saves {money(max(saving, 0))}."
@@ -237,9 +237,12 @@ class CheapestNodesPlan(Plan):
         cost = f"{'at most ' if is_upper_bound else ''}{self.drain_cost_per_hour:,.3f} per hour{current}"
         kept = f", and {counted(len(self.kept), 'other node')} must stay" if self.kept else ""
         sentences = [f"The new nodes cost {cost}{kept}."]
-        if self.max_types is not None and self.max_types_cost_per_hour is not None:
-            limit = counted(self.max_types, "type")
-            sentences.append(f"The limit of {limit} per node group costs {money(self.max_types_cost_per_hour)}.")
+        if self.max_types is not None:
+            limit = f"The limit of {counted(self.max_types, 'type')} per node group"
+            if self.max_types_cost_per_hour is not None:
+                sentences.append(f"{limit} costs {money(self.max_types_cost_per_hour)}.")
+            elif not self.unpriced:
+                sentences.append(f"{limit} has no comparable cost: the plan without it does not hold the same pods.")
         return sentences
 
     def _details(self) -> list[str]:

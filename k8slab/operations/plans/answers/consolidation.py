@@ -96,7 +96,7 @@ class ConsolidationPlan(Plan):
         nodes = counted(self._node_count, "node")
         saving = "" if self.drain_saving_per_hour is None else f", which saves {money(self.drain_saving_per_hour)}"
         if self.unpriced and self.drain_saving_per_hour is None:
-            saving = ". The saving is unknown, because the catalog lacks prices"
+            saving = f". The saving is unknown, because {self._missing_prices}"
         if self.drainable:
             return f"{len(self.drainable):,} of {nodes} can be drained together{saving}."
         return f"A plain drain can remove none of the {nodes}."

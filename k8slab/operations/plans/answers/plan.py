@@ -36,6 +36,7 @@ _WITHOUT_SCRIPT: Final = "See .notes and .caveats for bounds, alternatives and n
 _LOSSES: Final = {
     "fewer-zones": "zones",
     "only-spot-nodes": "on-demand nodes",
+    "moved-to-spot": "on-demand nodes",
     "no-room-for-rollouts": "room for rollouts",
     "no-room-for-cron-jobs": "room for CronJobs",
 }
@@ -183,6 +184,12 @@ class Plan(Answer):
         max_replicas. Those that begin with old_ are from the same replay with the current requests and all nodes.
         """
         return None if self.replayed is None else self.replayed.frame
+
+    @property
+    def _missing_prices(self) -> str:
+        """Why the saving is unknown."""
+        lacks_spot_prices = any(notice.code == "spot-prices" for notice in self.notices)
+        return "the catalog lacks spot prices" if lacks_spot_prices else "the catalog lacks prices"
 
     @property
     def _is_harmful(self) -> bool:

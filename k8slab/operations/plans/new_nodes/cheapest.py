@@ -20,6 +20,7 @@ from k8slab.kernels.plans.packing import RULE_KIND, SKEW, Packing
 from k8slab.kernels.plans.search import NO_DOMAIN, Fleet, Search, fill, first_stranded, new_search, open_node_for
 from k8slab.operations.plans.answers import CheapestNodesPlan
 from k8slab.operations.plans.bounds import Cover, Demand, cheapest_cover, checked_bound, demands, supply_matrix
+from k8slab.operations.plans.cron_jobs import NO_ROOM
 from k8slab.operations.plans.effort import TOLERANCE, Effort
 from k8slab.operations.plans.limits import Cause, limits_frame, why_open
 from k8slab.operations.plans.model import Problem, read_problem
@@ -107,6 +108,11 @@ class _Verified(NamedTuple):
         return np.append(self.chosen, -1)[self.verifier.node_of]
 
 
+def _lost_runs(plan: CheapestNodesPlan) -> int:
+    """Return the number of CronJobs for whose next run a plan leaves no room."""
+    return sum(notice.count for notice in plan.given_up if notice.code == NO_ROOM)
+
+
 class CheapestNodes:
     """One search for new nodes."""
 
@@ -165,7 +171,9 @@ class CheapestNodes:
             if most_types > max_types and not limited.keeps_current:
                 message = f"One node group gets {most_types} types, because no plan was found with at most {max_types}."
                 limited = replace(limited, notices=(*limited.notices, Notice("type-limit", message)))
-        is_comparable = not (plan.unpriced or plan.harm or limited.harm) and len(plan.unplaced) == len(limited.unplaced)
+        # A plan that holds fewer pods, or gives up the room of a CronJob, is cheaper for that reason.
+        holds_the_same = len(plan.unplaced) == len(limited.unplaced) and _lost_runs(plan) == _lost_runs(limited)
+        is_comparable = holds_the_same and not (plan.unpriced or plan.harm or limited.harm)
         cost = max(limited.drain_cost_per_hour - plan.drain_cost_per_hour, 0.0) if is_comparable else None
         # The bound of a search among fewer types does not hold for all plans.
         bound = min(plan.bound, limited.cost_per_hour)
@@ -185,10 +193,11 @@ class CheapestNodes:
             plan = search.with_migration(search.plan(), trial)
             found.append((plan, groups.most_types(self._kinds_of(plan))))
 
-        def rank(item: tuple[CheapestNodesPlan, int]) -> tuple[int, int, bool, int, float]:
+        def rank(item: tuple[CheapestNodesPlan, int]) -> tuple[int, int, bool, int, int, float]:
             plan, most_types = item
             excess = max(most_types, max_types)
-            return len(plan.unplaced), len(plan.stranded), bool(plan.harm), excess, plan.drain_cost_per_hour
+            cost = plan.drain_cost_per_hour
+            return len(plan.unplaced), len(plan.stranded), bool(plan.harm), excess, _lost_runs(plan), cost
 
         return min(found, key=rank)
 

@@ -42,7 +42,7 @@ def test_headline_has_the_price_with_the_spare_node_that_the_scheduler_needs(fin
     assert [kind.at_least for kind in plan.awaited] == [3]
     assert len(plan.drained_usage) == 3
     assert "terminate the drained nodes" in plan.commands[-1]
-    (table,) = [section for section in sections(plan) if section.title == "Nodes to create"]
+    (table,) = [section for section in sections(plan) if section.title == "Kinds of nodes to create"]
     assert [(row[0], row[-1]) for row in table.groups[0].rows] == [("3", "0.57")]
 
 
