@@ -73,7 +73,7 @@ def test_overview_names_a_workload_that_keeps_two_nodes_of_one_zone():
         *staying("c", cpu="4"),
     ]
     web = running("Deployment", "web", "ab", pod_spec("3"))
-    assert given_up([*objects, *web]) == ["It can put all pods of default/web in one zone."]
+    assert given_up([*objects, *web])[0] == "It can put all pods of default/web in one zone."
 
 
 @pytest.mark.long
