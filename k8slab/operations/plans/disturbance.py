@@ -153,7 +153,7 @@ class GentleSearch:
     def _extreme_pairs(self, is_optional: Mask) -> list[Exchange]:
         """Pair the busiest drained nodes with the least busy others of the same cost."""
         others = self._by_cost(self._others(is_optional), 1)
-        pairs = []
+        pairs: list[Exchange] = []
         for cost, drained in self._by_cost(self._busiest_first(), 1).items():
             pairs += map(Exchange, drained, others.get(cost, ()))
         return [item for item in pairs if self._ranks[item.spared[0]] > self._ranks[item.drained[0]]]

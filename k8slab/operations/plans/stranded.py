@@ -53,7 +53,7 @@ def with_accepted(plan: P, cluster: Settled, entries: Sequence[str]) -> P:
     names = set(plan.already_stranded)
     pods = [pod for pod in cluster.pods.values() if pod.name in names]
     accepted: set[str] = set()
-    notices = []
+    notices: list[Notice] = []
     for entry in entries:
         matching = [pod.name for pod in pods if _matches(entry, pod, cluster)]
         accepted.update(matching)

@@ -105,7 +105,7 @@ class _Verified(NamedTuple):
 
     def node_of(self) -> Ints:
         """Return the candidate of each pod, or -1."""
-        return np.append(self.chosen, -1)[self.verifier.node_of]
+        return np.asarray(np.append(self.chosen, -1)[self.verifier.node_of])
 
 
 def _lost_runs(plan: CheapestNodesPlan) -> int:

@@ -60,7 +60,8 @@ class GroupTypes:
         sizes = [len(kinds), len(pairs), len(groups)]
         cost = np.concatenate([price[kinds], np.zeros(len(pairs)), np.full(len(groups), price @ most + 1)])
         # Whole nodes matter for the kinds of which a plan has few.
-        is_whole = np.concatenate([most[kinds] <= MAX_WHOLE_NODES, np.ones(len(pairs) + len(groups))])
+        is_whole = np.ones(sum(sizes))
+        is_whole[: len(kinds)] = most[kinds] <= MAX_WHOLE_NODES
         bounds = Bounds(0, np.concatenate([most[kinds], np.repeat([1, np.inf], sizes[1:])]))
         result = solve(cost, [LinearConstraint(sparse.bmat(blocks).tocsr(), ub=highest)], bounds, is_whole)
         if result.x is None:
