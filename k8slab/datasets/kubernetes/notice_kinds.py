@@ -66,9 +66,7 @@ NOTICE_KINDS: Final = {
     "unknown-kind": NoticeKind(
         "object", "Skipped {0} whose kind is not modeled and creates no pods here: {1}.", max_details=_ALL_NAMES
     ),
-    "idle-cron-job": NoticeKind(
-        "CronJob", "Started no run of {0}, and only plans keep room for one: {1}.", Effect.ROUTINE
-    ),
+    "idle-cron-job": NoticeKind("CronJob", "Schedules are not modeled, so no run starts for {0}: {1}.", Effect.ROUTINE),
     "kueue-object": NoticeKind(
         "Kueue object", "The {0} in the input affect only Kueue's decisions on applied changes: {1}.", Effect.IN_ANSWER
     ),
