@@ -183,6 +183,11 @@ class DisruptionBudgets:
         self._match_new_pods()
         return self._is_protected[pod_rows] if self.budgets else np.zeros(len(pod_rows), dtype=np.bool_)
 
+    def covering(self, pod_row: int) -> tuple[int, ...]:
+        """Return the numbers of the budgets that cover a pod."""
+        self._match_new_pods()
+        return self._protected_by.get(pod_row, ())
+
     def group_by_budget(self, pod_rows: Ints) -> dict[int, list[int]]:
         """Map each budget number, ascending, to the indices in `pod_rows` of the pods that it covers."""
         by_budget: dict[int, list[int]] = {}
@@ -249,8 +254,7 @@ class DisruptionBudgets:
     def admit(self, pod_row: int, now_ns: int) -> tuple[Eviction, str]:
         """Return an eviction's outcome and rejection message. The budget records an admitted eviction."""
         state = self._state
-        self._match_new_pods()
-        matching = self._protected_by.get(pod_row, ())
+        matching = self.covering(pod_row)
         statuses = [(self.budgets[number].spec, self.status(number, now_ns)) for number in matching]
         pod = EvictedPod(
             str(pod_row),

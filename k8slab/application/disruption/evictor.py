@@ -199,15 +199,31 @@ class Evictor:
             return np.ones(len(pod_rows), dtype=np.bool_)
         rejections = {} if rejections is None else rejections
         admitted = np.zeros(len(pod_rows), dtype=np.bool_)
+        # Admitted pods wait to be deleted together, which is faster, until the order of the deletions matters.
+        waiting: list[int] = []
+        their_budgets: set[int] = set()
+
+        def delete_waiting() -> None:
+            if waiting:
+                self.delete(np.array([*dict.fromkeys(waiting)], dtype=np.int64), reason, now_ns)
+            waiting.clear()
+            their_budgets.clear()
+
         for index, row in enumerate(np.asarray(pod_rows, dtype=np.int64).tolist()):
+            budgets = self.budgets.covering(row)
+            # A deletion changes the status of the pod's budgets. On an unreachable node, it can end the pod at once.
+            if self._unreachable or not their_budgets.isdisjoint(budgets):
+                delete_waiting()
             outcome, detail = self.budgets.admit(row, now_ns)
-            admitted[index] = outcome is Eviction.ADMITTED
-            single = np.array([row], dtype=np.int64)
-            if admitted[index]:
-                self.delete(single, reason, now_ns)
+            if outcome is Eviction.ADMITTED:
+                admitted[index] = True
+                waiting.append(row)
+                their_budgets.update(budgets)
             elif rejections.get(row) != detail:
+                delete_waiting()  # Events stay in the order of the requests.
                 rejections[row] = detail
-                self._emit("refuse", reason, single, detail, now_ns, success=False)
+                self._emit("refuse", reason, np.array([row], dtype=np.int64), detail, now_ns, success=False)
+        delete_waiting()
         return admitted
 
     def drain(self, node_row: int, reason: str, now_ns: int, spared: Ints | None = None, owner: str = OPERATOR) -> None:

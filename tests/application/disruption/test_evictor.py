@@ -3,10 +3,13 @@
 import numpy as np
 import pytest
 
+from k8slab.application.disruption.budgets import Budget, DisruptionBudgets
 from k8slab.application.disruption.evictor import OPERATOR, Cordon, Evictor, is_cordoned
 from k8slab.application.runtime.labels import GRACE_SECONDS
 from k8slab.domain.columns import Codes, Taint
+from k8slab.domain.disruption.budgets import BudgetSpec
 from k8slab.domain.health.node_lifecycle.node_taints import UNSCHEDULABLE
+from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.state_codes import CORDONED
 from tests.support.scheduling.small_states import add_pod, state_of
 
@@ -60,6 +63,34 @@ def test_pending_and_terminating_pods_are_not_deleted():
     assert successor.deadlines() == {0: [31 * SECOND]}
     evictor.delete(rows, "test", 0)
     assert sink.pods == [0, 1]
+
+
+def evict_in_requests(requests, *, is_unreachable):
+    """Evict three pods of each of two budgets that need one pod, and a pod without a budget."""
+    state = state_of(["x"])
+    for app in "aaabbbc":
+        state.set_ready(add_pod(state, 0, cpu=100, app=app), 0)
+    budgets = [Budget(app, BudgetSpec(min_available=1), selector=(Requirement("app", "In", (app,)),)) for app in "ab"]
+    sink = Sink()
+    evictor = Evictor(state, sink, budgets=DisruptionBudgets(state, budgets))
+    if is_unreachable:
+        evictor.lose(0)
+    admitted = np.concatenate([evictor.evict(np.array(rows), "test", 0) for rows in requests])
+    return {
+        "admitted": admitted.tolist(),
+        "events": sink.pods,
+        "deadlines": evictor.deadlines(),
+        "recorded": evictor.budgets.admitted(),
+        "journal": {name: column.tolist() for name, column in state.journal.columns().items()},
+    }
+
+
+@pytest.mark.parametrize("is_unreachable", [False, True])
+def test_evicting_pods_together_equals_evicting_them_one_by_one(is_unreachable):
+    rows = [0, 3, 1, 6, 6, 2, 4, 5]
+    together = evict_in_requests([rows], is_unreachable=is_unreachable)
+    assert together == evict_in_requests([[row] for row in rows], is_unreachable=is_unreachable)
+    assert together["admitted"] == [True, True, True, True, True, False, True, False]
 
 
 def test_second_drain_adds_the_pods_that_have_arrived_since():
