@@ -18,6 +18,7 @@ from k8slab.application.workloads.conditions import Condition
 from k8slab.application.workloads.create_backoff import CreateBackoff
 from k8slab.application.workloads.daemon_sets import DaemonSets
 from k8slab.application.workloads.deployments import Deployments
+from k8slab.application.workloads.imported import ImportedSpec
 from k8slab.application.workloads.jobs import Jobs
 from k8slab.application.workloads.pods import Reconciler, WorkloadPods
 from k8slab.application.workloads.rollouts import Rollout, RolloutStatus
@@ -51,6 +52,8 @@ class WorkloadController(WorkloadPods):
 
     # Whether the pods of new Deployments and StatefulSets get the WORKLOAD label and default topology spreading.
     default_spread = True
+    # Whether Deployments that lack pods at the same time create them in one journal entry, which is faster.
+    creates_together = False
     # The backoff of each workload whose last sync was rejected. With None, freed quota is used immediately.
     _backoffs: dict[int, CreateBackoff] | None = None
     _quota_freed = False
@@ -399,9 +402,36 @@ class WorkloadController(WorkloadPods):
         waiting = {owner for start, owner in self._starts}
         if len(self._dirty) >= max(_MANY_WORKLOADS, len(self._specs)):
             self._dirty -= self._complete_deployments()
-        for owner in sorted(self._dirty - waiting):
-            self._reconcile(owner, now_ns)
+        due = sorted(self._dirty - waiting)
+        # Admission decides on each pod from the pods before it.
+        if self.creates_together and self.gate is None:
+            self._reconcile_together(due, now_ns)
+        else:
+            for owner in due:
+                self._reconcile(owner, now_ns)
         self._dirty.clear()
+
+    def _reconcile_together(self, owners: list[int], now_ns: int) -> None:
+        """Reconcile workloads in turn. Consecutive Deployments that only lack pods create them together."""
+        missing: dict[int, int] = {}
+        for owner in owners:
+            if self._is_plain_deployment(owner):
+                count = self.replicas(owner) - len(self.active(owner))
+                if count > 0:
+                    missing[owner] = count
+                if count >= 0:
+                    continue
+            self.create_together(missing)
+            missing = {}
+            self._reconcile(owner, now_ns)
+        self.create_together(missing)
+
+    def _is_plain_deployment(self, owner: int) -> bool:
+        """Return whether a workload is a Deployment whose new pods are all admitted and equal."""
+        spec = self._specs[owner]
+        if isinstance(spec, ImportedSpec) and (spec.rejection or spec.node_selectors):
+            return False
+        return spec.kind == "Deployment" and owner not in self._rollouts
 
     def _complete_deployments(self) -> set[int]:
         """Return the Deployments that have exactly their replicas, all active, and nothing else to reconcile."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -333,8 +333,23 @@ class WorkloadPods:
             self._on_create(rows, owner)
         return rows
 
+    def create_together(self, counts: Mapping[int, int]) -> None:
+        """Like `create`, and faster, for a number of pods of each of several Deployments that have no rollout."""
+        if not counts:
+            return
+        rows = self.reserve(np.repeat(list(counts), list(counts.values())))
+        self._state.arrive(rows)
+        if self._on_create is not None:
+            first = 0
+            for owner, count in counts.items():
+                self._on_create(rows[first : first + count], owner)
+                first += count
+
     def reserve(self, owners: Ints) -> Ints:
-        """Reserve a row for the next pod of each of these Jobs, and return the rows. `on_create` is not called."""
+        """Reserve a row for the next pod of each of these Jobs or Deployments, and return the rows.
+
+        `on_create` is not called.
+        """
         distinct, index = np.unique(owners, return_inverse=True)
         specs = [self._specs[owner] for owner in distinct.tolist()]
         labels = [spec.pod_labels([0]) for spec in specs]

@@ -22,6 +22,7 @@ LONG_SERIES: Final = 10
 def prepare_for_replacements(world: World) -> None:
     """Derive once the tables that each small batch would otherwise derive from all pods. No decision changes."""
     state = world.state
+    world.workloads.creates_together = True
     _, budgets = ensure_evictor(world)
     budgets.protects(np.zeros(0, dtype=np.int64))
     state.ever_bound()
