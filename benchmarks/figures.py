@@ -34,7 +34,7 @@ class Figure(NamedTuple):
     first_run_s: float = 0.0
 
 
-# A limit should be about twice the measured ratio. The page flags one that is more than this many times the ratio.
+# A limit should be about twice the measured ratio. The output flags one that is more than this many times the ratio.
 LOOSE: Final = 3
 # The figures that this process has measured.
 FIGURES: Final[list[Figure]] = []
@@ -73,7 +73,8 @@ def _publish(figure: Figure) -> None:
         return
     FIGURES.append(figure)
     ratio = figure.seconds / figure.base_s
-    print(f"\n{figure.case}: {figure.seconds:.3g} s, ratio {ratio:.3g}, limit {figure.limit:g}")
+    flag = " (loose)" if figure.limit > LOOSE * ratio else ""
+    print(f"\n{figure.case}: {figure.seconds:.3g} s, ratio {ratio:.3g}, limit {figure.limit:g}{flag}")
     assert ratio <= figure.limit, f"{figure.case}: the ratio {ratio:.3g} is above the limit of {figure.limit:g}"
 
 
@@ -122,9 +123,7 @@ def _cells(figure: Figure) -> dict[str, str]:
         cells = {"Study": figure.case, "Time": base, "Ten times as large": seconds, "Ratio": ratio}
     else:
         cells = {"Task": figure.case, "k8slab": seconds, "Peer": figure.peer, "Peer's time": base}
-    limit_s = figure.limit * figure.base_s
-    flag = f" (loose: {limit_s / figure.seconds:.1f} times the time)" if limit_s > LOOSE * figure.seconds else ""
-    return cells | {"Fails above": _seconds(limit_s) + flag}
+    return cells
 
 
 def _seconds(value: float) -> str:

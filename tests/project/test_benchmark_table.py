@@ -70,7 +70,7 @@ def test_command_writes_plot_and_replaces_table(tmp_path: Path, capsys: pytest.C
     table.main([str(results), "--page", str(page), "--picture", str(plot)])
     assert "| plain |" in capsys.readouterr().out
     assert "old" not in page.read_text()
-    assert page.read_text().endswith(f"| A week | 40 s | 80 s |\n\n{table.END}\nafter\n")
+    assert page.read_text().endswith(f"| A week | 40 s |\n\n{table.END}\nafter\n")
     assert plot.read_text().startswith("<?xml")
 
 
@@ -99,14 +99,14 @@ def test_figures_are_grouped_by_question_and_give_seconds() -> None:
     lines = [line for line in figures.tables([peer, growth, DURATION]).splitlines() if line and "---" not in line]
     assert lines == [
         "## How long does my study take?",
-        "| Study | Time | Fails above |",
-        "| A week | 40 s | 80 s |",
+        "| Study | Time |",
+        "| A week | 40 s |",
         "## How does the time grow?",
-        "| Study | Time | Ten times as large | Ratio | Fails above |",
-        "| Drain | 0.24 s | 1.3 s | 5.4 | 2.6 s |",
+        "| Study | Time | Ten times as large | Ratio |",
+        "| Drain | 0.24 s | 1.3 s | 5.4 |",
         "## How does k8slab compare with a peer?",
-        "| Task | k8slab | Peer | Peer's time | Fails above |",
-        "| Bind | 7.5 s | kube-scheduler | 11 s | 15 s |",
+        "| Task | k8slab | Peer | Peer's time |",
+        "| Bind | 7.5 s | kube-scheduler | 11 s |",
     ]
 
 
@@ -118,8 +118,12 @@ def test_figure_above_its_limit_fails_and_is_still_recorded(monkeypatch: pytest.
     assert [figure.seconds for figure in figures.FIGURES] == [10.0, 11.0]
 
 
-def test_limit_far_above_the_time_is_flagged() -> None:
-    assert "| 1 s | 7 s (loose: 7.0 times the time) |" in figures.tables([Figure(Question.DURATION, "A day", 1, 1, 7)])
+def test_limit_far_above_the_time_is_flagged(monkeypatch, capsys) -> None:
+    monkeypatch.setattr(figures, "FIGURES", [])
+    figures.publish_growth("Drain", 1.0, 2.0, limit=4)
+    assert "loose" not in capsys.readouterr().out
+    figures.publish_growth("Drain", 1.0, 2.0, limit=7)
+    assert "loose" in capsys.readouterr().out
 
 
 def test_resumed_run_replaces_only_the_repeated_measurements() -> None:
