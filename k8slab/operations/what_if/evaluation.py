@@ -377,9 +377,17 @@ class Evaluation:
             ),
             fail_on=self._fail_on,
             unevaluated=(*self._unevaluated(after, checks.report, Report()), *self._beyond_maximum([])),
-            scope=describe_scope(self._change, self._dump, tests_maximum=bool(self._retuned), has_findings=False),
+            scope=describe_scope(self._change, self._dump, tests_maximum=self._tests_maximum, has_findings=False),
             unrelated=self._unrelated(touched),
             accepted=self._acceptance.titles,
+        )
+
+    @property
+    def _tests_maximum(self) -> bool:
+        """Whether `_beyond_maximum` simulates every retuned autoscaler at its maximum."""
+        return bool(self._retuned) and all(
+            item.maximum <= _MAX_TESTED_REPLICAS and item.entry.title not in self._acceptance.titles
+            for item in self._retuned
         )
 
     def _beyond_maximum(self, known: Sequence[Finding]) -> list[Notice]:
@@ -469,7 +477,7 @@ class Evaluation:
             admissions=decisions_table(self._decisions),
             unevaluated=tuple(unevaluated),
             accepted=self._acceptance.titles,
-            scope=describe_scope(self._change, self._dump, tests_maximum=bool(self._retuned)),
+            scope=describe_scope(self._change, self._dump, tests_maximum=self._tests_maximum),
             unrelated=self._unrelated(touched),
             fail_on=self._fail_on,
             later_blockers=outcome_table(later) if after.stopped_at else None,

@@ -33,7 +33,11 @@ def test_new_target_is_safe_if_the_maximum_fits(old, new, accept):
     assert answer.verdict == ("not evaluated" if accept else "safe")
     if accept:
         assert answer.accept_to_pass == (accept,)
-        assert cluster.apply(new, accept=accept).ok
+        accepted = cluster.apply(new, accept=accept)
+        assert accepted.ok
+        assert "maximum" not in accepted.scope
+    elif new != autoscaler(90, maximum=5):  # A higher target needs no further pods.
+        assert "maximum" in answer.scope
 
 
 @pytest.mark.parametrize(("target", "replicas"), [(30, 5), (70, 2), (10, 10), (90, 2)])
