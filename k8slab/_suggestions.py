@@ -21,12 +21,14 @@ Value = TypeVar("Value")
 
 # Keywords, attributes and metrics are listed up to this number, because their users have no other list at hand.
 MANY_NAMES: Final = 150
-# The methods of other classes run for each event or each pod, where the 0.2 µs of a further call would count.
+# The modules whose classes users call directly. All public methods of these classes check their keywords. Other classes
+# check only in constructors, class methods and static methods, because their methods run for each event or each pod,
+# where the 0.2 µs of a wrapper would count.
 _INTERACTIVE: Final = (
     "k8slab.datasets.", "k8slab.experiments.", "k8slab.operations.", "k8slab.facade", "k8slab.policies.policy",
     "k8slab.simulation.raft.lab", "k8slab.simulation.node_autoscaling.instance_catalogue",
 )  # fmt: skip
-# k8slab makes one of these for each decision or event.
+# k8slab creates an instance of these classes for each decision or event, so not even their constructors are wrapped.
 _PER_EVENT: Final = frozenset({
     "ActiveJob", "Attempt", "Capacity", "ClusterEvent", "Decision", "Decisions", "Evaluation", "Narrowing",
     "NodeGroupStatus", "NodeStatus", "Operation", "PodStatus", "QueuedJob", "Rejection", "WorkloadStatus",
@@ -169,7 +171,11 @@ def _check_class(kind: type) -> None:
 
 
 def _refusing_calls(getter: Callable[[Any], Any], name: str) -> Callable[[Any], Any]:
-    """Make a property's getter explain `result.name()`. A callable value could too, but pandas would then call it."""
+    """Wrap a property's getter so that `result.name()` raises an error that says to leave out the parentheses.
+
+    The wrapper inspects the caller's bytecode. Returning a value that raises when it is called would be simpler, but
+    pandas calls the callable values that it is given.
+    """
     if hasattr(getter, _IS_CHECKED):
         return getter
 
@@ -193,18 +199,23 @@ def _loads_method(frame: FrameType) -> bool:
 
 
 def _check_function(function: FunctionType) -> None:
-    """Move a function's body to a copy, and let the function call the copy through `_checked`.
+    """Make a function suggest keywords, by changing the function object in place.
 
-    A wrapper in its place would be another object than the one that other modules and pickles already refer to.
+    Other modules and pickles already refer to this object, so it cannot be replaced with a wrapper. Instead, its code
+    moves to a copy, `body`. The function gets the code of `_call_body`, which calls `body` through `_checked`.
     """
-    if function.__closure__:  # Its code cannot be exchanged. Such a function is a decorator's, and wraps the real one.
+    # A closure accepts only code with as many free variables, and `_call_body` has none. Such a function is the wrapper
+    # of a decorator, so the function that it wraps is changed instead.
+    if function.__closure__:
         suggest_keywords(getattr(function, "__wrapped__", None))
         return
     body = FunctionType(function.__code__, function.__globals__, argdefs=function.__defaults__)
     body.__kwdefaults__ = function.__kwdefaults__
     update_wrapper(body, function)
+    # `inspect.signature` follows `__wrapped__`, which must lead from the function to `body`, and not back.
     vars(body).pop("__wrapped__")
     vars(function).update({"__wrapped__": body, _IS_CHECKED: True})
+    # The new code has no closure, so it receives the checked body as the default of a keyword argument.
     function.__kwdefaults__ = {**(body.__kwdefaults__ or {}), "_k8slab_body": _checked(body)}
     function.__code__ = _call_body.__code__.replace(co_name=function.__name__)
 

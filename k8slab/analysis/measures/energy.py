@@ -117,9 +117,11 @@ class Energy(SteppedReporter):
         nodes = run.node_usage(self.step).join(machines, on="node")
         edges_s = step_edges_ns(run.until_ns, duration_ns(self.step)) / SECOND_NS
         keys = ["node", "start_s"]
+        # `nodes` has a row for each node and time bin. `row` links each row of `pods` to its node and bin there.
         pods["row"] = pd.MultiIndex.from_frame(nodes[keys]).get_indexer(pd.MultiIndex.from_frame(pods[keys]))
         nodes["kwh"], pods["kwh"] = self._energy(nodes, pods, physical_gpus(run).by_column)
         booting = self._booting(run, machines, edges_s)
+        # The booting machines are appended, so `pods["row"]` is also valid for `bins`.
         bins = pd.concat([nodes[booting.columns], booting], ignore_index=True) if len(booting) else nodes
         by_node = pd.DataFrame({"energy_kwh": bins["kwh"]})
         by_pod = pd.DataFrame({"energy_kwh": pods["kwh"]})
@@ -128,9 +130,11 @@ class Energy(SteppedReporter):
             by_node["carbon_kg"] = bins["kwh"] * kg_per_kwh
             by_pod["carbon_kg"] = pods["kwh"] * kg_per_kwh[pods["row"]]
         workloads = by_pod.groupby(pods["workload"].astype(object).fillna(_NO_WORKLOAD)).sum()
+        # The energy that no pod has a share of.
         workloads.loc[_UNREQUESTED] = (by_node.sum() - by_pod.sum()).clip(lower=0)
-        kwh = np.bincount(edges_s.searchsorted(bins["start_s"], side="right") - 1, bins["kwh"], len(edges_s) - 1)
-        power = {"start_s": edges_s[:-1], "end_s": edges_s[1:], "power_kw": kwh * 3600 / np.diff(edges_s)}
+        bin_numbers = edges_s.searchsorted(bins["start_s"], side="right") - 1
+        kwh_by_bin = np.bincount(bin_numbers, bins["kwh"], len(edges_s) - 1)
+        power = {"start_s": edges_s[:-1], "end_s": edges_s[1:], "power_kw": kwh_by_bin * 3600 / np.diff(edges_s)}
         return {
             "energy": by_node.groupby([bins["node"], bins["node_type"]], sort=False).sum(),
             "energy_by_workload": workloads.rename_axis("workload"),
@@ -226,18 +230,24 @@ class Energy(SteppedReporter):
         return curves[["node_type", "idle_watts", "gpu_idle_watts", "gpu_max_watts"]].set_axis(zones.index).join(zones)
 
     def _energy(self, nodes: pd.DataFrame, pods: pd.DataFrame, gpus: pd.DataFrame) -> tuple[Floats, Floats]:
-        """Return the kWh of each row of `node_usage` and of `pod_usage`, given the physical GPUs of each node."""
-        row = pods["row"].to_numpy()
+        """Return the kWh of each row of `node_usage` and of `pod_usage`, given the physical GPUs of each node.
+
+        The CPU and each GPU resource are computed separately and added. Capacity, usage and requests are multiplied by
+        seconds, so that a node or pod counts only for the part of a time bin in which it is there.
+        """
+        node_row = pods["row"].to_numpy()
         present_s = nodes["present_s"].to_numpy()
-        node_kwh, pod_kwh = np.zeros(len(nodes)), np.zeros(len(pods))
+        node_kwh = np.zeros(len(nodes))
+        pod_kwh = np.zeros(len(pods))
         for column in ("cpu_milli", *gpus.columns):
             stem = column.removesuffix("_milli")
             capacity = nodes[column].to_numpy() * present_s
+            # For "cpu_milli", the columns of the pods are "cpu_used_milli" and "cpu_requested_milli".
             used, requested = (
                 (pods[column.replace(stem, f"{stem}_{measure}")] * pods["running_s"]).to_numpy()
                 for measure in ("used", "requested")
             )
-            node_used = np.bincount(row, used, len(nodes)).astype(np.float64)
+            node_used = np.bincount(node_row, used, len(nodes)).astype(np.float64)
             utilization = np.minimum(_ratio(node_used, capacity), 1)
             if column == "cpu_milli":
                 idle_watts = nodes["idle_watts"].to_numpy()
@@ -246,12 +256,16 @@ class Energy(SteppedReporter):
                 devices = gpus[column].reindex(nodes["node"]).to_numpy()
                 idle_watts, max_watts = devices * nodes[["gpu_idle_watts", "gpu_max_watts"]].fillna(0).to_numpy().T
                 watts = idle_watts + utilization * (max_watts - idle_watts)
-            total = watts * present_s / _JOULES_PER_KWH
-            idle = idle_watts * present_s / _JOULES_PER_KWH
-            node_kwh += total
+            total_kwh = watts * present_s / _JOULES_PER_KWH
+            idle_kwh = idle_watts * present_s / _JOULES_PER_KWH
+            node_kwh += total_kwh
             # Pods share the energy above idle by their usage, and the idle energy by their requests.
-            pod_kwh += (total - idle)[row] * _ratio(used, node_used[row])
-            pod_kwh += idle[row] * _ratio(requested, np.maximum(capacity, np.bincount(row, requested, len(nodes)))[row])
+            usage_share = _ratio(used, node_used[node_row])
+            pod_kwh += (total_kwh - idle_kwh)[node_row] * usage_share
+            node_requested = np.bincount(node_row, requested, len(nodes))
+            # A share is of the capacity, or of all requests if they exceed it, so the shares add up to at most 1.
+            request_share = _ratio(requested, np.maximum(capacity, node_requested)[node_row])
+            pod_kwh += idle_kwh[node_row] * request_share
         return node_kwh, pod_kwh
 
     def _cpu_watts(self, node_types: pd.Series[str], utilization: Floats) -> Floats:
@@ -268,13 +282,16 @@ class Energy(SteppedReporter):
         launches = run.frames.node_intervals
         rows = []
         # The negation includes the machines that never joined, whose joined_s is NaN.
-        for launch in launches[~(launches["joined_s"] <= launches["launched_s"])].itertuples():
+        has_boot_time = ~(launches["joined_s"] <= launches["launched_s"])
+        for launch in launches[has_boot_time].itertuples():
             has_joined = not pd.isna(launch.node)
             node_type = self._node_type(launch.node, launch.instance_type, launch.group)
             end_s = launch.joined_s if has_joined else launch.ended_s
+            # The bin edges strictly between the launch and the end of the boot. They cut the boot into one row per bin.
             inner_s = edges_s[edges_s.searchsorted(launch.launched_s, side="right") : edges_s.searchsorted(end_s)]
             zone = machines.loc[launch.node, "zone"] if has_joined else None
-            for from_s, to_s in pairwise([launch.launched_s, *inner_s, end_s] if launch.launched_s < end_s else []):
+            cuts_s = [launch.launched_s, *inner_s, end_s] if launch.launched_s < end_s else []
+            for from_s, to_s in pairwise(cuts_s):
                 rows.append((launch.node if has_joined else _NEVER_JOINED, node_type, zone, from_s, to_s))
         frame = pd.DataFrame(rows, columns=["node", "node_type", "zone", "start_s", "end_s"])
         watts = frame["node_type"].map(self._power.frame.set_index("node_type")["idle_watts"])

@@ -104,18 +104,26 @@ def replica_stays(world: World, owners: list[int]) -> Stays:
     event = journal["verb"]
     is_release = np.isin(event, _RELEASES)
     is_eviction = is_release | ((event == LEAVING_EVENT) & (journal["value"] != 0))
+    # `rows` selects the journal entries that bind or evict these pods. The stable sort groups the entries by pod, and
+    # keeps those of each pod in order of time.
     rows = np.flatnonzero(is_eviction | (event == BOUND_EVENT))
     rows = rows[np.isin(world.state.pod_owner[journal["pod_row"][rows]], owners)]
     rows = rows[np.argsort(journal["pod_row"][rows], kind="stable")]
-    pod, time_ns = journal["pod_row"][rows], journal["time_ns"][rows]
+    # `pod` and `time_ns` have a value for each selected entry. A position is an index into them, and into `rows`.
+    pod = journal["pod_row"][rows]
+    time_ns = journal["time_ns"][rows]
+    # The position of each binding, which begins a stay.
     bindings = np.flatnonzero(event[rows] == BOUND_EVENT)
 
     def next_time_ns(positions: Ints) -> Ints:
-        """Return, for each binding, the time of the pod's next entry among `positions`."""
+        """Return, for each binding, the time of the pod's next entry among the sorted `positions`, or NEVER."""
+        # For each binding, the index in `positions` of the first entry after it. That entry may be of another pod.
         following = np.searchsorted(positions, bindings)
-        # The appended entries are for a binding that no entry follows.
-        is_same_pod = np.append(pod[positions], -1)[following] == pod[bindings]
-        return np.where(is_same_pod, np.append(time_ns[positions], NEVER)[following], NEVER)
+        # The appended values are for a binding that no entry follows.
+        following_pod = np.append(pod[positions], -1)[following]
+        is_same_pod = following_pod == pod[bindings]
+        following_ns = np.append(time_ns[positions], NEVER)[following]
+        return np.where(is_same_pod, following_ns, NEVER)
 
     return Stays(
         pod=pod[bindings],

@@ -53,8 +53,12 @@ class JobTracker:
     def __init__(self, state: ClusterStatePort, table: JobTable) -> None:
         self._state = state
         self._table = table
+        # The gangs that have lost a running pod since the last `requeue_broken_gangs`. The dict is an ordered set.
         self._broken: dict[int, None] = {}
+        # The pods that have begun to terminate, until they leave their node. Such a pod's loss was counted when it
+        # began to terminate, so its later release must not break the gang again.
         self._terminating: set[int] = set()
+        # By running pod, the request that was added to `used`. Its release subtracts the same amount.
         self._charged: dict[int, Ints] = {}
         self.waiting: dict[int, WaitingJob] = {}
         self.held: set[int] = set()
@@ -76,11 +80,12 @@ class JobTracker:
         table = self._table
         pods = change.pod_rows
         jobs = table.jobs_of(pods).tolist()
-        if -1 in jobs:
+        if -1 in jobs:  # Leave out the pods that belong to no job.
             pods = pods[np.array(jobs) >= 0]
             jobs = [job for job in jobs if job >= 0]
         if change.event_type in ("POD_ADDED", "UNBOUND"):
             self.new_rows.append(pods[[job not in self.held for job in jobs]] if self.held and jobs else pods)
+            # New pods may have added jobs and tenants to the table.
             if len(self.shape) < table.count:
                 self.least = with_room(self.least, table.count)
                 self.is_extra = with_room(self.is_extra, table.count)
@@ -88,11 +93,13 @@ class JobTracker:
             self.used = with_room(self.used, len(table.tenants))
         is_loss = _is_loss(change)
         for pod, job in zip(pods.tolist(), jobs, strict=True):
-            if is_loss and pod in self.running and pod not in self._terminating and table.size[job] > 1:
+            breaks_gang = is_loss and pod in self.running and pod not in self._terminating and table.size[job] > 1
+            if breaks_gang:
                 self._broken[job] = None
             if change.event_type == "LEAVING" and is_loss:
                 self._terminating.add(pod)
             if change.event_type in ("BOUND", "RESTARTED"):
+                # The value of a RESTARTED entry is the time from which the containers run again.
                 self._record_start(pod, job, change.time_ns if change.event_type == "BOUND" else change.value)
             elif change.event_type in _RELEASES and self.running.pop(pod, None) is not None:
                 self.used[table.tenant.item(job)] -= self._charged.pop(pod)
@@ -205,9 +212,11 @@ class JobTracker:
         self._broken = {}
         for job in broken:
             pods = self._table.pods_of(job)
+            # A deleted pod counts as lost only if it had been on a node.
             was_removed = ~state.pod_alive[pods] & (state.pod_last_node[pods] >= 0)
             lost = np.count_nonzero(was_removed | (state.pod_phase[pods] == FAILED))
             bound = pods[state.pod_node[pods] >= 0]
+            # A controller replaces the lost pods of its gang, so its terminating pods are left to end.
             if state.pod_owner[pods[0]] >= 0:
                 state.unbind(bound[~is_terminating(state, bound)])
                 continue
@@ -216,12 +225,17 @@ class JobTracker:
                 state.finish(np.union1d(bound, pods[is_pending]), FAILED)
             else:
                 state.unbind(bound)
+            # The bare pods have left their nodes, so none of them is terminating any longer. Code 0 clears the mark.
             state.set_leaving(bound[is_terminating(state, bound)], 0)
         return bool(broken)
 
 
 def _is_loss(change: Change) -> bool:
-    """Return whether an entry stops running pods before they are done."""
+    """Return whether an entry stops running pods before they are done.
+
+    The value of a FINISHED entry is the pods' final phase. The value of a LEAVING entry is the reason for which the
+    pods begin to terminate, or 0 if they are no longer terminating.
+    """
     if change.event_type == "FINISHED":
         return change.value == FAILED
     if change.event_type == "LEAVING":

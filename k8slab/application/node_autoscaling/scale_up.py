@@ -73,7 +73,8 @@ class ScaleUpPlan:
     reasons   : by group index, why the group could not run a pod
     options   : number of groups that could run some pod
     too_early : whether all pods are too new, which postpones both scale-up and scale-down
-    is_final  : whether the plan does nothing, and stays the same for as long as the pods and nodes do
+    is_final  : whether the plan does nothing, and stays the same for as long as the pods and nodes do. Only then may
+                later scans be skipped
     """
 
     pending: PendingPlacement
@@ -173,6 +174,8 @@ class ScaleUpPlanner:
         pods = pods[(~self._state.pod_priority[pods]).argsort(kind="stable")]
         pending, unplaced = self._place_without_scale_up(pods, nominated)
         remaining = self._pod_delay.old_enough(unplaced, now_ns)
+        # A pod that is still too new can change the plan just by getting older. A plan is also not assumed to repeat if
+        # the policy has scores, or an unknown filter or field, whose result may depend on anything.
         is_final = len(remaining) == len(unplaced) and not (self._policy.scores or self._feasibility.is_custom)
         if not len(remaining):
             return ScaleUpPlan(pending, is_final=is_final)
@@ -180,6 +183,7 @@ class ScaleUpPlanner:
             return ScaleUpPlan(pending, too_early=True)
         with self._demand(remaining, pending) as demand:
             plan = self._best_plan(demand, pending, now_ns, unready)
+        # A plan with an option may add nodes, and a backoff ends without any change to the pods or nodes.
         return replace(plan, is_final=is_final and not plan.options and _BACKOFF not in plan.reasons.values())
 
     # -- pods that need new nodes -------------------------------------------------------
@@ -261,11 +265,13 @@ class ScaleUpPlanner:
         group = self._provider.groups[number]
         if self._backoff.is_backed_off(group.name, now_ns):
             return _BACKOFF
+        # The smallest scale-up of the group: an all-or-nothing group grows only to its full size.
         least = group.max_size if group.all_or_nothing else 1
         if self._headroom(number, sizes) < least:
             return _AT_MAX
         max_nodes = self._max_nodes_in_scan()
-        if max_nodes < 0 or 0 < max_nodes < least:  # A negative limit allows no node, and 0 means no limit.
+        allows_too_few = max_nodes < 0 or 0 < max_nodes < least  # A negative limit allows no node, and 0 any number.
+        if allows_too_few:
             return _CLUSTER_FULL
         exceeded = self._totals.exceeded_by(number, least, room)
         return f"max cluster {', '.join(exceeded)} limit reached" if exceeded else ""
@@ -281,7 +287,7 @@ class ScaleUpPlanner:
         return min(headroom, group.limit - same_type)
 
     def _max_nodes_in_scan(self) -> int:
-        """Return the most nodes that this scan may add, in the terms of `min_limit`."""
+        """Return the most nodes that this scan may add: 0 for no limit, and a negative number for no node."""
         cluster_size = self._snapshot.counts().total + sum(self._provider.upcoming().tolist())
         cluster_limit = cluster_capacity_limit(self._limits.max_nodes_total, cluster_size)
         return min_limit(self._limits.max_nodes_per_scale_up, cluster_limit)
@@ -345,16 +351,23 @@ class ScaleUpPlanner:
         return count, np.array(sorted(helped), dtype=np.int64)
 
     def _pack(self, number: int, class_ids: Codes32, counts: list[int], max_nodes: int) -> tuple[int, list[int]]:
+        """Pack `counts` pods of each class onto new nodes of a group.
+
+        Return the number of nodes that get a pod, and the number of placed pods of each class.
+        """
         feasibility = self._feasibility
         placed = np.zeros(len(class_ids), dtype=np.int64)
         taken = np.zeros(len(self._state.schema), dtype=np.int64)
+        # The kernel allocates a row for each node that it may add, so a large limit is cut to what it can use: a node
+        # for each pod, and for each class a node that stays empty because the class does not fit.
+        node_limit = min(max_nodes, sum(counts) + len(counts))
         used = kernels.repacking.pack_new(
             class_ids,
             np.array(counts, dtype=np.int64),
             feasibility.request,
             np.ascontiguousarray(feasibility.on_template[:, number]),
             self._available[number],
-            min(max_nodes, sum(counts) + len(counts)),
+            node_limit,
             placed,
             taken,
         )

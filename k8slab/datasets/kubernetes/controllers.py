@@ -118,6 +118,10 @@ class _Expansion:
         return replace(pod.previous, in_workload=pod.in_workload) if unchanged else pod
 
     def _plan(self, controller: ApiObject, pods: list[ApiObject]) -> _ControllerPlan | None:
+        """Decide how many pods a controller should have and which existing pods it keeps. None if it is inactive.
+
+        Only an applied controller deletes pods: one that comes from a manifest which is yet to take effect.
+        """
         if reason := inactive_reason(controller, pods):
             self._handle_inactive(controller, pods, reason)
             return None
@@ -132,11 +136,15 @@ class _Expansion:
         else:
             replicas = self._desired_pods(controller, template, pods, len(kept))
         if not applied:
+            # The controller is part of a dump, so its pods stay as they are.
             self._report_other_template(controller, template, kept)
         elif not self._simulated:
+            # No simulated controller will act on the manifest, so go to the state after its scale-down and rollout.
             kept = self._roll_out(controller, template, self._scale_down(controller, kept, replicas))
         elif controller.kind == "Job" and not replicas:
+            # A simulation scales down and rolls out by itself. Only a Job that wants no pods loses them here.
             kept = self._delete(kept, kept, "scaled-down", controller)
+        # Say why a manifest or a DaemonSet results in no pod at all.
         if not replicas and not pods and (applied or controller.kind == "DaemonSet"):
             reason = "no matching node in the input" if controller.kind == "DaemonSet" else "0 replicas"
             self._report.add("inactive", f"{controller.title} ({reason})")
@@ -163,10 +171,14 @@ class _Expansion:
         return replicas
 
     def _report_other_template(self, controller: ApiObject, template: ApiObject, pods: list[ApiObject]) -> None:
-        """Report the pods that differ from the template of a controller that is not applied, and so are kept."""
+        """Report that a controller which is not applied keeps its pods, although they differ from its template.
+
+        Only the first pod is compared with the template.
+        """
         with_its_pods = any(pod.file_start == controller.file_start for pod in pods)
-        if controller.is_live and with_its_pods:
+        if controller.is_live and with_its_pods:  # An ordinary dump, which is read as it is.
             return
+        # Pods of several revisions show a rollout in progress, which a simulation continues.
         revisions = {(pod.labels.get(TEMPLATE_HASH), pod.labels.get(REVISION_HASH)) for pod in pods}
         is_rollout = controller.is_live and self._simulated and len(revisions) > 1
         if pods and not is_rollout and not templates.matches_template(pods[0], template):

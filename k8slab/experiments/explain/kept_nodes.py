@@ -63,7 +63,11 @@ def _karpenter_decision(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
 
 
 class _ScaleDownChecks:
-    """cluster-autoscaler's conditions for the removal of one node, from the past state and from its own decisions."""
+    """cluster-autoscaler's conditions for the removal of one node, from the past state and from its own decisions.
+
+    `_state` shows the cluster at one time, and `seek` moves it for all methods. It is at the time of the question until
+    `_decision` is called. The methods that `_decision` calls may move it to an earlier scan, so `_decision` comes last.
+    """
 
     def __init__(self, diagnosis: Diagnosis, scaler: ClusterAutoscaler, cloud: Cloud, lease: Lease) -> None:
         self._state = diagnosis.state
@@ -144,7 +148,13 @@ class _ScaleDownChecks:
                 yield f"{listed(names)} cannot be evicted ({reason})"
 
     def _decision(self, at_ns: int, *, is_up: bool, is_paused: bool) -> str:
-        """Describe what the latest scans had found; "" if only a pause held the node, or if nothing is known."""
+        """Describe what the latest scans had found; "" if only a pause held the node, or if nothing is known.
+
+        The scans had found the node unneeded, had failed to simulate its drain, or had not considered it.
+
+        is_up     : whether the node is ready or cordoned
+        is_paused : whether a cooldown blocks scale-down at `at_ns`
+        """
         scan_ns = at_ns // self._config.scan_ns * self._config.scan_ns  # The time of the latest scan.
         since_ns = self._log.unneeded_since_ns(self._node, at_ns)
         if since_ns is not None:
@@ -154,6 +164,8 @@ class _ScaleDownChecks:
                 return f"a node must be unneeded for {format_duration(wait_ns)}, and it had been only since {since}"
             return "" if is_paused else self._why_overdue(scan_ns)
         failed = self._log.latest_unremovable(self._node, at_ns)
+        # A failed drain explains the node until its recheck. With a recheck timeout of 0, the 1 ns lets a failure of
+        # the latest scan itself count.
         if failed is not None and scan_ns < (recheck_ns := failed.at_ns + max(self._config.rules.recheck_ns, 1)):
             return (
                 f"{self._why_unremovable(failed)} when it was examined at {format_duration(failed.at_ns)}, and it "
@@ -162,17 +174,23 @@ class _ScaleDownChecks:
         return self._why_no_candidate(scan_ns)
 
     def _why_overdue(self, scan_ns: int) -> str:
-        """Say why a scan did not remove a node that had been unneeded for long enough."""
+        """Say why a scan did not remove a node that had been unneeded for long enough; "" if no cause is found.
+
+        The log has no reason for this, so the cause is inferred: it is the first possible cause that was present.
+        """
         state = self._state
+        # The caller found no cooldown at the time of the question, so this cooldown has ended since the scan.
         if any(cooldown.start_ns <= scan_ns < cooldown.end_ns for cooldown in self._log.cooldowns):
             return "its removal was due at the next scan"
         if any(node_deletion.TAINT in state.node_taints(node) for node in np.flatnonzero(state.node_alive).tolist()):
             return "it was unneeded, but had to wait for the removal of other nodes"
         if self._group.all_or_nothing:
             return f"it was unneeded, but the nodes of group {self._group.name} are only removed together"
+        # The totals are not computed. Any minimum that is set is taken to be the cause.
         totals = [limit.resource for limit in self._config.limits.resources if limit.minimum]
         if totals:
             return f"it was unneeded, but the cluster would have fallen below its minimum total of {joined(totals)}"
+        # A scan that finds only very new pending pods skips its scale-down; see `ScaleUpPlan.too_early`.
         state.seek(scan_ns)
         return "new pending pods had postponed all scale-downs" if len(state.pending_rows()) else ""
 
@@ -203,12 +221,18 @@ class _ScaleDownChecks:
         return f"no other node had room for {name}"
 
     def _why_no_candidate(self, scan_ns: int) -> str:
-        """Say why the latest scan had not considered the node for removal; "" if the reason is unknown."""
+        """Say why the latest scan had not considered the node for removal; "" if the reason is unknown.
+
+        The log has no current entry for the node, so the cause is inferred from the state at that scan.
+        """
+        # The scan came before the node joined. A `scan_ns` of 0 counts as no scan.
         if scan_ns < max(self._lease.joined_ns, 1):
             return "no scan had examined it yet"
         self._state.seek(scan_ns)
         if self._utilization() > self._threshold:
             return f"at the last scan, at {format_duration(scan_ns)}, its utilization was above the threshold"
+        # A scan adds the pending pods that it expects on a node to the node's utilization. Any pod that was pending
+        # just before the scan is taken to be the cause.
         self._state.seek(scan_ns - 1)
         if len(self._state.pending_rows()):
             return "the pending pods that it planned for the node raised its utilization above the threshold"

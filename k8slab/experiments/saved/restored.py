@@ -128,6 +128,8 @@ class SavedRun(SavedExplanations, Run):
         if self._attributes["share_curves"] is not None:
             self.frames.share_curves = ShareCurves(**self._attributes["share_curves"])
         self._metrics = MetricDict(metrics)
+        # `_pending` and `_owners` are attributes of `RunRecord`. No reporter is left to run, because the results were
+        # saved. An entry in `_owners` marks a metric as custom; the name of its reporter is not restored.
         self._pending = []
         self._owners = {("metric", name): "" for name in self._attributes.get("custom_metrics", ())}
         self.custom_sections = self._attributes.get("custom_sections", [])
@@ -187,10 +189,12 @@ class SavedTables(FrameResult):
         self._manifest = manifest
 
     def __getattr__(self, name: str) -> pd.DataFrame:
+        # Reading `self.frames` before it is set would call this method again.
         frames: Mapping[str, pd.DataFrame] = vars(self).get("frames", {})
         table = "runs" if name == "frame" else name
         if table not in list(frames):
-            if isinstance(self, QueueComparison):  # A loaded replay has its statistics and plots.
+            # `SavedReplay` inherits this method. It has statistics and plots, so the advice below would be wrong.
+            if isinstance(self, QueueComparison):
                 known = [other for other in (*dir(self), *frames) if not other.startswith("_")]
                 raise AttributeError(f"the saved replay has no attribute {name!r}{suggestion(name, known, MANY_NAMES)}")
             raise AttributeError(
@@ -261,6 +265,8 @@ class SavedReplay(QueueComparison, SavedTables):
         self.runs = {}
         self.metrics = {}
         self.kueue_frames = {name: frame for name, frame in frames.items() if name.startswith("kueue_")}
+        # The table has a row for each queue and seed. The rows of the first seed come first, in the order of the
+        # manifest's queues. Only these runs are restored, so the zip ends before the rows of further seeds.
         first_runs = self.frame.to_dict("records")
         for row, queue, curves in zip(first_runs, reader.manifest["queues"], saved["share_curves"], strict=False):
             name = row["queue"]

@@ -45,7 +45,11 @@ def checked_grid(grid: Mapping[str, Iterable[Any]], seeds: int) -> dict[str, dic
 
 
 def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
-    """Return the first parameter that compares queue policies, or else the first for a setting with `pairs_sweeps`."""
+    """Return the parameter that sets the default baseline for the paired differences of a sweep, or None.
+
+    It is the first parameter that compares queue policies, or else the first that varies a setting of jobs, such as
+    checkpoints. A parameter with only one value compares nothing.
+    """
     varied = {name: labeled for name, labeled in grid.items() if len(labeled) > 1}
     for is_match in (_compares_queues, _compares_job_setting):
         for name, labeled in varied.items():
@@ -55,11 +59,16 @@ def queue_parameter(grid: Mapping[str, Mapping[Label, Any]]) -> str | None:
 
 
 def _compares_queues(name: str, labeled: Mapping[Label, Any]) -> bool:
-    """Return whether a parameter's values are queue policies. Functions count only beside a queue, or as `queue`."""
+    """Return whether a parameter's values are queue policies.
+
+    A function can be a custom queue, but also anything else. It counts as a queue only if another value is a known
+    queue, or if the parameter is named "queue". In such a parameter, any string counts too.
+    """
     others = [value for value in labeled.values() if not _is_queue(value)]
     if name == "queue":
         return all(callable(value) or type(value) is str for value in others)
-    return len(others) < len(labeled) and all(map(callable, others))
+    has_known_queue = len(others) < len(labeled)
+    return has_known_queue and all(map(callable, others))
 
 
 def _is_queue(value: object) -> bool:
@@ -68,11 +77,14 @@ def _is_queue(value: object) -> bool:
 
 
 def _compares_job_setting(name: str, labeled: Mapping[Label, Any]) -> bool:
+    """Return whether a parameter varies a setting with `pairs_sweeps`, judging by its values or by its name."""
     if any(isinstance(value, Kueue | Checkpoints) for value in labeled.values()):
         return True
     if name == "speed":
-        # The function of a sweep may use this common word for something else, so the values decide.
+        # The function of a sweep may use this common word for something else, so the values decide. A speed model is a
+        # callable, or is named as "file.py:function" or as a CSV file.
         return any(callable(value) or re.search(r"\.py:|\.csv", str(label)) for label, value in labeled.items())
+    # A dotted name varies a part of the setting before the first dot.
     return any(setting.pairs_sweeps and setting.name == name.partition(".")[0] for setting in SETTINGS)
 
 

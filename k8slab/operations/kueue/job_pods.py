@@ -33,7 +33,7 @@ def stop_pods(workload: ApiObject, dump: Dump, *, keep_job: bool) -> None:
     owned = owned_objects([workload], dump)
     for obj in owned:
         if not (keep_job and obj.kind == "Job"):
-            dump.restore(obj, Dump())
+            dump.restore(obj, Dump())  # Restoring an object from an empty dump removes it.
     has_job = any(obj.title == job_title(workload) for obj in owned)
     # The pods of a RayJob, for example, belong to a RayCluster, which is not in the dump.
     if not has_job and sum(obj.kind == "Pod" for obj in owned) < sum(pod_counts(workload).values()):
@@ -49,21 +49,27 @@ def resume(controller: ApiObject, admitted: Sequence[Admitted], dump: Dump) -> N
     """Let a controller create the admitted pods, with the tolerations and node labels that Kueue gives them."""
     spec = controller.spec.inside("template", "spec")
     tolerations = spec.items("tolerations")
-    labels = [spec.pairs("nodeSelector") or {} for _ in admitted]
+    # Each entry of `admitted` gets its own copy of the template's node selector.
+    selectors = [spec.pairs("nodeSelector") or {} for _ in admitted]
     for flavor in dump.kueue_objects("ResourceFlavor"):
+        # These are the dicts in `selectors`, not copies, so the update below adds the labels there.
         flavor_selectors = [
-            selector for selector, pods in zip(labels, admitted, strict=True) if flavor.name in pods.flavors
+            selector for selector, pods in zip(selectors, admitted, strict=True) if flavor.name in pods.flavors
         ]
         for selector in flavor_selectors:
             selector.update(flavor.spec.pairs("nodeLabels") or {})
         if flavor_selectors:
             tolerations += flavor.spec.items("tolerations")
-    common = {key: value for key, value in labels[0].items() if all(other.get(key) == value for other in labels)}
+    shared_labels = {
+        key: value for key, value in selectors[0].items() if all(other.get(key) == value for other in selectors)
+    }
     # The template holds the labels that all pods share. If the pods differ, each also gets a selector of its own.
     assigned = []
-    if any(pods.leaves for pods in admitted) or any(selector != common for selector in labels):
-        for selector, pods in zip(labels, admitted, strict=True):
-            assigned += [{"nodeSelector": selector | dict(leaf)} for leaf in pods.leaves or [()] * pods.size]
-    template = {"spec": {"nodeSelector": common, "tolerations": [item.content for item in tolerations]}}
+    if any(pods.leaves for pods in admitted) or any(selector != shared_labels for selector in selectors):
+        for selector, pods in zip(selectors, admitted, strict=True):
+            # Without a topology assignment, each pod has an empty leaf, which adds no labels.
+            leaves = pods.leaves or [()] * pods.size
+            assigned += [{"nodeSelector": selector | dict(leaf)} for leaf in leaves]
+    template = {"spec": {"nodeSelector": shared_labels, "tolerations": [item.content for item in tolerations]}}
     start = {"suspend": False} if controller.kind == "Job" else {"replicas": sum(pods.size for pods in admitted)}
     dump.patch(controller, {**start, "template": template, ASSIGNED_NODES: assigned})

@@ -211,6 +211,7 @@ class _DrainSimulator:
         no_groups = np.full(state.node_count, -1, dtype=np.int32)
         self._feasibility = FeasibilityCache(policy, state, [], lambda: no_groups)
         self._blockers = blockers
+        # The row, node and drain status of each bound pod, sorted by node. Methods identify a pod by its index here.
         self._rows = blockers.rows
         self._nodes = blockers.nodes
         self._statuses = blockers.statuses
@@ -279,6 +280,7 @@ class _DrainSimulator:
         feasibility = self._feasibility
         movers = np.flatnonzero(self._statuses == MOVES)
         classes = feasibility.class_of(self._rows)
+        # The kernel takes the pods to move as a linked list for each node: `head` by node, and `next_pod` by pod.
         head = np.full(state.node_count, -1, dtype=np.int64)
         last = head.copy()
         next_pod = np.full(len(self._rows), -1, dtype=np.int64)
@@ -291,6 +293,7 @@ class _DrainSimulator:
         relational = feasibility.relational[classes[movers]] | uses_scores
         plugin_nodes = np.unique(self._nodes[movers][relational])
         use_kernel = ~np.isin(nodes, plugin_nodes)
+        # The kernel gets the nodes in batches, so that the progress bar advances. `part` and `batch` index `nodes`.
         for first in range(0, len(nodes), _NODES_PER_KERNEL_CALL):
             part = np.arange(first, min(first + _NODES_PER_KERNEL_CALL, len(nodes)))
             batch = part[use_kernel[part]]
@@ -317,10 +320,13 @@ class _DrainSimulator:
             indices = np.flatnonzero(group & unblocked & ~use_kernel)
             if not len(indices):
                 continue
-            with trials.trial(self._rows[movers[np.isin(self._nodes[movers], nodes[indices])]]) as trial:
+            is_in_group = np.isin(self._nodes[movers], nodes[indices])
+            group_rows = self._rows[movers[is_in_group]]
+            with trials.trial(group_rows) as trial:
                 for index in indices.tolist():
                     unplaced[index] = self._try_drain(trial, int(nodes[index]), target)
                     report(1)
+        # Neither loop has counted the blocked nodes that would need the plugins.
         report(int(np.count_nonzero(~unblocked & ~use_kernel)))
         return target, unplaced
 
@@ -344,7 +350,11 @@ class _DrainSimulator:
         return SnapshotTrial(self._policy, self._state, self._rows)
 
     def _explain_no_fit(self, index: int, node: int, target: Ints) -> tuple[str, str]:
-        """Return the kind of blocker and the reason for a pod that fits nowhere. `target` has the earlier moves."""
+        """Return the kind of blocker and the reason for a pod that fits nowhere. `target` has the earlier moves.
+
+        The first obstacle in this order is reported: the static filters, claims, the free resources before the drain,
+        GPU devices, inter-pod constraints, and last the pods of the same node that moved first.
+        """
         state = self._state
         feasibility = self._feasibility
         pod_class = int(feasibility.class_of(self._rows[index : index + 1])[0])
@@ -359,11 +369,15 @@ class _DrainSimulator:
         request = feasibility.request[pod_class]
         is_requested = request > 0
         free = (state.allocatable - state.requested)[:, other_nodes]
+        # bool[R, other nodes]: whether a node has enough of a resource before the drain. The pod fits the nodes for
+        # which `fitting[is_requested].all(axis=0)` is set.
         fitting = free >= request[:, None]
         if fitting[is_requested].all(axis=0).any():
             pod_rows = self._rows[index : index + 1]
-            if not (fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[other_nodes]).any():
+            fits_devices = fitting[is_requested].all(axis=0) & feasibility.has_devices(int(pod_rows[0]))[other_nodes]
+            if not fits_devices.any():
                 return CAPACITY, "no other node has enough free GPU devices"
+            # A need for GPU devices also marks a class as `relational`, even if the pod has no inter-pod constraints.
             only_devices = feasibility.needs_devices(request[None])[0] and state.plain(pod_rows)[0]
             # Keep only the nodes on which the pod would fit before the drain.
             other_nodes[other_nodes] = fitting[is_requested].all(axis=0)
@@ -374,6 +388,7 @@ class _DrainSimulator:
             ):
                 return AFFINITY, "no other node satisfies the inter-pod constraints"
             return CAPACITY, "other pods of this node take the remaining capacity"
+        # No node had room even before the drain. Name a resource that all of them lack, if there is one.
         for row, name in enumerate(state.schema.names):
             if is_requested[row] and not fitting[row].any():
                 return CAPACITY, f"no other node has enough {name}"

@@ -86,6 +86,11 @@ class ClassConstraints:
     # -- topology spread ---------------------------------------------------------------------
 
     def _hard_spread(self, plugin: PodTopologySpread) -> list[Row]:
+        """Return a row of HARD_SPREAD for each DoNotSchedule constraint.
+
+        The columns are the counter, the layout of the nodes that have the topology key, the most by which a domain's
+        count may exceed the lowest count before the pod is placed, and minDomains.
+        """
         hard = [item for item in plugin.constraints_of(self._spec, self._labels, self._objects) if item.hard]
         rows: list[Row] = []
         for constraint in hard:
@@ -96,21 +101,27 @@ class ClassConstraints:
         return rows
 
     def _soft_spread(self, plugin: PodTopologySpread) -> list[Row]:
+        """Return a row of SOFT_SPREAD for each ScheduleAnyway constraint.
+
+        A constraint adds count * ln(size + 2) + maxSkew - 1 to a node's raw score, where size is the number of domains
+        among the feasible nodes. The columns are the counter, the layout of the nodes that have the topology key, the
+        layout whose domains give the size, maxSkew - 1, and the layout of the nodes that get a score.
+        """
         soft = [item for item in plugin.constraints_of(self._spec, self._labels, self._objects) if not item.hard]
         scope = plugin.soft_scope(self._spec, soft) or ()
         rows: list[Row] = []
         for constraint in soft:
             if constraint.topology_key == HOSTNAME:
-                counted = LayoutRule(EACH_NODE)
-                keyed = LayoutRule(EACH_NODE, (HOSTNAME,))
-                domains = -1
+                counted_nodes = LayoutRule(EACH_NODE)
+                nodes_with_key = LayoutRule(EACH_NODE, (HOSTNAME,))
+                size_layout = -1  # No layout is needed, because the size is the number of nodes.
             else:
-                counted = self._spread_nodes(constraint, scope)
-                keyed = _nodes_with(constraint.topology_key)
-                domains = self._layout(LayoutRule(constraint.topology_key))
-            counter = self._counter(self._spread_pods(constraint), counted)
-            scored = self._layout(LayoutRule(EACH_NODE, scope))
-            rows.append((counter, self._layout(keyed), domains, constraint.max_skew - 1, scored))
+                counted_nodes = self._spread_nodes(constraint, scope)
+                nodes_with_key = _nodes_with(constraint.topology_key)
+                size_layout = self._layout(LayoutRule(constraint.topology_key))
+            counter = self._counter(self._spread_pods(constraint), counted_nodes)
+            scored_layout = self._layout(LayoutRule(EACH_NODE, scope))
+            rows.append((counter, self._layout(nodes_with_key), size_layout, constraint.max_skew - 1, scored_layout))
         return rows
 
     def _spread_pods(self, constraint: SpreadConstraint) -> Selected:
@@ -131,6 +142,8 @@ class ClassConstraints:
     # -- pod affinity ------------------------------------------------------------------------
 
     def _anti_affinity(self) -> list[Row]:
+        """Return the rows for the required anti-affinity of existing pods to this class, and of this class."""
+        # A `ListedTerm` is (kind, weight, term). The kind "anti" is required anti-affinity.
         existing = [self._existing(listed) for listed in self._existing_terms() if listed[0] == "anti"]
         return [*existing, *map(self._incoming, self._spec.anti_affinity)]
 
@@ -158,7 +171,7 @@ class ClassConstraints:
         return rows
 
     def _existing_terms(self) -> list[ListedTerm]:
-        """Return the terms of all classes that match this class."""
+        """Return the terms of all classes that match this class, each as (kind, weight, term)."""
         if NAMESPACE not in self._labels:
             return []
         terms = self._groups.terms_selecting(self._number)
@@ -166,7 +179,8 @@ class ClassConstraints:
 
     def _existing(self, listed: ListedTerm) -> tuple[int, int]:
         """Return the counter and the layout for the existing pods that carry a term."""
-        return self._count(Carrying(listed), listed[2].topology_key)
+        term = listed[2]
+        return self._count(Carrying(listed), term.topology_key)
 
     def _incoming(self, term: PodTerm) -> tuple[int, int]:
         """Return the counter and the layout for the pods that a term of this class selects."""

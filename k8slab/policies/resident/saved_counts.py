@@ -1,6 +1,7 @@
-"""Restore the topology counts for a checkpoint, in time for the counters that have changed.
+"""Restore the topology counts of a checkpoint by copying only the counters that may have changed.
 
-There is a count for each workload and host, which is too many to copy for each continuation of a run.
+A counter has the number of matching pods in each topology domain. With a count for each workload and host, copying all
+of them back each time that a run returns to the checkpoint would take too long.
 """
 
 from __future__ import annotations
@@ -19,15 +20,20 @@ if TYPE_CHECKING:
 
 
 class SavedCounts:
-    """The counts of some tables. While the log is empty, they follow from the pods' nodes and classes, and the layouts.
+    """The topology counts of a `ResidentTables` at a checkpoint.
 
-    arrays : those that the checkpoint need not record. `seen` is computed before each use
+    The counts follow from the node and the class of each pod, and from the layouts, which map nodes to domains.
+    Comparing these shows which counters may have changed. That holds only while the tables' undo log is empty.
+
+    arrays : the arrays that the checkpoint need not record: `counts`, which `restore` puts back, and `seen`, which is
+             computed before each use
     """
 
     def __init__(self, tables: ResidentTables) -> None:
         self._tables = tables
         arrays = tables.arrays()
         self.arrays = arrays.counts, arrays.inter_pod.seen
+        # `_counts` is the array that the tables use. The attributes after it keep the values at the checkpoint.
         self._counts = arrays.counts
         self._recorded = arrays.counts.copy()
         self._log_size = tables.log_size
@@ -39,24 +45,30 @@ class SavedCounts:
     def restore(self) -> None:
         """Put the counts back. The other arrays must not have been restored yet."""
         now = self._tables.arrays()
+        # The comparison does not apply if the counts have moved to a new array, or if the undo log had or has entries.
         if now.counts is not self._counts or self._log_size or self._tables.log_size:
             self._counts[:] = self._recorded
             return
         counters = now.inter_pod.counter
+        # The counters to restore: those added since the checkpoint, and those that count a pod of a changed class.
         changed = {*range(self._counters, len(counters))}
         for key in np.unique(now.classes.key[SELECTOR_KEY, self._changed_classes(now)]).tolist():
             start, stop = now.inter_pod.start[INCREMENTS, key : key + 2]
             changed.update(now.inter_pod.rows[start:stop, COUNTER].tolist())
         for _, first, domains in counters[list(changed)].tolist():
-            slots = slice(first, first + domains + 1)
+            slots = slice(first, first + domains + 1)  # The extra slot is for the nodes without a domain.
             self._counts[slots] = self._recorded[slots]
 
     def _changed_classes(self, now: Tables) -> Ints:
-        """Return the earlier and the current class of each pod that may be counted in another way."""
+        """Return the earlier and the current class of each pod that may be counted in another way.
+
+        Such a pod is new, has another node or class, or is on a node whose domain has changed in some layout.
+        """
         known = len(self._pod_node)
         layouts, width = self._layouts.shape
-        # The last entry is for the pods without a node.
-        has_other_domains = np.append((_present_layouts(now)[:layouts, :width] != self._layouts).any(axis=0), False)
+        slot_differs = _present_layouts(now)[:layouts, :width] != self._layouts
+        # By node. The appended entry is for the pods without a node, whose node is -1.
+        has_other_domains = np.append(slot_differs.any(axis=0), False)
         has_changed = (now.bound.node[:known] != self._pod_node) | (now.pod_class[:known] != self._pod_class)
         pods = np.flatnonzero(has_changed | has_other_domains[self._pod_node])
         classes = np.concatenate([self._pod_class[pods], now.pod_class[pods], now.pod_class[known:]])

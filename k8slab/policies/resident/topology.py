@@ -27,7 +27,10 @@ MAX_COUNTS: Final = 2**25
 
 
 def list_key(selector_class: int) -> int:
-    """Return the key of a class in the lists. Each has a start and a stop of its own, so that it can be replaced."""
+    """Return the column of `_Lists.start` at which a class's list starts. The next column has the list's stop.
+
+    A list does not share its stop with the start of the next list, so it can be replaced without moving the others.
+    """
     return 2 * selector_class
 
 
@@ -54,11 +57,15 @@ class _Lists:
         self.start[table, key + 1] = self._size
 
     def _drop_replaced_rows(self, spare: int) -> None:
+        """Move the current lists together at the front of a new `rows`, which has room for `spare` more rows."""
         starts = self.start[:, ::2]
         sizes = (self.start[:, 1::2] - starts).ravel()
+        # The new stop of each list. Its new start is `stops - sizes`.
         stops = np.cumsum(sizes)
         self._size = int(stops[-1])
-        kept = self.rows[np.repeat(starts.ravel() - stops + sizes, sizes) + np.arange(self._size)]
+        shifts = starts.ravel() - stops + sizes  # By list, the old start minus the new start.
+        old_positions = np.repeat(shifts, sizes) + np.arange(self._size)
+        kept = self.rows[old_positions]
         self.rows = np.pad(kept, ((0, self._size + spare + self.start.shape[1]), (0, 0)))
         self.start[:, ::2] = (stops - sizes).reshape(TABLES, -1)
         self.start[:, 1::2] = stops.reshape(TABLES, -1)
@@ -101,6 +108,8 @@ class Topology:
     def tables(self) -> InterPodTables:
         """Return the current tables."""
         layouts = self.layouts
+        # The spread score weights a count by ln(size + 2), where size is a number of nodes or of domains. `_logs` has
+        # this weight for every possible size.
         sizes = max(layouts.slots.shape[1], layouts.members.shape[1]) + 1
         if len(self._logs) < sizes:
             self._logs = np.array([math.log(size + 2) for size in range(sizes)])
@@ -163,7 +172,11 @@ class Topology:
         return int(self._capacities().sum()) > MAX_COUNTS
 
     def allocate(self) -> int | None:
-        """Give memory to new counters and domains. Return the first new counter, which is empty, or None."""
+        """Give memory to new counters and domains. Return the first new counter, which is empty, or None.
+
+        The counters lie one after another in `counts`. Each has a slot for every domain that its layout has capacity
+        for, preceded by slot 0 for the nodes without a domain.
+        """
         known = len(self._allocated)
         if known == len(self._counter_layouts) and self._total_capacity == self.layouts.total_capacity:
             return None
@@ -172,8 +185,11 @@ class Topology:
         stops = np.cumsum(capacities + 1)
         firsts = stops - capacities - 1
         size = int(stops.max(initial=0))
+        # New counters can use the spare zeros at the end of `counts`. A new array is needed if these are too few, or if
+        # an existing counter has another capacity, which moves the counters after it.
         if size > len(self.counts) or (capacities[:known] != self._allocated[:, DOMAINS]).any():
             counts = np.zeros(with_spare(size), dtype=np.int64)
+            # Only the existing counters have counts to copy, so the zip ends before the new ones.
             for (_, old_first, capacity), first in zip(self._allocated.tolist(), firsts.tolist(), strict=False):
                 counts[first : first + capacity + 1] = self.counts[old_first : old_first + capacity + 1]
             self.counts = counts

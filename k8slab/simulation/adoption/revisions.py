@@ -68,11 +68,17 @@ class RevisionFinder:
                 self.replica_sets[owner].append(replica_set)
 
     def find(self, controller: ApiObject, pods: list[ApiObject]) -> tuple[list[Revision], Revision]:
-        """Return the earlier revisions that are in use, oldest first, and the current one, which may be new."""
+        """Return the earlier revisions that are in use, oldest first, and the current one, which may be new.
+
+        A revision is in use if it has pods or wants some. A live controller is one that exists in the cluster, as
+        opposed to a manifest. If a manifest is applied over a live controller, `controller.previous` is the live one.
+        """
         template = templates.template_pod(controller)
         live = controller.previous or controller
         revisions = self._revisions(controller, pods)
+        # First find the revision that is current before any manifest replaces the live template.
         if controller.previous is None and is_applied(controller, pods):
+            # Only a manifest is known, so the newest revision whose pods match its template is current.
             current = next((revision for revision in reversed(revisions) if revision.matches(template)), None)
         elif controller.kind in ROLLING_KINDS and live.is_live:
             current = _current_of_live(live, revisions)
@@ -80,19 +86,23 @@ class RevisionFinder:
             # Without rollouts or a live status, all pods count as one revision.
             revisions = [Revision(revisions[-1].name, pods)] if revisions else []
             current = next(iter(revisions), None)
+        # Then apply the manifest. A Job has no rollouts.
         if controller.previous is not None and controller.kind != "Job":
             earlier = templates.template_pod(controller.previous)
             # An applied template that differs from the live one starts a rollout, or returns to an earlier revision.
             if not templates.same_template(template, earlier):
                 if current is not None:
+                    # The replaced revision keeps the live template, even if the input lacks its ReplicaSet.
                     current.template = current.template or earlier
                 current = _rolled_back(template, earlier, revisions)
         if current is None:
+            # No revision has the template, so a new one starts without pods.
             current = Revision(digest([controller.full_name, *(revision.name for revision in revisions)]))
         current.template = template
-        return [
+        earlier_in_use = [
             revision for revision in revisions if revision is not current and (revision.pods or revision.size)
-        ], current
+        ]
+        return earlier_in_use, current
 
     def _revisions(self, controller: ApiObject, pods: list[ApiObject]) -> list[Revision]:
         found: dict[str, Revision] = {}
@@ -118,15 +128,22 @@ def _has_template(replica_set: ApiObject) -> bool:
 
 
 def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | None:
-    """Return the revision that has the template of a live controller, or None if it has no pods yet."""
+    """Return the revision that has the template of a live controller, or None if it has no pods yet.
+
+    The first evidence that applies decides: the revision that the status names, a ReplicaSet's template or a
+    DaemonSet's generation, the counts in the status, and last a comparison of the pods with the template.
+    """
     template = templates.template_pod(live)
     used = [revision for revision in revisions if revision.pods or revision.size]
+    # A StatefulSet names its current revision. The revision "" has the pods without a hash label.
     if updated := live.status.text("updateRevision"):
         return next((revision for revision in used if revision.name in (updated, "")), None)
     generation = str(live.metadata.inside("annotations").get(DAEMON_GENERATION) or "")
+    # The revisions in use are tried first.
     for revision in (*used, *revisions):
         if revision.template is not None and templates.same_template(revision.template, template):
-            # Pods without a hash label cannot be told apart.
+            # Pods without a hash label are not matched to their ReplicaSet, which then seems to have no pods. The
+            # oldest revision in use takes its place.
             return revision if revision.pods or all(other.name for other in used) else used[0]
         if generation and any(pod.labels.get("pod-template-generation") == generation for pod in revision.pods):
             return revision
@@ -135,6 +152,7 @@ def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | N
     none_updated = live.spec.flag("paused") or (live.status.get(total) and not live.status.get(updated))
     if len(used) == 1 and not none_updated:
         return used[0]
+    # Compare the pods with the template only where neither a ReplicaSet nor a generation has ruled the revision out.
     candidates = [
         revision for revision in used if revision.template is None and not generation and revision.matches(template)
     ]

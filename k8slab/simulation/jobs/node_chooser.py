@@ -63,7 +63,7 @@ class _DeviceScores:
 class _PluginScores:
     """Per-node scores.
 
-    offset : what to add to an encoded score of the index to get the built-in scores
+    offset : what to add to a score as the index stores it, the encoded score, to get the sum of the built-in scores
     """
 
     def __init__(self, inputs: node_plugins.NodePlugins, allocatable: Ints, offset: float) -> None:
@@ -112,23 +112,31 @@ class NodeChooser:
         # A declared input can read any attribute.
         self.reads_taints = any(item.source.declared for item in node_plugins_of(world.policy))
         self._scores: _Scores | None = None
+        # Whether the scores depend on the estimate of the workload; see `load`.
         self._follows_estimate = False
         # The loop has only the callback's address, so this reference keeps the callback alive.
         self._function = CFUNCTYPE(None)()
-        # What `_scores` was built from.
+        # What `_scores` was built from: the estimate, the `bonus` array of the score index, and `_scored_attributes`.
         self._estimate: object = None
         self._index: object = None
         self._nodes: list[object] = []
 
     def load(self, loop: Loop, rows: Ints, view: IndexView) -> Chooser | None:
-        """Return the chooser of a new loop for these pods, or None if the policy or the state rules one out."""
+        """Return the chooser of a new loop for these pods, or None if the policy or the state rules one out.
+
+        Some scores depend on the mix of pods in the workload. They read the estimate of the workload, which the state
+        derives from the pods seen so far. The estimate is the same object until an arrival renews it.
+        """
         state = self._world.state
         nodes = state.node_columns()
         estimate = nodes.pods_seen()
-        # The loop's free capacity follows the requests, but the scores read what the pods are charged.
+        # A pod with `adjustments` counts on its node with other amounts than its requests. The scores must read those
+        # amounts, but the loop's free capacity follows the requests.
         if estimate is None or any(spec.adjustments for spec in nodes.bound_specs):
             return None
         scored_nodes = _scored_attributes(nodes, loop, with_taints=self.reads_taints)
+        # The scores are reused while their inputs stay the same. Only the identity of `bonus` matters here: another
+        # array shows that the score index was replaced or resized.
         if scored_nodes != self._nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
             self._scores = self._new_scores(replace(nodes, bound=None), rows, view, loop)
         self._estimate = estimate
@@ -137,6 +145,7 @@ class NodeChooser:
         scores = self._scores
         if scores is None:
             return None
+        # The scores become stale when the estimate is renewed, so the loop must stop at the pod that renews it.
         if self._follows_estimate and (pod := state.first_to_renew_estimate(loop.conditions.arriving)) >= 0:
             loop.conditions.stop_pods[pod] = True
         sample_of = np.zeros(state.pod_count, dtype=np.int64)
@@ -179,7 +188,9 @@ class NodeChooser:
         inputs = encoder.encode(problem)
         if inputs.gpus.shape[1] not in (0, loop.free.gpus.shape[1]):
             return None
-        # The index adds 1, and a constant that keeps its scores positive.
+        # The index adds two constants to every score: 1, because it stores 0 for an infeasible node, and a shift that
+        # keeps scores from being negative. Its `bonus` is the problem's `bonus` plus that shift, so any node gives the
+        # shift.
         added = 1.0 + view.scores.bonus[0] - problem.bonus[view.node_rows[0]]
         return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), inputs.offset - added)
 

@@ -67,8 +67,10 @@ class PreemptiveFastForwarder:
         self._progress: JobProgress = scheduler.progress
         self._order = order
         self._timer = timer
+        # The result of `_load`, which is valid while the state has `_version`. None if the loop cannot continue.
         self._loaded: _Loaded | None = None
         self._version = -1
+        # An exception from `_set_speed`, which `fast_forward` raises once the loop has returned.
         self._error: BaseException | None = None
         self.covers: tuple[ControllerPort, ...] = (
             world.arrivals,
@@ -91,11 +93,14 @@ class PreemptiveFastForwarder:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
         world = self._world
         now_ns = world.clock.now()
+        # The loop takes only a time limit. It cannot run with controllers that look ahead, cannot stop at a watched
+        # node, a scan or an unschedulable pod, and does not model nodes that are down.
         if lookahead or watched_nodes or scans is not None or not allow_pending or world.kubelets.nodes_down.any():
             return False
         # The loop can begin with arrivals, but Python must finish any other work of the current time step.
         if any(part.next_ns(now_ns) == now_ns for part in self.covers if part is not world.arrivals):
             return False
+        # `_apply` records the version after each interval, so only a change made outside the loop needs a new load.
         if self._version != world.state.version:
             self._version = world.state.version
             self._loaded = self._load()
@@ -103,7 +108,7 @@ class PreemptiveFastForwarder:
         if loaded is None:
             return False
         counts = loaded.loop.state.counts
-        counts[loop_state.NOW] = -1
+        counts[loop_state.NOW] = -1  # It stays negative if the loop simulates no time step.
         counts[TIMER_NS] = self._scheduler.planned_ns
         self._progress.export_work(loaded.active_jobs, loaded.work.saved_ns, loaded.work.end_ns)
         active_before = loaded.active_jobs.copy()
@@ -135,15 +140,20 @@ class PreemptiveFastForwarder:
         table = self._scheduler.parts.table
         progress = self._progress
         inputs = self._inputs
+        # In the loop, only arrivals, completions and the timer cause passes, and no pod is terminating.
         if inputs is None or not self._scheduler.can_fast_forward() or is_terminating(state).any():
             return None
         waiting = inputs.waiting_jobs()
         pending = state.pending_rows()
+        # Each pending pod must belong to a job that waits with all its pods. `handled` is checked again, because
+        # `waiting_jobs` clears it for the jobs that have changed.
         if waiting is None or not inputs.handled.all() or (table.jobs_of(pending) < 0).any():
             return None
+        # The loop starts and stops whole jobs, so no job may run with only some of its pods. It also needs a node.
         if any(len(pods) < table.size[job] for job, pods in progress.running.items()) or not state.node_alive.any():
             return None
         view = self._service.index_for(inputs.rows)
+        # The loop chooses nodes from the score index, which not every policy and pod can have.
         if view is None:
             return None
         loop = inputs.new_loop(watched_nodes=(), max_events=MAX_EVENTS)
@@ -267,13 +277,18 @@ def preemptive_fast_forwarder(
     progress = scheduler.progress
     if PREEMPTIVE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.preemption is None:
         return None
+    # The loop needs jobs and their progress accounts. It does not resize elastic jobs, which have a `nominal` size.
     if progress is None or parts.table.nominal.any() or not parts.table.count:
         return None
     speeds = progress.speeds
+    # The loop sets a job's speed only at its start, so the speed may depend on nothing but the job and its nodes.
     if speeds is not None and not (isinstance(speeds, JobSpeeds) and speeds.is_fixed_by_nodes):
         return None
+    # The loop does not model a policy that ignores capacity (`force`), admission by quotas and limit ranges (`gate`),
+    # workload controllers, or watchers of container starts.
     if parts.force or world.arrivals.gate is not None or world.workloads.names or world.kubelets.watched:
         return None
+    # The loop evaluates the order and the timer as recorded programs. A function that needs Python has none.
     order = record(parts.queue.order, parts.table)
     timer = record(parts.queue.timer, parts.table)
     if order is None or timer is None:

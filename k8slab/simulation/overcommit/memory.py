@@ -90,6 +90,7 @@ class MemoryEnforcer:
         self._evictor, _ = ensure_evictor(world)
         self._memory = world.state.schema.index(MEMORY)
         self._seen = world.state.version
+        # By node, the time of its next check, or NEVER.
         self._due_ns = Column(np.int64)
         self._next_ns = 0
         # By tainted node, its index in `pressures` and the time at which the taint ends.
@@ -148,33 +149,56 @@ class MemoryEnforcer:
         self._next_ns = min(self._next_ns, int(at_ns.min(initial=NEVER)))
 
     def _check(self, nodes: Ints, now_ns: int) -> None:
-        state, usage = self._state, self._world.usage
+        """Kill the pods on these nodes that exceed a limit, relieve the nodes that are short, and plan later checks."""
+        state = self._state
+        usage = self._world.usage
         capacity = capacity_for_pods(state, self._memory)
         rows = state.pods_on(nodes)
-        limits, peaks, node = self._limits.of(rows), usage.peak(rows, self._memory), state.pod_node[rows]
-        is_at_risk = np.bincount(node, peaks, len(capacity)) > capacity
-        is_at_risk[node[(peaks > limits) | self._containers.may_exceed(rows, MEMORY)]] = True
-        chosen = is_at_risk[node]
-        if not chosen.any():
+        limits = self._limits.of(rows)
+        peaks = usage.peak(rows, self._memory)
+        node_of = state.pod_node[rows]
+        # A node is at risk if the peaks of its pods add up to more than its capacity, or if a pod can exceed a limit.
+        peaks_by_node = np.bincount(node_of, peaks, len(capacity))
+        is_at_risk = peaks_by_node > capacity
+        may_exceed_limit = (peaks > limits) | self._containers.may_exceed(rows, MEMORY)
+        is_at_risk[node_of[may_exceed_limit]] = True
+        is_on_node_at_risk = is_at_risk[node_of]
+        if not is_on_node_at_risk.any():
             return
-        rows, limits, node = rows[chosen], limits[chosen], node[chosen]
+        rows = rows[is_on_node_at_risk]
+        limits = limits[is_on_node_at_risk]
+        node_of = node_of[is_on_node_at_risk]
+        # A pod is young until its containers have run for ALLOCATION_NS. It counts as using nothing, and is checked
+        # when that time is up. Any other pod is checked again when its usage changes.
         allocated_ns = self._allocated_ns(rows)
         is_young = allocated_ns > now_ns
         self._check_by(rows[is_young], allocated_ns[is_young])
         self._check_by(rows[~is_young], usage.next_change_ns(rows[~is_young], self._memory, now_ns))
         used = np.where(is_young, 0.0, usage.by_resource(rows, [self._memory], now_ns)[0])
         is_killed = used > limits
-        if (is_watched := self._containers.may_exceed(rows, MEMORY) & ~is_young).any():
-            moments = self._containers.now(rows[is_watched], MEMORY, now_ns)
-            is_killed[is_watched] |= self._containers.excess(moments, MEMORY, used[is_watched]).any(axis=1)
+        # A single container can exceed its own limit while the pod stays below the pod's limit.
+        if (is_container_at_risk := self._containers.may_exceed(rows, MEMORY) & ~is_young).any():
+            moments = self._containers.now(rows[is_container_at_risk], MEMORY, now_ns)
+            excess_by_container = self._containers.excess(moments, MEMORY, used[is_container_at_risk])
+            is_killed[is_container_at_risk] |= excess_by_container.any(axis=1)
         if is_killed.any():
             self._kill(rows[is_killed], used[is_killed], now_ns)
-            rows, used, node = rows[~is_killed], used[~is_killed], node[~is_killed]
-        for short in np.flatnonzero(np.bincount(node, used, len(capacity)) > capacity).tolist():
+            rows = rows[~is_killed]
+            used = used[~is_killed]
+            node_of = node_of[~is_killed]
+        used_by_node = np.bincount(node_of, used, len(capacity))
+        for short_node in np.flatnonzero(used_by_node > capacity).tolist():
+            # An OOM kill is immediate, but the kubelet evicts only at the multiples of its monitoring period.
             if now_ns % MONITORING_NS == 0:
-                self._relieve(short, rows[node == short], used[node == short], capacity.item(short), now_ns)
+                self._relieve(
+                    short_node,
+                    rows[node_of == short_node],
+                    used[node_of == short_node],
+                    capacity.item(short_node),
+                    now_ns,
+                )
             next_ns = now_ns - now_ns % MONITORING_NS + MONITORING_NS
-            self._due_ns.view[short] = min(self._due_ns.view[short], next_ns)
+            self._due_ns.view[short_node] = min(self._due_ns.view[short_node], next_ns)
 
     # -- Kills and evictions ---------------------------------------------------------------
 
@@ -200,12 +224,15 @@ class MemoryEnforcer:
         requests = state.pod_request[rows, self._memory]
         if requests.any():
             self.highest_overuse = max(self.highest_overuse, float(used.sum() / requests.sum()))
+        # `order` has indices into `rows`. Each step below narrows it, until only the victims are left.
         order = eviction_order(used, requests, state.pod_priority[rows].astype(np.int64))
         order = order[~self._is_critical(rows)[order]]
         excess = used.sum() - capacity
         if used[order].sum() < excess:
             self.unrelieved.add(node)
-        order = order[np.cumsum(used[order]) - used[order] < excess]
+        # A pod must go if the pods before it in the order do not free enough.
+        freed_before = np.cumsum(used[order]) - used[order]
+        order = order[freed_before < excess]
         # A terminating pod frees its memory without being evicted again.
         order = order[~is_terminating(state, rows[order])]
         victims = rows[order]

@@ -50,8 +50,10 @@ Component = Callable[[World, RunInputs], None]
 def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, delays: bool = True) -> World:
     """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent.
 
-    delays : False leaves out what only delays a steady state: the grace period of a scale-down, the backoff after a
-             rejection, and the timers of a dump
+    continues_dump : True starts the run in the state of its dump, even if `inputs.continues_dump` is False. Only
+                     `inputs.continues_dump` also puts the workloads in queue order and looks for an ongoing incident
+    delays         : False leaves out what only delays a steady state: the grace period of a scale-down, the backoff
+                     after a rejection, and the timers of a dump
     """
     templates = [pod_templates(part) for part in inputs.parts if may_need_filters(part)]
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
@@ -65,7 +67,8 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
 
         parts = in_queue_order(parts, inputs.autoscalers)
     parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
-    # Kueue and progress tracking need the job scheduler, which the default queue gets only under another name.
+    # Kueue and progress tracking need the job scheduler. Without gangs, a run gets that scheduler only if its queue
+    # differs from KUBERNETES, so a copy with another name is used.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
     queue_policy = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
     queue = QueueSettings(queue_policy, inputs.tenant_weights)
@@ -121,7 +124,9 @@ def _startups(inputs: RunInputs) -> dict[str, Duration]:
     """Return the startup times to override. Probes in the health settings replace the probes of a dump."""
     probed = () if inputs.health is None else inputs.health.probes
     imported = [part for part in inputs.parts if isinstance(part, ImportedWorkload) and part.name in probed]
-    # The delays of a dump's probes are numbers. A large ordered StatefulSet has a nominal "1s", which must stay.
+    # A startup time that came from the probes of a dump is an int, and is reset to 0. The string "1s" must stay: a
+    # large ordered StatefulSet gets it, because starting all its pods at one instant could exceed the rounds of a time
+    # step (see `MOST_AT_ONCE`).
     without_probes: dict[str, Duration] = {part.name: 0 for part in imported if isinstance(part.startup, int)}
     return {**without_probes, **inputs.startups}
 

@@ -77,7 +77,8 @@ class WorkloadUsage:
     def histories(self, present: Sequence[int]) -> list[tuple[Segment, ...]]:
         """Return the segments of each pod of the run. `present` has the series of each pod, or -1.
 
-        A recorded pod that no longer exists extends the history of at most one pod.
+        A recorded pod that no longer exists extends the history of at most one pod. The chain of a pod is the list
+        of the lives that it follows, in order of time.
         """
         chains = [[self._lives[number]] if number in self._lives else [] for number in present]
         taken = set(present)
@@ -91,13 +92,15 @@ class WorkloadUsage:
         return [self._segments(chain) for chain in chains]
 
     def _segments(self, chain: list[_Life]) -> tuple[Segment, ...]:
-        """Return the lives of a chain, with the mean wherever they leave out a whole step."""
+        """Return a segment for each life of a chain. The mean fills each gap of a step or more, and the time after."""
         if not chain:
             return ONLY_MEAN
         step_ns = max(self._sampling.step_ns, 1)
         segments = []
+        # The time up to which the segments so far have samples. It starts at the workload's first sample.
         covered_ns = int(self.mean.at_ns[0])
-        # In a table that was written by hand, the first row of a pod holds before its time.
+        # A life without an end comes from a table that was written by hand. Its first row also holds before its time,
+        # so no mean precedes it.
         if chain[0].until_ns == NEVER:
             covered_ns = chain[0].from_ns
         for life in chain:
@@ -105,6 +108,7 @@ class WorkloadUsage:
                 segments.append(Segment(MEAN, covered_ns))
             segments.append(Segment(life.series, life.from_ns))
             covered_ns = life.until_ns
+        # Other pods still have samples when the last life ends.
         if int(self.mean.at_ns[-1]) - covered_ns >= 0:
             segments.append(Segment(MEAN, covered_ns))
         return tuple(segments)
@@ -149,24 +153,34 @@ class WorkloadUsage:
 def _thinned(times_ns: Ints, step_ns: int, longest: int) -> Ints:
     """Keep only the last time of each step if the pods were scraped at different moments.
 
-    Such scrapes give a distinct time for every sample. `longest` is the largest number of samples of one pod.
+    Such scrapes give a distinct time for every sample. They are assumed if there are more than twice as many times as
+    `longest`, the largest number of samples of one pod.
     """
     if not step_ns or len(times_ns) <= 2 * longest:
         return times_ns
-    return np.asarray(times_ns[np.diff((times_ns - times_ns[0]) // step_ns, append=-1) != 0])
+    step_numbers = (times_ns - times_ns[0]) // step_ns
+    # No step has the number -1, so the very last time is kept too.
+    is_last_of_step = np.diff(step_numbers, append=-1) != 0
+    return np.asarray(times_ns[is_last_of_step])
 
 
 def _prepend(chains: list[list[_Life]], gone: list[_Life], step_ns: int) -> list[_Life]:
-    """Prepend each life in `gone`, latest first, to the chain that it extends the most. Return the unused lives."""
+    """Prepend each life in `gone`, latest first, to the chain that it extends the most. Return the unused lives.
+
+    The chains are changed in place. A life stays unused if it adds less than half a step to every chain.
+    """
     starts_ns = np.array([chain[0].from_ns if chain else NEVER for chain in chains], dtype=np.float64)
     unused = []
     for life in sorted(gone, key=lambda life: (-life.until_ns, life.from_ns)):
+        # By chain: how much of the life lies before the start of the chain. An empty chain gains the whole life.
         gains_ns = np.minimum(starts_ns, life.until_ns) - life.from_ns
-        # Of equal chains, the one that starts first leaves the smallest hole.
-        best = int(np.argmin(np.where(gains_ns == gains_ns.max(), starts_ns, np.inf)))
+        gains_most = gains_ns == gains_ns.max()
+        # Of the chains that gain the most, the one that starts first leaves the smallest gap after the life.
+        best = int(np.argmin(np.where(gains_most, starts_ns, np.inf)))
         if gains_ns[best] < step_ns / 2:
             unused.append(life)
             continue
+        # Where the life overlaps the chain, the chain keeps its own samples.
         until_ns = min(life.until_ns, chains[best][0].from_ns) if chains[best] else life.until_ns
         chains[best].insert(0, life._replace(until_ns=until_ns))
         starts_ns[best] = life.from_ns

@@ -60,9 +60,10 @@ class NodeCapacity(NamedTuple):
 class Holdings(NamedTuple):
     """The resources that running pods hold.
 
-    room  : the node and the GPU devices of each pod
-    jobs  : int64[n]  the job of each pod. `job_list` is the same as a list
-    sizes : the number of running pods of each job
+    room     : the rows of the n running pods, with the node and the GPU devices that each pod occupies
+    jobs     : int64[n]  the job of each pod
+    job_list : `jobs` as a list
+    sizes    : by job, the number of its running pods
     """
 
     room: Room
@@ -193,9 +194,11 @@ class Capacity:
         model = self._parts.model
         pods = self._parts.table.pods_of(job.number)
         queued = self._parts.tracker.waiting.get(job.number)
-        is_whole = queued is not None and len(queued.pods) == len(pods) and queued.needed == job.min_size
-        if is_whole and not labels and model.is_drained(self._free):
-            return model.fits_drained(job.number)  # This result is cached for each shape of job.
+        # `fits_drained` tests a job as it waits in the queue, on the nodes without any job's pods. That is the same
+        # question if all the job's pods wait, it needs its minimum size, and `_free` is that same capacity.
+        waits_with_all_pods = queued is not None and len(queued.pods) == len(pods) and queued.needed == job.min_size
+        if waits_with_all_pods and not labels and model.is_drained(self._free):
+            return model.fits_drained(job.number)  # Jobs with the same needs share one cached result.
         waiting = WaitingJob(pods, job.min_size, is_extra=False, peer_node=-1)
         if labels and not model.fits_on(self._free, waiting, self.nodes_with_labels(labels)):
             return False

@@ -27,6 +27,8 @@ from k8slab.domain.state_codes import NODE_ADDED_EVENT
 _POD_EVENTS = np.isin(EVENT_TYPES, ("BOUND", "LEAVING", "UNBOUND", "FINISHED", "POD_REMOVED"))
 # A cordoned node is neither being disrupted nor NotReady, so it does not use a budget.
 _IS_UNREADY = np.array([state in (NodeState.NOT_READY, NodeState.UNKNOWN) for state in NODE_STATES])
+# What draining a node costs apart from the eviction of its pods (PerNodeBaseDisruptionCost in Karpenter).
+_NODE_BASE_COST = 1.0
 
 
 class Candidates(NamedTuple):
@@ -35,7 +37,7 @@ class Candidates(NamedTuple):
     rows       : int64[N]    node row
     pool       : int64[N]    index of the node's pool
     price      : float64[N]  per hour
-    cost       : float64[N]  disruption cost
+    cost       : float64[N]  disruption cost: a base cost for the node, plus the eviction costs of its pods
     pod_counts : int64[N]    number of pods to reschedule
     """
 
@@ -124,7 +126,7 @@ class CandidateFinder:
             return
         record = self._state.record(self._version)
         self._version = version
-        # An event type is one byte, so this searches the event types.
+        # Each event type is one byte, so this equals `(record.event_type == NODE_ADDED_EVENT).any()`, without the mask.
         if NODE_ADDED_EVENT in record.event_type.tobytes():
             joined = record.event_type == NODE_ADDED_EVENT
             self._last_event_ns[record.node[joined]] = self._joined_ns[record.node[joined]] = record.at_ns[joined]
@@ -241,6 +243,7 @@ class CandidateFinder:
         """Return the reasons of these nodes, each of which has a blocking pod. A reason names the first such pod."""
         rows, node_index = self._pods.pods_on(nodes)
         statuses = self._pods.blocking_statuses(rows)
+        # MOVES and STAYS are the two lowest drain statuses. Every higher status is a reason that blocks the drain.
         (blocking,) = (statuses > STAYS).nonzero()
         # The pods are grouped by node, so a node's first blocking pod is where the node index rises.
         first = blocking[np.diff(node_index[blocking], prepend=-1) > 0]
@@ -275,7 +278,8 @@ class CandidateFinder:
     def _as_candidates(self, nodes: Ints, costs: NodeDisruptionCosts | None = None) -> Candidates:
         costs = costs or self._pods.node_costs()
         price = self._offerings.price[self._group[nodes]]
-        return Candidates(nodes, self._pool[nodes], price, 1.0 + costs.cost[nodes], costs.pod_counts[nodes])
+        cost = _NODE_BASE_COST + costs.cost[nodes]
+        return Candidates(nodes, self._pool[nodes], price, cost, costs.pod_counts[nodes])
 
     def older_than(self, spans_ns: Ints, now_ns: int) -> Candidates:
         """Return the nodes that have reached their pool's maximum age and are not marked for deletion."""

@@ -38,6 +38,8 @@ ON_UPCOMING = -2
 ON_CLAIM = -3
 _NO_NODES: Ints = np.zeros(0, dtype=np.int64)
 _ROLES = np.array([PENDING, DRAINING, MOVING], dtype=np.int8)
+# A pod's sort key is one int64, with the rank of its class in the high bits and its row in this many low bits.
+_POD_ROW_BITS = 40
 
 
 def pods_with_roles(pending: Ints, draining: Ints, moving: Ints = _NO_NODES) -> tuple[Ints, Roles]:
@@ -214,7 +216,9 @@ class SchedulingSimulator:
             offerings.label,
             offerings.min_values,
         )
-        pod_arrays = ClaimPods(role, classes, request, self._class_keys(request).take(classes) + pods)
+        # Adding the pod's row breaks the ties between pods of equal rank.
+        sort_key = self._class_keys(request).take(classes) + pods
+        pod_arrays = ClaimPods(role, classes, request, sort_key)
         kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
         position = self._node_index.position
         relational = feasibility.any_relational(classes)
@@ -223,9 +227,9 @@ class SchedulingSimulator:
     def _class_keys(self, request: Ints) -> Ints:
         """Return each class's sort key, int64[C]: by CPU, then by memory, largest first. Pod rows break ties."""
         if len(self._class_key) < len(request):
+            # `np.unique` sorts the negated requests, so the inverse is the rank. Equal requests share a rank.
             _, rank = np.unique(-request[:, self._sort_resources], axis=0, return_inverse=True)
-            # The rank takes the high bits, so that a pod row can be added in the low 40 bits.
-            self._class_key = rank.reshape(-1).astype(np.int64) << 40
+            self._class_key = rank.reshape(-1).astype(np.int64) << _POD_ROW_BITS
         return self._class_key
 
     def _remaining(self) -> Ints:
@@ -241,9 +245,13 @@ class SchedulingSimulator:
         return remaining
 
     def blocked_by_topology(self, pod_class: int) -> Mask:
-        """Return the options, bool[G], that only inter-pod rules can have ruled out for an unplaced pod."""
+        """Return for which options, bool[G], inter-pod rules are taken to be the reason that a pod is unplaced.
+
+        The caller has excluded all reasons but two: inter-pod rules and the limits of the option's pool.
+        """
         within_limits = (self._offerings.capacity <= self._remaining()[self._offerings.pool]).all(axis=1)
-        # Without limits, the rule can also be the anti-affinity of another pod.
+        # If no pool has limits, only a rule can be the reason, even for a pod without rules of its own: it can be the
+        # anti-affinity of another pod.
         has_rules = not self._is_limited or self._feasibility.any_relational(np.array([pod_class]))
         return np.asarray(within_limits & has_rules)
 
@@ -374,7 +382,18 @@ class SchedulingSimulator:
 
 
 class SingleNodeSearch(NamedTuple):
-    """The arrays of a single-node consolidation search. The `node_claims` kernel documents them."""
+    """The arrays of a single-node consolidation search over N candidates, for `node_claims.find_consolidatable`.
+
+    nodes         : int64[N]      each candidate's index in the input's nodes
+    price         : float64[N]    each candidate's price
+    option        : int64[N]      each candidate's launch option
+    head          : int64[N + 1]  pods[head[n] : head[n + 1]] are the pods of candidate n
+    pods          : int64[.]      indices into the input's pods
+    base          : int64[.]      the pods that every simulation includes, in scheduling order
+    outcome       : int8[N]       output: DELETE, REPLACE, or the reason for keeping the node
+    target        : int64[P]      output: the targets of the pods, for the candidate that is found
+    claim_options : bool[2, G]    output: the launch options of that candidate's replacement
+    """
 
     nodes: Ints
     price: npt.NDArray[np.float64]
@@ -398,15 +417,17 @@ class SingleNodeSearch(NamedTuple):
 
         node_index : int64[P]  each pod's candidate, in ascending order; -1 for pods that every simulation includes
         """
+        # The pods with -1 sort first, so the first candidate's pods start after them. The field `pods` leaves them out,
+        # and the field `head` is shifted to match.
         head = node_index.searchsorted(np.arange(len(node_rows) + 1))
-        base = head.item(0)
+        base_count = head.item(0)
         return cls(
             inputs.position[node_rows],
             price,
             inputs.option_of[node_rows].astype(np.int64),
-            head - base,
-            np.arange(base, len(node_index)),
-            inputs.pods.sort_key[:base].argsort(),
+            head - base_count,
+            np.arange(base_count, len(node_index)),
+            inputs.pods.sort_key[:base_count].argsort(),
             np.zeros(len(node_rows), dtype=np.int8),
             np.empty(len(node_index), dtype=np.int64),
             np.zeros((2, len(inputs.options.pool)), dtype=np.bool_),

@@ -44,11 +44,13 @@ class _TerminatingNode:
     reason: str
     # The end of the pool's termination grace period, or NEVER.
     deadline_ns: int
+    # The time of the next poll that is carried out.
     next_ns: int
     # By pod row: the first poll that found the pod terminating, and the last rejection of its eviction.
     terminating_since_ns: dict[int, int] = field(default_factory=dict)
     rejections: dict[int, str] = field(default_factory=dict)
-    # While polls are skipped: the next of them, and the node's condition at the last poll.
+    # Polls are skipped while the node only waits for terminating pods. `skipped_ns` is then the time of the first
+    # skipped poll, and otherwise NEVER. `condition` is the result of `_condition` when the skipping began.
     skipped_ns: int = NEVER
     condition: tuple[int, ...] = ()
 
@@ -138,14 +140,17 @@ class NodeTerminator:
             self._version = version
             for entry in self._terminating.values():
                 if entry.skipped_ns != NEVER and entry.condition != self._condition(entry.node):
-                    entry.next_ns = min(
-                        entry.next_ns, max(entry.skipped_ns, now_ns + (entry.skipped_ns - now_ns) % POLL_NS)
-                    )
+                    # The skipped polls are at skipped_ns, skipped_ns + POLL_NS, and so on. Polling resumes with the
+                    # first of them that is not in the past, as if none had been skipped.
+                    until_poll_ns = (entry.skipped_ns - now_ns) % POLL_NS
+                    resume_ns = max(entry.skipped_ns, now_ns + until_poll_ns)
+                    entry.next_ns = min(entry.next_ns, resume_ns)
                     entry.skipped_ns = NEVER
                     self._next_ns = min(entry.next_ns, self._next_ns)
         return self._next_ns
 
     def _condition(self, node: int) -> tuple[int, ...]:
+        """Return what must change to end the skipping of polls: whether a node exists, its state or its pod count."""
         state = self._state
         return state.node_alive.item(node), state.node_state.item(node), state.requested.item(self._pod_resource, node)
 
@@ -238,11 +243,13 @@ class NodeTerminator:
         self._provider.terminate(node, now_ns)
 
     def _plan_next_poll(self, entry: _TerminatingNode, pods: _AwaitedPods, now_ns: int) -> None:
+        """Set the time of the next poll, and begin to skip polls if the node only waits for terminating pods."""
         entry.next_ns = now_ns + POLL_NS
         entry.skipped_ns = NEVER
         if pods.running:
             return
-        # Each poll would end a fast-forward interval, and until a pod can be stuck, none acts unless the node changes.
+        # Each poll would end a fast-forward interval. Until a pod can count as stuck, a poll does nothing unless the
+        # node has changed, and `next_ns` watches for such a change.
         earliest_stuck_ns = min(entry.terminating_since_ns[row] for row in pods.terminating) + STUCK_NS
         if earliest_stuck_ns > entry.next_ns:
             entry.skipped_ns = entry.next_ns

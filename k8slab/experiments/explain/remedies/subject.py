@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
 _KINDS: Final = ("pod", "job", "workload")
 _MAX_SUGGESTED: Final = 20_000
+# Arrival times are compared between runs, to notice that a name has gone to another pod or job. A subject without a
+# time to compare has this value, which is equal in all runs. None, in contrast, means that a run lacks the subject.
+_NOT_COMPARED: Final = -1
 
 
 class Subject(NamedTuple):
@@ -46,8 +49,8 @@ class Outcome(NamedTuple):
 
     wait_ns       : the subject's total
     still_waiting : how many of the subject's pods or jobs waited when the run ended
-    arrived_ns    : when a pod with the subject's name was first created by a workload; -1 for any other subject, and
-                    None if the run has nothing of that name
+    arrived_ns    : when a workload first created the subject's pod or job. None if the run has nothing of that name,
+                    and `_NOT_COMPARED` if the subject is not a single pod or job that a workload created
     by_name_ns    : the total of each pod or job that waited, whether or not it belongs to the subject
     cost          : NaN without prices
     capacity      : the allocatable amounts of the initial nodes, by resource
@@ -123,14 +126,17 @@ def measure(run: Run, subject: Subject, horizon_ns: int) -> Outcome:
 
 
 def first_arrival_ns(run: Run, subject: Subject) -> int | None:
-    """Return when the subject's pod or job arrived: -1 for any other subject, and None if the run lacks the name."""
+    """Return when the subject's pod or job first arrived, or None if the run has nothing of that name.
+
+    The result is `_NOT_COMPARED` for a workload, for all pods and for all jobs, which have no single arrival.
+    """
     if subject.name is None:
-        return -1
+        return _NOT_COMPARED
     (rows,) = (_all_names(run.diagnosis, subject.kind) == subject.name).nonzero()
     if not len(rows):
         return None
     if subject.kind == "workload":
-        return -1
+        return _NOT_COMPARED
     return int(run.history.arrived_ns[_first_pod(run, subject)])
 
 
@@ -149,11 +155,12 @@ def _is_waiting(run: Run, unit: str, pods: Ints) -> npt.NDArray[np.bool_]:
 
 
 def _arrival_ns(run: Run, subject: Subject) -> int | None:
-    """Like `first_arrival_ns`, but -1 as well for a pod that no workload created."""
+    """Return `Outcome.arrived_ns`: `first_arrival_ns`, but `_NOT_COMPARED` if no workload created the pod or job."""
     arrived_ns = first_arrival_ns(run, subject)
     if arrived_ns is None or arrived_ns < 0:
         return arrived_ns
-    return arrived_ns if run.world.state.pod_owner[_first_pod(run, subject)] >= 0 else -1
+    has_workload = run.world.state.pod_owner[_first_pod(run, subject)] >= 0
+    return arrived_ns if has_workload else _NOT_COMPARED
 
 
 def _all_names(diagnosis: Diagnosis, kind: str) -> npt.NDArray[np.object_]:

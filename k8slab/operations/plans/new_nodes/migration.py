@@ -73,6 +73,7 @@ class Migration:
         self._new_nodes = {name: kinds[name] for name in plan.nodes["node"]}
         self._effort = effort
         self._attached = {kind: attached_objects(models, kind.model) for kind in set(self._kinds)}
+        # By old node, the kind of spare node to add if its pods lack room.
         self._suitable = self._kinds_by_old_node()
 
     def confirmed(
@@ -80,10 +81,16 @@ class Migration:
     ) -> CheapestNodesPlan:
         """Return the plan with the spare nodes that its commands need, or with the harm that they do in any case.
 
-        by_number : the kinds of `room`
+        A spare node is a new node beyond those of the plan. Spare nodes come from four steps in turn: an estimate,
+        the replay of the usage, simulations of the commands in which pods lack room, and the needs of CronJobs.
+
+        room      : finds the spare nodes that the runs of CronJobs need
+        by_number : the kind of node for each number by which `room` refers to a kind
+        trial     : replays the usage with the new requests, if there is such a replay
         """
         if not self._plan.commands:
             return self._plan
+        # The nodes with the largest pods are drained first, and the nodes without a pod to move last.
         order = list(dict.fromkeys([*self._suitable, *self._plan.replaced]))
         plan = replace(self._plan, drain_order=order, by_hand=self._pods_to_move_by_hand())
         spare: list[NodeKind] = []
@@ -110,7 +117,9 @@ class Migration:
                 break
             crowded = [harm.node for harm in rehearsal.harms if harm.lacks_room]
             wanted = [self._suitable[node] for node in crowded if node in self._suitable]
-            added = within_limits(wanted * 2**failures, spare)[: 2**failures]
+            # Add up to 1, 2, 4, ... nodes. The list is repeated so that even one crowded node can ask for that many.
+            allowed = within_limits(wanted * 2**failures, spare)
+            added = allowed[: 2**failures]
             if not added:
                 break
             spare += added
@@ -129,10 +138,15 @@ class Migration:
         return Simulated(self._effort.verify(run), missing)
 
     def _needed_in_replay(self, trial: Trial, order: list[str], spare: list[NodeKind]) -> list[NodeKind]:
-        """Return the further spare nodes that the replay of the new requests needs, the cheapest kinds first."""
+        """Return the further spare nodes that the replay of the new requests needs, the cheapest kinds first.
+
+        `Trial` can only choose which removed nodes must stay. So the cluster gets all candidates, and the trial is told
+        that the further candidates are removed together with the old nodes in `order`, but may stay.
+        """
         counts = Counter(self._kinds)
         wanted = [kind for kind, count in counts.items() for _ in range(_CANDIDATES + _GROWTH * count)]
         candidates = [*spare, *within_limits(sorted(wanted, key=lambda kind: kind.price_per_hour), spare)]
+        # By name, the candidates after the spare nodes that are already chosen.
         optional = dict(list(self._named(candidates).items())[len(spare) :])
         cluster = Settled(self._with_nodes(candidates), allow=self._cluster.allow)
         return [optional[name] for name in trial.needed_nodes(cluster, [*optional, *order], list(optional))]

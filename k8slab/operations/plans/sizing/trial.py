@@ -73,6 +73,9 @@ class _Finished(NamedTuple):
 class Trial:
     """The replays of one question.
 
+    A probe is a short replay of the hardest moments. A confirmation replays all windows of the schedule. A workload is
+    harmed if it fares worse than with the current requests and all nodes.
+
     current : the cluster with its current requests
     notices : what the replays so far assume
     """
@@ -86,10 +89,14 @@ class Trial:
         self._schedule = Schedule([_CONSTANT], _CONSTANT, 0, _CONSTANT.end_ns)
         if measured.history is not None:
             self._schedule = schedule_of(measured.series, self._max_replicas)
+        # The windows that a probe replays. A failed confirmation adds the times of its harm, for the later probes.
         self._probed = [self._schedule.busiest]
         self._simulations: dict[Dump, Simulation] = {}
         self._starts: dict[Dump, RepeatedStart] = {}
+        # The outcomes with the current requests. Empty until the first call of `needed_nodes`.
         self._before = pd.DataFrame()
+        # The latest confirmation that ran to its end: it found no harm, or it was the last attempt. `result` reports
+        # it.
         self._last: _Finished | None = None
         self.notices: list[Notice] = []
 
@@ -105,10 +112,12 @@ class Trial:
         optional : those of them that may stay instead, the preferred ones first
         """
         layout = _Layout(cluster.baseline.dump, gone)
+        # An earlier call has already ended with exactly these nodes.
         if self._last is not None and layout.has_nodes_of(self._last.layout):
             return []
         if self._before.empty:
             self._before = self._replay_current()
+        # First try without any optional node. If there are none, a probe cannot spare the confirmation.
         harmed = self._probe(layout) if optional else []
         if not harmed:
             harmed = self._confirm(layout, is_last=not optional)
@@ -118,9 +127,12 @@ class Trial:
         count = 0
         stride = 1
         while harmed and count < len(nodes):
-            # Short replays find the number of nodes. If the complete replay then fails, the search takes larger steps.
+            # Probes find the number of nodes to keep, and a confirmation checks it. Each failed confirmation doubles
+            # `stride`, the least number of nodes that the next attempt adds.
             fewest = min(count + stride, len(nodes))
             counts = range(len(nodes))
+            # Bisect for the lowest count from `fewest` on whose probe harms no workload, or else take all nodes. This
+            # assumes that more nodes never do more harm.
             count = bisect_left(counts, True, fewest, key=lambda kept: not self._probe(layout.keeping(nodes[:kept])))
             harmed = self._confirm(layout.keeping(nodes[:count]), is_last=count == len(nodes))
             stride *= 2

@@ -113,38 +113,51 @@ class RemedySearch:
         return list(found.values())
 
     def _test(self, proposed: dict[Key, Remedy], trial: Trial) -> dict[Key, str]:
-        """Return the texts of the remedies that work.
+        """Simulate the proposed remedies together, and return the text of each one that resolves its finding.
 
-        One that does harm can hide the findings of others, as by blocking a drain, so the rest is tested again.
+        A workload is harmed if it has a new finding other than an outage. A new outage is only mentioned in the text.
+        Each simulation has one of four results:
+
+        1. Further workloads need a platform selector. They get one, and the simulation is repeated.
+        2. A workload with a remedy is harmed. Its remedies are dropped and the rest is tested again, because a harmful
+           remedy can hide the findings of other workloads, for example by blocking a drain.
+        3. Only workloads without a remedy are harmed. No single remedy can be blamed, so none is returned.
+        4. No workload is harmed. The remedies whose findings are gone are returned.
+
+        No remedy is returned once the search has used up its simulations.
         """
-        known = {item.key for item in self._findings}
-        # If a series of drains gets further than before, it meets workloads that the remedy has not harmed.
-        is_stopped = self._change.one_by_one and any(item.finding == BLOCKED for item in self._findings)
+        original_keys = {item.key for item in self._findings}
+        # A remedy can let a blocked series of drains go on. New findings on the later nodes are not its fault, so
+        # result 3 then counts as result 4.
+        was_series_blocked = self._change.one_by_one and any(item.finding == BLOCKED for item in self._findings)
         # A selector leaves room on the other platform, which further workloads take unless they get one too.
         adds_selectors = any(kind in _PLATFORM_KEYS for _, kind in proposed)
-        further: dict[Key, Remedy] = {}
+        # The selectors that result 1 has added.
+        added_selectors: dict[Key, Remedy] = {}
         while proposed and self._trials_left:
             self._trials_left -= 1
             distinct = {(remedy.text, remedy.target): remedy for remedy in proposed.values()}
-            findings = trial([*distinct.values(), *further.values()])
-            unseen = [item for item in findings if item.key not in known and item.key not in further]
-            selectors = {item.key: remedy for item in unseen if (remedy := self._platform_selector(item))}
+            findings = trial([*distinct.values(), *added_selectors.values()])
+            new_findings = [
+                item for item in findings if item.key not in original_keys and item.key not in added_selectors
+            ]
+            selectors = {item.key: remedy for item in new_findings if (remedy := self._platform_selector(item))}
             if adds_selectors and selectors:
-                further |= selectors
+                added_selectors |= selectors
                 continue
             remaining = {item.key for item in findings}
-            new = remaining - known
-            harmed = {workload for workload, kind in new if kind != OUTAGE}
+            new_keys = remaining - original_keys
+            harmed = {workload for workload, kind in new_keys if kind != OUTAGE}
             harmless = {key: remedy for key, remedy in proposed.items() if key[0] not in harmed}
             if len(harmless) < len(proposed):
                 proposed = harmless
                 continue
-            if harmed and not is_stopped:
+            if harmed and not was_series_blocked:
                 break
             return {
                 key: remedy.text
-                + _describe_further(further.values())
-                + (", at the price of an outage" if (key[0], OUTAGE) in new else "")
+                + _describe_further(added_selectors.values())
+                + (", at the price of an outage" if (key[0], OUTAGE) in new_keys else "")
                 for key, remedy in proposed.items()
                 if key not in remaining
             }

@@ -102,21 +102,33 @@ def _pod_event_ages(dump: Dump, pools: list[NodePool], names: list[str]) -> dict
 
 
 class _PoolReader:
-    """Converts NodePools. `group_of_row` has the node group of each node that a converted pool manages."""
+    """Converts NodePools. `group_of_row` has the node group of each node that a converted pool manages.
+
+    A requirement of a pool is on one of four kinds of label:
+
+    - A label that the instance types describe, such as the architecture. The requirement selects types.
+    - The zone. The requirement selects zones.
+    - Any other label that the cloud provider sets. Its value is unknown, so the requirement is reported, unless the
+      types certainly lack the label.
+    - One of the pool's own labels, which are all the rest. The pool chooses its value when it launches a node.
+    """
 
     def __init__(
         self, dump: Dump, cluster: Cluster, parts: Sequence[Part], catalogue: InstanceCatalogue | None
     ) -> None:
-        self._cluster, self._report = cluster, dump.report
+        self._cluster = cluster
+        self._report = dump.report
         self._drifted_by_provider = drifted_by_provider(dump)
         self._has_catalogue = catalogue is not None
         self._nodes = {node.name: node for node in dump.of("Node")}
         running = [] if cluster.bound is None else [cluster.bound]
         specs = {spec for part in (*parts, *running) for spec in pod_specs(part)}
+        # Everything that any pod requires or prefers of a node's labels.
         self._selected = sorted({rule for spec in specs for rule in _node_rules(spec)}, key=repr)
         required = (rule for pool in dump.of("NodePool") for rule in _requirements(pool))
         keys = dict.fromkeys(rule.key for rule in (*required, *self._selected))
         self._types = offered_types(cluster, self._nodes, catalogue, keys, dump.report)
+        # The keys of the labels that the instance types describe.
         self._described = {TYPE_LABEL, CAPACITY_TYPE, *PLATFORM_LABELS}.union(*(item.labels for item in self._types))
         self.group_of_row: dict[int, str] = {}
 
@@ -179,6 +191,7 @@ class _PoolReader:
         return drifted
 
     def _suits(self, instance_type: InstanceType, rule: Requirement) -> bool:
+        """Return whether a type meets a requirement. A requirement on a label that is unknown excludes no type."""
         is_known = rule.key in self._described or lacks_label(instance_type, rule.key)
         return not is_known or _satisfies(_labels_of(instance_type), [rule])
 
@@ -189,7 +202,13 @@ class _PoolReader:
         fixed: Mapping[str, str],
         members: Iterable[Mapping[str, str]],
     ) -> dict[str, list[str]]:
-        """Return the values that the pool can give to each of its own labels."""
+        """Return the values that the pool can give to each of its own labels, and report unknown provider labels.
+
+        fixed   : the labels of the pool's template. Such a label can have only its value there
+        members : the labels of each existing node of the pool
+
+        An empty list means that no value meets the requirements. A label that must not exist has no entry.
+        """
         choices = {}
         for key in dict.fromkeys(rule.key for rule in requirements if rule.key not in (*self._described, ZONE)):
             rules = [rule for rule in requirements if rule.key == key]
