@@ -315,7 +315,7 @@ class _Planner:
         pod_class = model.class_of[np.flatnonzero(model.home < 0)[0]]
         allowed = model.allowed[model.mask_of[pod_class]]
         lacking = (model.request[pod_class] > 0) & (model.request[pod_class] > problem.room)
-        causes = dict.fromkeys(np.flatnonzero(~allowed).tolist(), Cause(RULED_OUT))
+        causes = dict.fromkeys(np.flatnonzero(~allowed).tolist(), Cause(RULED_OUT, self._request.name))
         rows = [cluster.nodes.schema.index(problem.resources[resource]) for resource in problem.exact.tolist()]
         is_large_enough = (model.request[pod_class, problem.exact] <= cluster.nodes.allocatable[rows].T).all(axis=1)
         for node in np.flatnonzero(allowed & lacking.any(axis=1)).tolist():

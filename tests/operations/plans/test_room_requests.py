@@ -58,7 +58,7 @@ def test_each_node_gets_its_own_cause_and_equal_priorities_compete(cluster):
     causes = planner._causes()
     assert (causes[0].workload, "controller" in causes[0].reason) == ("default/shell-0", True)
     assert causes[1] == ("the node has too little cpu, whatever moves", "")
-    assert causes[2] == ("the selectors, tolerations or volumes of the new pods rule out the node", "")
+    assert causes[2] == ("the selectors, tolerations or volumes of the new pods rule out the node", "shop/big")
     assert [notice.message for notice in planner._caveats()] == [
         "1 other Pending pod of lab/big may take the room first."
     ]
