@@ -149,7 +149,7 @@ def test_run_frames_gain_no_attribute_that_would_hide_a_custom_frame():
 def test_users_objects_are_asked_only_for_released_or_reserved_names():
     for file, text in sources().items():
         if file.removeprefix("k8slab/").startswith(PROBING):
-            asked = set(re.findall(r'(?:getattr|hasattr|later_hook)\([^,]+, "(?!__)(\w+)"', text))
+            asked = set(re.findall(r'\b(?:getattr|hasattr|later_hook)\([^,]+, "(?!__)(\w+)"', text))
             assert asked <= {*PROBED.split(), "check_inputs"}, f"{file}: {RULE}"
 
 
