@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from fractions import Fraction
 
 from k8slab.application.node_autoscaling.karpenter.pools import NODE_LIMIT
-from k8slab.application.node_autoscaling.karpenter.provisioning import EXCEEDS_LIMITS
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.columns import PodColumns
@@ -44,6 +43,9 @@ def _is_full(pool: ApiObject, dump: Dump) -> bool:
 
 def rows_beyond_limits(world: World) -> set[int]:
     """Return the pods for which Karpenter's last event says that a launch would exceed a pool's limits."""
+    # Karpenter has many modules, which a question without autoscalers need not import.
+    from k8slab.application.node_autoscaling.karpenter.provisioning import EXCEEDS_LIMITS
+
     events = world.sink.columns("events")
     failed = events["event"] == "FailedScheduling"
     # The scheduler's events have the same name, and an event has only a text.

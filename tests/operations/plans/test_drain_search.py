@@ -222,9 +222,9 @@ def test_verification_reopens_half_of_the_nodes_with_rejected_pods():
     solution, moved = found._verified(Solution(ints(0, 0, 0, 0), mask("0000")))
     assert (solution.is_open.tolist(), solution.node_of.tolist()) == ([True, True, False, False], [0, 1, 0, 0])
     assert moved.tolist() == [2, 3]
-    assert {node: cause.workload for node, cause in found._causes(solution).items()} == dict.fromkeys(
-        [0, 1], "default/web"
-    )
+    assert {
+        node: cause.workload for node, cause in found._causes(solution, ~solution.is_open).items()
+    } == dict.fromkeys([0, 1], "default/web")
 
 
 def test_harm_in_an_ok_simultaneous_drain_is_a_failure(search, monkeypatch):

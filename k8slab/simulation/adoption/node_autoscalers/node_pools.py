@@ -165,11 +165,15 @@ class _PoolReader:
             )
             current = {row: has for row, has in members.items() if row not in drifted}
             self._assign(current, converted.groups(types), list(choices))
-            group_of_type = {group.instance_type.name: group.name for group in converted.groups([], drifted_types)}
-            self.group_of_row |= {row: group_of_type[item.name] for row, item in drifted.items()}
+            self._assign_drifted(drifted, converted.groups([], drifted_types))
             return self._with_bounds(converted, pool, types, [row for row in rows if row not in self.group_of_row])
         except InputError as error:
             raise InputError(f"{pool}: {error}") from error
+
+    def _assign_drifted(self, drifted: Mapping[int, InstanceType], groups: Sequence[NodeGroup]) -> None:
+        """Put each drifted node into the group of its instance type."""
+        group_of_type = {group.instance_type.name: group.name for group in groups}
+        self.group_of_row |= {row: group_of_type[item.name] for row, item in drifted.items()}
 
     def _drifted_nodes(
         self, pool: ApiObject, requirements: list[Requirement], rows: list[int]
