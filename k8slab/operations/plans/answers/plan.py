@@ -19,7 +19,7 @@ from k8slab.operations.plans.answers.replayed import Replayed
 from k8slab.operations.plans.commands.steps import DRAIN as DRAIN
 from k8slab.operations.plans.commands.steps import Comment, Patch, Step, script
 from k8slab.operations.what_if.answers import UNSAFE, Answer
-from k8slab.units import counted, joined
+from k8slab.units import counted, joined, shortened
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -49,8 +49,7 @@ def money(per_hour: float) -> str:
 
 def some(names: Sequence[str]) -> str:
     """Return the first few names, and the number of the others."""
-    rest = [f"{len(names) - _MAX_NAMED:,} more"] if len(names) > _MAX_NAMED else []
-    return joined([*names[:_MAX_NAMED], *rest])
+    return shortened(names, _MAX_NAMED)
 
 
 @dataclass(frozen=True, eq=False, repr=False)

@@ -140,8 +140,8 @@ class Migration:
     def _needed_in_replay(self, trial: Trial, order: list[str], spare: list[NodeKind]) -> list[NodeKind]:
         """Return the further spare nodes that the replay of the new requests needs, the cheapest kinds first.
 
-        `Trial` can only choose which removed nodes must stay. So the cluster gets all candidates, and the trial is told
-        that the further candidates are removed together with the old nodes in `order`, but may stay.
+        `Trial` can only choose which removed nodes must stay. So the cluster gets all candidates, and the trial treats
+        the further candidates as optional nodes that are removed together with the old nodes in `order`.
         """
         counts = Counter(self._kinds)
         wanted = [kind for kind, count in counts.items() for _ in range(_CANDIDATES + _GROWTH * count)]
