@@ -12,7 +12,8 @@ from typing import Final
 
 from k8slab.errors import InputError
 
-# The largest values of the integer fields in the Kubernetes API.
+# The ranges of the integer fields in the Kubernetes API.
+MIN_INT32: Final = -(2**31)
 MAX_INT32: Final = 2**31 - 1
 MAX_INT64: Final = 2**63 - 1
 

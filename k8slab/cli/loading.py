@@ -7,6 +7,8 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from k8slab._collector import gc_paused
+
 
 @contextmanager
 def importing() -> Iterator[None]:
@@ -15,12 +17,10 @@ def importing() -> Iterator[None]:
     Modules are never garbage, and scanning them took a sixth of the time of a small question. Do not load a user's
     file in the block, because its open files would not be closed at the exit.
     """
-    modules, was_enabled = len(sys.modules), gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if len(sys.modules) > modules:
-            gc.freeze()
-        if was_enabled:
-            gc.enable()
+    modules = len(sys.modules)
+    with gc_paused():
+        try:
+            yield
+        finally:
+            if len(sys.modules) > modules:
+                gc.freeze()

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from k8slab._aliases import FrameResult
+from k8slab._html import plain_table
 from k8slab.errors import InputError, Interrupted, UnknownName
 from k8slab.experiments.progress import progress_bar
 from k8slab.files.documents import parse_json
@@ -248,12 +249,9 @@ class Conformance(FrameResult):
         return f"Conformance({self.suite.name}: {self.lines()[-1]})"
 
     def _repr_html_(self) -> str:
-        rows = "".join(
-            f"<tr><td style='text-align:left'>{escape(category)}</td><td>{passed}/{count}</td></tr>"
-            for category, (passed, count) in self.categories().items()
-        )
+        rows = [(category, f"{passed}/{count}") for category, (passed, count) in self.categories().items()]
         total = f"<b>{escape(self.suite.name)}</b>: {self.lines()[-1]}"
-        return f"{total}<table><tr><th>category</th><th>passed</th></tr>{rows}</table>"
+        return total + plain_table(rows, head=["category", "passed"], left=[0])
 
 
 def suite_names() -> tuple[str, ...]:

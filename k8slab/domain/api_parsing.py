@@ -18,6 +18,7 @@ import numpy as np
 
 from k8slab.domain.pod_spec import NodeTerm, NodeTerms, Requirement, Selector, SpreadConstraint
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32
 from k8slab.validation import is_integer
 
 _LABEL_OPERATORS: Final = ("In", "NotIn", "Exists", "DoesNotExist")
@@ -103,7 +104,7 @@ def parse_preferred_node_terms(value: object, path: str, *, strict: bool = False
     """Parse a list of preferred scheduling terms into (weight, term) pairs."""
     return tuple(
         (
-            expect_integer(item.get("weight"), f"{where}.weight", 0, 2**31 - 1),
+            expect_integer(item.get("weight"), f"{where}.weight", 0, MAX_INT32),
             parse_node_term(item.get("preference"), f"{where}.preference", strict=strict),
         )
         for where, item in iter_objects(value, path)
@@ -133,11 +134,11 @@ def parse_spread_constraint(value: object, path: str) -> SpreadConstraint:
     domains = item.get("minDomains")
     return SpreadConstraint(
         topology_key=expect_string(item.get("topologyKey"), f"{path}.topologyKey"),
-        max_skew=expect_integer(item.get("maxSkew"), f"{path}.maxSkew", 1, 2**31 - 1),
+        max_skew=expect_integer(item.get("maxSkew"), f"{path}.maxSkew", 1, MAX_INT32),
         hard=expect_choice(item.get("whenUnsatisfiable"), f"{path}.whenUnsatisfiable", _WHEN_UNSATISFIABLE)
         == "DoNotSchedule",
         selector=parse_selector(item.get("labelSelector"), f"{path}.labelSelector"),
-        min_domains=1 if domains is None else expect_integer(domains, f"{path}.minDomains", 1, 2**31 - 1),
+        min_domains=1 if domains is None else expect_integer(domains, f"{path}.minDomains", 1, MAX_INT32),
         honor_affinity=_honors(item, "nodeAffinityPolicy", path, "Honor"),
         honor_taints=_honors(item, "nodeTaintsPolicy", path, "Ignore"),
     )

@@ -423,17 +423,16 @@ class Policy:
     def _repr_html_(self) -> str:
         from html import escape
 
+        from k8slab._html import plain_table
+
         rows = [("filter", item.name, "") for item in self.filters]
         rows += [("score", score.name, f"{weight:g}") for score, weight in self.scores]
         rows += [("post filter", self.post_filter.name, "")] if self.post_filter is not None else []
-        cells = "".join(
-            f"<tr><td>{kind}</td><td style='text-align:left'>{escape(name)}</td><td>{weight}</td></tr>"
-            for kind, name, weight in rows
-        )
+        plugins = plain_table(rows, head=["", "plugin", "weight"], left=[1])
         return (
             f"<b>{escape(self.name)}</b>: {escape(self.summary)} Ties go to "
             f"{'the first node' if self.ties == 'lowest' else 'a random node, determined by the seed'}."
-            f"<table><tr><th></th><th>plugin</th><th>weight</th></tr>{cells}</table>"
+            f"{plugins}"
         )
 
     def for_nodes(self, nodes: NodeColumns) -> Policy:

@@ -10,6 +10,7 @@ import numpy as np
 from k8slab.domain.arrays import Ints, Mask
 from k8slab.domain.columns import NodeColumns
 from k8slab.errors import InputError
+from k8slab.limits import MAX_INT32
 from k8slab.validation import is_integer
 
 # If a node has both labels of a pair, the first takes precedence.
@@ -43,7 +44,7 @@ class Sampling:
     def __post_init__(self) -> None:
         for name, value, minimum, maximum in (
             ("percentage", self.percentage, 0, 100),
-            ("at_least", self.at_least, 1, 2**31 - 1),
+            ("at_least", self.at_least, 1, MAX_INT32),
         ):
             integral = is_integer(value)
             if not integral or not minimum <= value <= maximum:

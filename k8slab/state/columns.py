@@ -15,6 +15,7 @@ from k8slab.domain.columns import NEVER, NOT_STARTED, Names, Taints, Tolerations
 from k8slab.domain.devices import DeviceAllocations, Devices
 from k8slab.domain.pod_spec import Images, PodSpec
 from k8slab.domain.resources import ResourceSchema
+from k8slab.limits import MAX_INT32
 from k8slab.state.bound_rows import BoundRows
 from k8slab.state.devices import DeviceLedger
 from k8slab.state.journal import Journal
@@ -98,7 +99,7 @@ class StateColumns:
         self._pod_unready = Column(np.int64, fill=NEVER)
         self._pod_restarts = Column(np.int32)
         self._bound = BoundRows()
-        self._lowest_priority = 2**31 - 1
+        self._lowest_priority = MAX_INT32
 
     def keep_history(self) -> None:
         """From now on, record the taints, requests, tolerations and specs that updates replace."""

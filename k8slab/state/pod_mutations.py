@@ -16,6 +16,7 @@ from k8slab.domain.models import POD_PHASES
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.state_codes import FAILED, PENDING, RUNNING, SUCCEEDED
 from k8slab.errors import StateConflict
+from k8slab.limits import MAX_INT32
 from k8slab.state.claims import ClaimTracker
 from k8slab.state.columns import PodRows
 from k8slab.state.inputs import as_amounts, as_codes, as_priorities, check_lengths, check_unique_names
@@ -99,7 +100,7 @@ class PodMutations(SinglePodMutations):
             self._pod_node.extend(count)
             self._pod_last_node.extend(count)
             self._pod_priority.extend(count, priorities)
-            self._lowest_priority = min(self._lowest_priority, int(priorities.min(initial=2**31 - 1)))
+            self._lowest_priority = min(self._lowest_priority, int(priorities.min(initial=MAX_INT32)))
             self._pod_request.extend(amounts)
             self._pod_namespace.extend(count, Codes.constant("default", count) if namespaces is None else namespaces)
             self._pod_tolerations.extend(count, Codes.constant((), count) if tolerations is None else tolerations)

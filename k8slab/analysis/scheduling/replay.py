@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from k8slab.policies.engine.stepwise import apply_eviction
-from k8slab.policies.snapshot import SchedulingSnapshot
+from k8slab.policies.preemption import charge_budgets
+from k8slab.policies.snapshot import ResidentPod, SchedulingSnapshot
 
 if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
@@ -83,3 +84,38 @@ class PlacementReplay:
         if self._arrived in placement.given_up[self._abandoned : self._abandoned + 1]:
             snapshot.clear_nominations(placement.arrival[[self._arrived]])
             self._abandoned += 1
+
+
+def advance_snapshot(placement: Placement, snapshot: SchedulingSnapshot, before: int | None) -> SchedulingSnapshot:
+    """Advance a new snapshot to just before arrival number `before`, or to the end if `before` is None.
+
+    Unlike `PlacementReplay`, this works out which pods run at that moment, and adds them all at once.
+    """
+    arrived_count = len(placement) if before is None else before
+    if snapshot.devices is not None or snapshot.claims is not None:
+        # A pod's devices and volumes depend on the pods that came and left before it, so replay in order.
+        return PlacementReplay(placement, snapshot).before(arrived_count)
+
+    node_rows = placement.node_rows.copy()
+    for eviction in placement.evictions:
+        if eviction.by < arrived_count:
+            victim = ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row)
+            charge_budgets(snapshot, victim)
+            preemptor_priority = int(snapshot.incoming.priority[placement.arrival[eviction.by]])
+            snapshot.clear_lower_nominations(eviction.node_row, preemptor_priority)
+            if eviction.bound:
+                snapshot.evict(eviction.row)
+        elif not eviction.bound:
+            # The pod is preempted only later, so it still runs on its node.
+            node_rows[eviction.row] = eviction.node_row
+    snapshot.clear_nominations(placement.arrival[[index for index in placement.given_up if index < arrived_count]])
+    if placement.departures is not None:
+        node_rows[(placement.departures >= 0) & (placement.departures <= arrived_count)] = -1
+
+    arrived = placement.arrival[:arrived_count]
+    is_running = node_rows[arrived] >= 0
+    running = arrived[is_running]
+    removed = arrived[~is_running & (placement.first_rows[arrived] >= 0)]
+    snapshot.clear_nominations(removed)
+    snapshot.assume_all(running, node_rows[running])
+    return snapshot

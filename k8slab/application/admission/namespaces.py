@@ -17,6 +17,7 @@ from k8slab.domain.admission.scopes import SYSTEM_CLASSES, ScopeSelector
 from k8slab.domain.api_parsing import check_field_types, expect_list
 from k8slab.domain.resources import is_known
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32, MIN_INT32
 from k8slab.units import Quantity, parse_quantity
 from k8slab.validation import check_integer
 
@@ -213,7 +214,7 @@ def all_rules(namespaces: Iterable[Namespace], priority_classes: Mapping[str, in
         if count > 1:
             raise InputError(f"two namespaces are named {name!r}; merge them into one")
     for name, value in priority_classes.items():
-        check_integer(value, f"priority class {name!r}: value", -(2**31), 2**31 - 1)
+        check_integer(value, f"priority class {name!r}: value", MIN_INT32, MAX_INT32)
     known = {**SYSTEM_CLASSES, **priority_classes}
     for namespace in namespaces:
         for quota in namespace.quotas:

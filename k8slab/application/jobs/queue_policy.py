@@ -12,6 +12,7 @@ from typing import Any, Final, Literal, NamedTuple, get_args
 
 import numpy as np
 
+from k8slab._html import plain_table
 from k8slab.application.jobs import preemptive_orders
 from k8slab.application.jobs.baselines.conservative import ConservativeBackfilling
 from k8slab.application.jobs.baselines.gavel import GavelLas
@@ -228,9 +229,7 @@ class QueuePolicy:
             rows.append(("preemption", self.preemption))
         if self.topology is not None:
             rows.append(("placement", str(self.topology)))
-        left = "style='text-align:left'"
-        cells = "".join(f"<tr><th {left}>{name}</th><td {left}>{escape(text)}</td></tr>" for name, text in rows)
-        return f"<b>Queue policy {escape(self.name)}</b><table>{cells}</table>"
+        return f"<b>Queue policy {escape(self.name)}</b>{plain_table(rows, left=[0, 1])}"
 
 
 def _needs_two_arguments(function: Callable[..., Any]) -> bool:

@@ -16,6 +16,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import LOCAL_STORAGE, SAFE
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.ports import EVENT_TYPES, ClusterStatePort, Record
 from k8slab.domain.ports.state import is_terminating
+from k8slab.limits import MIN_INT32
 
 DrainStatuses = npt.NDArray[np.int8]
 
@@ -62,7 +63,7 @@ class DrainClassifier:
         system_timeout_ns: int = SYSTEM_POD_TIMEOUT_NS,
         created_before: Callable[[Ints, int], npt.NDArray[np.bool_]] | None = None,
         protected: Callable[[Ints], npt.NDArray[np.bool_]] | None = None,
-        expendable_below: int = -(2**31),
+        expendable_below: int = MIN_INT32,
     ) -> None:
         self._state = state
         self._is_daemon = daemons

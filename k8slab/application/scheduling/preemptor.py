@@ -20,6 +20,7 @@ from k8slab.domain.pod_spec import Requirement
 from k8slab.domain.ports import ClusterStatePort, EventSinkPort
 from k8slab.domain.ports.state import is_terminating
 from k8slab.domain.row_map import RowMap
+from k8slab.limits import MAX_INT32
 from k8slab.policies import Policy
 from k8slab.policies.engine.compiled import allowed_nodes
 from k8slab.policies.engine.preemption import kernel_supports
@@ -238,7 +239,7 @@ class Preemptor:
         False remains valid, whichever pods finish, until other pods arrive or a node changes.
         """
         priority = self._state.pod_priority[pod_rows]
-        possible: Mask = priority > priority.min(initial=2**31 - 1)
+        possible: Mask = priority > priority.min(initial=MAX_INT32)
         possible[~possible] = self._may_help(pod_rows[~possible], emptied=True)
         return possible
 

@@ -9,6 +9,7 @@ from html import escape
 from typing import TYPE_CHECKING
 
 from k8slab._aliases import alias_of
+from k8slab._html import plain_table
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.ports import TimePort
 from k8slab.domain.scheduling.queueing import Backoff, Event, Hints, PodInfo, PodQueue, QueuedPodInfo
@@ -365,12 +366,12 @@ class SchedulingQueue:
         items = "".join(
             f"<li>{count:,} rejected by {escape(plugin)}</li>" for plugin, count in rejections.most_common()
         )
-        rows = "".join(_html_row(entry, now_ns) for entry in pods[:_MAX_HTML_ROWS])
+        rows = [_table_row(entry, now_ns) for entry in pods[:_MAX_HTML_ROWS]]
         more = f"<p>and {len(pods) - _MAX_HTML_ROWS:,} more</p>" if len(pods) > _MAX_HTML_ROWS else ""
-        head = "".join(f"<th>{name}</th>" for name in ("pod", "queue", "priority", "attempts", "queued", "rejected by"))
+        head = ["pod", "queue", "priority", "attempts", "queued", "rejected by"]
         return (
             f"<div><b>Scheduling queue</b>: {escape(_format_counts(self.counts()))}<ul>{items}</ul>"
-            f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>{more}</div>"
+            f"{plain_table(rows, head=head)}{more}</div>"
         )
 
 
@@ -378,8 +379,7 @@ def _format_counts(counts: dict[SubQueue, int]) -> str:
     return ", ".join(f"{count:,} {place}" for place, count in counts.items() if count) or "empty"
 
 
-def _html_row(entry: QueuedPodInfo, now_ns: int) -> str:
+def _table_row(entry: QueuedPodInfo, now_ns: int) -> list[object]:
     queued_for = f"{(now_ns - entry.since_ns) / SECOND_NS:,.1f} s"
     name = f"{entry.pod.namespace}/{entry.pod.name}"
-    cells = (name, entry.queue, str(entry.pod.priority), str(entry.attempts), queued_for, ", ".join(entry.rejected_by))
-    return "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
+    return [name, entry.queue, entry.pod.priority, entry.attempts, queued_for, ", ".join(entry.rejected_by)]

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import numpy as np
 
+from k8slab._html import plain_table
 from k8slab.application.scheduling.informer import Informer
 from k8slab.application.scheduling.preemptor import lower_priority_nominees
 from k8slab.domain.arrays import Ints
@@ -395,12 +396,12 @@ class QueuedScheduler:
         return f"<QueuedScheduler {self._policy.name}: {self._summary()}>"
 
     def _repr_html_(self) -> str:
-        rows = "".join(_html_row(attempt) for attempt in reversed(self._attempts[-_MAX_HTML_ROWS:]))
-        head = "".join(f"<th>{name}</th>" for name in ("time", "pod", "outcome", "node", "message"))
+        rows = [_table_row(attempt) for attempt in reversed(self._attempts[-_MAX_HTML_ROWS:])]
+        head = ["time", "pod", "outcome", "node", "message"]
         more = len(self._attempts) - _MAX_HTML_ROWS
         return (
             f"<div><b>Scheduler, {escape(self._policy.name)}</b>: {escape(self._summary())}"
-            f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>"
+            f"{plain_table(rows, head=head)}"
             f"{f'<p>and {more:,} earlier</p>' if more > 0 else ''}</div>"
         )
 
@@ -415,8 +416,7 @@ def _rejecting_plugins(evaluation: Evaluation) -> set[str]:
     return plugins if evaluation.prefilter is None else plugins | {evaluation.prefilter.plugin}
 
 
-def _html_row(attempt: Attempt) -> str:
+def _table_row(attempt: Attempt) -> list[object]:
     seconds = f"{attempt.time_ns / SECOND_NS:,.3f} s"
     message = f"{attempt.message}{' Victims: ' + ', '.join(attempt.victims) if attempt.victims else ''}"
-    cells = (seconds, f"{attempt.namespace}/{attempt.pod}", attempt.outcome, attempt.node, message)
-    return "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
+    return [seconds, f"{attempt.namespace}/{attempt.pod}", attempt.outcome, attempt.node, message]

@@ -28,6 +28,7 @@ from k8slab.domain.admission.pods import AdmittedPod, ContainerResources, pod_li
 from k8slab.domain.admission.resource_lists import Amount, exceeded
 from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.resources import CPU, MEMORY
+from k8slab.limits import MAX_INT32, MIN_INT32
 
 _DEFAULT_PRIORITY: Final = {"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}
 _LIMITS: Final[ResultsByContent[tuple[tuple[str, int], ...]]] = ResultsByContent()
@@ -256,7 +257,7 @@ def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
     classes: dict[str, dict[str, Any]] = {name: {"priority": value} for name, value in SYSTEM_CLASSES.items()}
     defaults = []
     for entry in dump.of("PriorityClass"):
-        value = entry.root.integer("value", -(2**31), 2**31 - 1, 0)
+        value = entry.root.integer("value", MIN_INT32, MAX_INT32, 0)
         policy = entry.root.text("preemptionPolicy")
         classes[entry.name] = {"priority": value, **({"preemptionPolicy": policy} if policy else {})}
         if entry.root.get("globalDefault"):

@@ -41,7 +41,7 @@ from k8slab.domain.pod_spec import (
 )
 from k8slab.domain.taints import EFFECTS
 from k8slab.errors import UnknownName
-from k8slab.limits import MAX_INT32
+from k8slab.limits import MAX_INT32, MIN_INT32
 
 K = TypeVar("K")
 T = TypeVar("T")
@@ -91,7 +91,7 @@ def priority(pod: ApiObject) -> int:
     value = pod.spec.get("priority")
     if value is None:
         return 0
-    if isinstance(value, bool) or not isinstance(value, int) or not -(2**31) <= value <= MAX_INT32:
+    if isinstance(value, bool) or not isinstance(value, int) or not MIN_INT32 <= value <= MAX_INT32:
         pod.spec.fail("priority", value, "a 32-bit integer")
     return int(value)
 

@@ -40,6 +40,7 @@ from k8slab.domain.models import NODE_STATES
 from k8slab.domain.pod_spec import PLAIN, ZONE, Images, PodSpec
 from k8slab.domain.resources import GPU, PODS, ResourceSchema
 from k8slab.errors import InputError
+from k8slab.limits import MAX_INT32, MIN_INT32
 from k8slab.units import format_amount
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ def read_workload(workload_type: type[Workload], reader: FrameReader) -> Workloa
         reader.join_lists("tolerations", tolerations_as_text)
         tolerations = reader.parsed("tolerations", parse_tolerations, TOLERATIONS_EXPECTED)
     if "priority" in reader:
-        priority = reader.integers("priority", -(2**31), 2**31 - 1)
+        priority = reader.integers("priority", MIN_INT32, MAX_INT32)
     specs = None
     leaving = None
     started = None

@@ -14,6 +14,7 @@ from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NEVER, Codes, Names
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.job_columns import DEPENDS_ON, ESTIMATE_S, GANG, JOB, MIN_COUNT, TENANT, TOPOLOGY_KEY, topology_key
+from k8slab.limits import MAX_INT32
 
 
 def nanoseconds(seconds: npt.NDArray[np.float64]) -> Ints:
@@ -58,7 +59,7 @@ def read_job_arrays(reader: FrameReader, labels: dict[str, Codes[str]]) -> dict[
     """Return the minimum counts and the estimates. `labels` are the pods' labels."""
     arrays = {}
     if "min_count" in reader:
-        counts = reader.integers("min_count", 0, 2**31 - 1)
+        counts = reader.integers("min_count", 0, MAX_INT32)
         _require_gang(reader, labels, "min_count", counts > 1)
         arrays[MIN_COUNT] = np.where(counts > 0, counts, np.nan)
     if "estimate_s" in reader:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import numpy as np
 import pandas as pd
 
+from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab.domain.instants import SECOND_NS
 from k8slab.units import format_duration
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.explanation import Explanation
 
 _EVENTS_SHOWN: Final = 20
-_LEFT: Final = "style='text-align:left'"
 # A time in nanoseconds, and what happened then.
 Event = tuple[int, str]
 
@@ -118,11 +118,9 @@ class RunExplanation(SuggestsNames):
     def _repr_html_(self) -> str:
         parts = [f"<p><b>{escape(self.answer)}</b></p>", *(f"<p>{escape(detail)}</p>" for detail in self.details)]
         if events := self._shown_events():
-            rows = "".join(
-                f"<tr><td style='white-space:nowrap'>{time}</td><td {_LEFT}>{escape(event)}</td></tr>"
-                for time, event in events
-            )
-            parts.append(_folded("History", "history", f"<table>{rows}</table>"))
+            # A time such as "1h 5m" must stay on one line.
+            rows = [(time.replace(" ", "\N{NO-BREAK SPACE}"), event) for time, event in events]
+            parts.append(_folded("History", "history", plain_table(rows, left=[1])))
         if self.rejection is not None:
             parts.append(_folded("Reasons by node", "rejection", self.rejection._repr_html_()))
         if self.placement is not None:

@@ -7,6 +7,7 @@ from html import escape
 from typing import TYPE_CHECKING, Any, Final
 
 from k8slab._aliases import alias_of
+from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab.errors import InputError, Interrupted
 from k8slab.experiments.execution.executor import execute
@@ -104,12 +105,9 @@ class Soak(SuggestsNames):
         )
 
     def _repr_html_(self) -> str:
-        rows = "".join(
-            f"<tr><td>{failure.seed}</td><td>{escape(failure.rule)}</td><td>{escape(failure.text)}</td></tr>"
-            for failure in self.broken
-        )
-        table = f"<table><tr><th>seed</th><th>rule</th><th>description</th></tr>{rows}</table>" if rows else ""
-        return f"<p>{escape(str(self))}</p>{table}"
+        rows = [(failure.seed, failure.rule, failure.text) for failure in self.broken]
+        failures = plain_table(rows, head=["seed", "rule", "description"]) if rows else ""
+        return f"<p>{escape(str(self))}</p>{failures}"
 
 
 _SUMMED_FIELDS: Final = ("schedules", "events", "commits", "elections", "operations", "helped", "broken")

@@ -8,6 +8,7 @@ from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Never
 
+from k8slab._html import Code, plain_table
 from k8slab._suggestions import MetricDict
 from k8slab.analysis.cautions import cautions_in, with_cautions
 from k8slab.analysis.methods import run_methods
@@ -536,19 +537,18 @@ class Run(RunRecord, RunExplanations):
         )
 
     def _repr_html_(self) -> str:
-        rows = "".join(
-            f"<tr><td style='text-align:left'>{escape(metric_label(name))}</td><td>{format_metric(value, unit)}"
-            "</td></tr>"
+        rows = [
+            (metric_label(name), format_metric(value, unit))
             for name, (value, unit) in self.metrics.items()
             if not name.endswith("_told") or value
-        )
+        ]
         interruption = "; it was interrupted" if self.interrupted else ""
         elapsed = "" if math.isnan(self.seconds) else f" in {self.seconds:,.1f} s"
         return (
             f"<p><b>{escape(self.simulation.policy.name)}</b>: {format_duration(self.until_ns)} of "
             f"{self.nodes_text()}{elapsed} (seed {self.simulation.seed}){interruption}</p>"
             f"<p>{escape(self.answer())}</p>{self._next_steps_html()}"
-            f"<details><summary>All metrics (<code>.summary()</code>)</summary><table>{rows}</table></details>"
+            f"<details><summary>All metrics (<code>.summary()</code>)</summary>{plain_table(rows, left=[0])}</details>"
         )
 
     def _next_steps_html(self) -> str:
@@ -563,9 +563,7 @@ class Run(RunRecord, RunExplanations):
             steps[".explain()"] = "The cause of the longest wait"
             steps[".wait_causes(), .longest_waits()"] = "The causes of all waiting, and of the ten longest waits"
             steps[".remedies()"] = "The changes that shorten the waiting, each tested in a further run"
-        cell = "<td style='text-align:left'>"
-        rows = "".join(f"<tr>{cell}<code>{code}</code></td>{cell}{text}</td></tr>" for code, text in steps.items())
-        return f"<table>{rows}</table>"
+        return plain_table([(Code(code), text) for code, text in steps.items()], left=[0, 1])
 
 
 def check_table_format(suffix: str) -> None:

@@ -12,9 +12,10 @@ import numpy as np
 import numpy.typing as npt
 
 from k8slab._aliases import alias_of
+from k8slab._html import plain_table
 from k8slab._lazy import lazy_getattr
 from k8slab._suggestions import MetricDict
-from k8slab.analysis.scheduling.replay import PlacementReplay
+from k8slab.analysis.scheduling.replay import PlacementReplay, advance_snapshot
 from k8slab.domain.arrays import Ints
 from k8slab.domain.columns import NodeColumns, PodColumns
 from k8slab.domain.resources import PODS, ResourceSchema
@@ -29,9 +30,8 @@ from k8slab.experiments.scheduling.placement_output import PlacementOutput
 from k8slab.policies import FILTERS, Evaluation, Path, Policy, PolicyLike, Ties, as_policy
 from k8slab.policies.feasibility import GpuModel, check_gpu_model, effective_policy
 from k8slab.policies.plugins.gpu_fit import model_codes
-from k8slab.policies.preemption import charge_budgets
 from k8slab.policies.results import Eviction
-from k8slab.policies.snapshot import ResidentPod, SchedulingSnapshot
+from k8slab.policies.snapshot import SchedulingSnapshot
 from k8slab.units import counted
 from k8slab.validation import is_integer
 
@@ -250,7 +250,7 @@ class Placement(PlacementOutput):
         """
         specs = (*self._nodes.bound_specs, *self._pods.specs.values)
         if before is not None or self.evictions or any(spec.adjustments for spec in specs):
-            return self._advance(SchedulingSnapshot(self._nodes, self._pods), before).nodes.requested
+            return advance_snapshot(self, SchedulingSnapshot(self._nodes, self._pods), before).nodes.requested
         # Several times faster than a snapshot: here only the requests and the final node of each pod matter.
         running = self.rows_at_end >= 0
         requested = self._nodes.requested.copy()
@@ -258,35 +258,6 @@ class Placement(PlacementOutput):
         for amounts, requests in zip(requested, self._pods.requests.T, strict=True):
             np.add.at(amounts, node_rows, requests[running])
         return requested
-
-    def _advance(self, snapshot: SchedulingSnapshot, before: int | None) -> SchedulingSnapshot:
-        """Advance a new snapshot to just before arrival index `before`, or to the end if it is None."""
-        arrived_count = len(self) if before is None else before
-        if snapshot.devices is not None or snapshot.claims is not None:
-            # A pod's devices and volumes depend on the pods that came and left before it, so replay in order.
-            return PlacementReplay(self, snapshot).before(arrived_count)
-        node_rows = self.node_rows.copy()
-        for eviction in self.evictions:
-            if eviction.by < arrived_count:
-                charge_budgets(
-                    snapshot, ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row)
-                )
-                snapshot.clear_lower_nominations(eviction.node_row, int(self._pods.priority[self.arrival[eviction.by]]))
-                if eviction.bound:
-                    snapshot.evict(eviction.row)
-            elif not eviction.bound:
-                # The pod is preempted only later, so it still runs on its node.
-                node_rows[eviction.row] = eviction.node_row
-        snapshot.clear_nominations(self.arrival[[index for index in self.given_up if index < arrived_count]])
-        if self.departures is not None:
-            node_rows[(self.departures >= 0) & (self.departures <= arrived_count)] = -1
-        arrived = self.arrival[:arrived_count]
-        is_running = node_rows[arrived] >= 0
-        running = arrived[is_running]
-        removed = arrived[~is_running & (self.first_rows[arrived] >= 0)]
-        snapshot.clear_nominations(removed)
-        snapshot.assume_all(running, node_rows[running])
-        return snapshot
 
     @cached_property
     def arrival(self) -> Ints:
@@ -571,7 +542,8 @@ class Placement(PlacementOutput):
         Snapshot
             A new snapshot. Its pods are those of the workload, in workload order.
         """
-        snapshot = self._advance(self._initial_snapshot(self.policy if policy is None else as_policy(policy)), before)
+        initial = self._initial_snapshot(self.policy if policy is None else as_policy(policy))
+        snapshot = advance_snapshot(self, initial, before)
         snapshot.search_start = 0 if before is None else self._search_start(before)
         return snapshot
 
@@ -746,17 +718,14 @@ class Placement(PlacementOutput):
         return f"<Placement {self.policy.name}: {self.placed:,} of {pods} on {nodes}{remaining}>"
 
     def _repr_html_(self) -> str:
-        allocated = "".join(
-            f"<tr><td style='text-align:left'>{escape(name)} allocated</td><td>{percent:.1f} %</td></tr>"
-            for name, percent in self.allocated_percent().items()
-        )
+        allocated = [(f"{name} allocated", f"{percent:.1f} %") for name, percent in self.allocated_percent().items()]
         used = len(np.unique(self.node_rows[self.node_rows >= 0]))
         failed = len(self) - self.placed
         advice = "<p>For the reasons why pods were not placed, see <code>.unschedulable()</code></p>" if failed else ""
         return (
             f"<p><b>{escape(self.policy.name)}</b> placed {self.placed:,} of {len(self):,} pods on {used:,} of "
             f"{len(self.cluster):,} nodes (seed {self.seed}, ties {self.ties}, path {self.path})</p>"
-            f"<table>{allocated}</table>{advice}"
+            f"{plain_table(allocated, left=[0])}{advice}"
         )
 
     # -- helpers -------------------------------------------------------------------

@@ -16,6 +16,7 @@ from k8slab.domain.disruption.descheduler_policy import (
 from k8slab.domain.instants import SECOND_NS
 from k8slab.domain.notices import collected_warnings
 from k8slab.errors import InputError
+from k8slab.limits import MAX_INT32
 from k8slab.simulation.disruption.descheduler_policy import read_policy, report_left_out
 from k8slab.simulation.disruption.descheduling import Descheduler
 
@@ -60,4 +61,4 @@ def _seconds_ago(time_ns: int | None, now_ns: int | None) -> int:
 
 
 def _restarts(pod: ApiObject, key: str) -> int:
-    return sum(status.integer("restartCount", 0, 2**31 - 1, 0) for status in pod.status.items(key))
+    return sum(status.integer("restartCount", 0, MAX_INT32, 0) for status in pod.status.items(key))

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from k8slab.datasets.kubernetes.fields import ApiObject, Fields
+from k8slab.limits import MAX_INT32
 
 # Metric type -> the field that describes the metric.
 SOURCES: Final = {
@@ -52,7 +53,7 @@ def _metrics(part: Fields, key: str, annotation: str, role: str) -> list[Mapping
         return [_converted(entry, role) for entry in entries]
     metrics = [_converted(entry, role) for entry in _annotation(part.owner, annotation).items(annotation)]
     if part.get(field := f"{role}CPUUtilizationPercentage") is not None:
-        amount = {"type": "Utilization", "averageUtilization": part.integer(field, int(role == "target"), 2**31 - 1)}
+        amount = {"type": "Utilization", "averageUtilization": part.integer(field, int(role == "target"), MAX_INT32)}
         metrics.append({"type": "Resource", "resource": {"name": "cpu", role: amount}})
     return metrics
 

@@ -12,6 +12,7 @@ from k8slab.datasets.kubernetes.fields import ApiObject
 from k8slab.domain.admission.quota import ResourceQuota
 from k8slab.domain.admission.scopes import OPERATORS, SCOPES, ScopeSelector
 from k8slab.errors import InputError
+from k8slab.limits import MAX_INT32, MIN_INT32
 
 # Quotas with this scope count only PersistentVolumeClaims.
 _CLAIM_SCOPE: Final = "VolumeAttributesClass"
@@ -44,7 +45,7 @@ def _namespaces(objects: list[ApiObject]) -> list[Namespace]:
 
 def priority_classes(dump: Dump) -> dict[str, int]:
     """Return the value of each PriorityClass."""
-    return {item.name: item.root.integer("value", -(2**31), 2**31 - 1, 0) for item in dump.of("PriorityClass")}
+    return {item.name: item.root.integer("value", MIN_INT32, MAX_INT32, 0) for item in dump.of("PriorityClass")}
 
 
 def _quota(item: ApiObject) -> Quota | None:

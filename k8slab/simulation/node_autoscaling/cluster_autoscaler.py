@@ -21,6 +21,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
+from k8slab.limits import MAX_INT32, MIN_INT32
 from k8slab.simulation.disruption.evictor import daemon_pods, ensure_evictor
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.node_autoscaling.cloud import Cloud
@@ -268,7 +269,7 @@ class ClusterAutoscaler:
             value = getattr(self, key)
             check_number(value, f"{self}: {key}", 0, maximum)
         cutoff = "expendable_pods_priority_cutoff"
-        expect_integer(getattr(self, cutoff), f"{self}: {cutoff}", -(2**31), 2**31 - 1)
+        expect_integer(getattr(self, cutoff), f"{self}: {cutoff}", MIN_INT32, MAX_INT32)
         for key in _INTEGER_FIELDS:
             value = getattr(self, key)
             check_integer(value, f"{self}: {key}", 0)

@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import timedelta
 from functools import cache
-from html import escape
 from importlib import resources
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from k8slab._html import plain_table
 from k8slab.datasets.kubernetes.dump import Dump
 from k8slab.datasets.tables.files import parse_table, read_table, save_table
 from k8slab.datasets.tables.headings import INSTANCE_TYPES, SPOT_PRICE
@@ -235,13 +235,8 @@ class InstanceCatalogue(Mapping[str, InstanceType]):
         return f"InstanceCatalogue({counted(len(self), 'type')}: {preview}{', ...' if len(self) > 4 else ''})"
 
     def _repr_html_(self) -> str:
-        rows = "".join(
-            f"<tr><td style='text-align:left'>{escape(entry.name)}</td>"
-            f"<td style='text-align:left'>{escape(format_resources(entry))}</td><td>{entry.price_per_hour:.3f}"
-            "</td></tr>"
-            for entry in self.values()
-        )
-        return f"<table><tr><th>instance type</th><th>allocatable</th><th>price per hour</th></tr>{rows}</table>"
+        rows = [(entry.name, format_resources(entry), f"{entry.price_per_hour:.3f}") for entry in self.values()]
+        return plain_table(rows, head=["instance type", "allocatable", "price per hour"], left=[0, 1])
 
 
 def as_catalogue(

@@ -25,7 +25,7 @@ from k8slab.domain.pod_autoscaling.horizontal.values import (
 from k8slab.domain.ports import ControllerPort
 from k8slab.domain.resources import CPU
 from k8slab.errors import InputError, UnknownName
-from k8slab.limits import REPLICAS
+from k8slab.limits import MAX_INT32, REPLICAS
 from k8slab.simulation.distributions import Duration
 from k8slab.simulation.pod_autoscaling.hpa_manifest import (
     behavior_arguments,
@@ -167,7 +167,7 @@ class Policy:
         period = _seconds(self.period, "period")
         if not 1 <= period <= 1800:
             raise InputError(f"policy {self.type}: period={self.period!r}; expected 1s to 30m")
-        return ScalingPolicy(self.type, expect_integer(self.value, f"policy {self.type}: value", 1, 2**31 - 1), period)
+        return ScalingPolicy(self.type, expect_integer(self.value, f"policy {self.type}: value", 1, MAX_INT32), period)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import numpy as np
 import numpy.typing as npt
 
+from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
@@ -222,12 +223,11 @@ class Elections(SuggestsNames):
         return f"<Elections of {self.setup.members} members: {trials:,} trials, median {median:.4g}>"
 
     def _repr_html_(self) -> str:
-        shares = (0.1, 0.5, 0.9, 0.99)
-        head = "".join(f"<th>p{100 * share:g}</th>" for share in shares)
-        cells = "".join(f"<td>{self.quantile(share):,.4g}</td>" for share in shares)
+        values = {f"p{100 * share:g}": self.quantile(share) for share in (0.1, 0.5, 0.9, 0.99)} | {"mean": self.mean}
+        cells = [f"{value:,.4g}" for value in values.values()]
         return (
             f"<p>Election time (ms): {len(self.time):,} elections, {self.setup.members} members, seed {self.seed}</p>"
-            f"<table><tr>{head}<th>mean</th></tr><tr>{cells}<td>{self.mean:,.4g}</td></tr></table>"
+            f"{plain_table([cells], head=list(values))}"
         )
 
     def to_frame(self) -> pd.DataFrame:

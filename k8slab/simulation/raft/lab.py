@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from html import escape
 from math import gcd
 from typing import Final
 
 from k8slab._aliases import alias_of
+from k8slab._html import plain_table
 from k8slab.domain.notices import warn_of_input
 from k8slab.domain.raft import Message, RaftConfig
 from k8slab.domain.raft.errors import LogConflict
@@ -219,12 +219,8 @@ class RaftLab:
             "disk": str(self.schedule.disk),
             "clocks": str(self.schedule.clocks),
         }
-        rows = "".join(
-            f"<tr><td style='text-align:left'>{name}</td><td style='text-align:left'>{escape(text)}</td></tr>"
-            for name, text in conditions.items()
-        )
         advice = "<code>.run(*actions)</code> runs a scenario; <code>.search(seeds)</code> runs random ones."
-        return f"<table>{rows}</table><p>{advice}</p>"
+        return f"{plain_table(conditions.items(), left=[0, 1])}<p>{advice}</p>"
 
 
 DEFAULT_CONFIG: Final = RaftConfig(pre_vote=True, check_quorum=True, step_down_on_removal=True)

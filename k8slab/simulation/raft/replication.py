@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from k8slab._html import plain_table
 from k8slab._suggestions import SuggestsNames
 from k8slab.domain.arrays import Floats
 from k8slab.errors import InputError
@@ -192,13 +193,12 @@ class Replication(SuggestsNames):
         return f"<Replication with {size}: {self.throughput:,.0f} writes/s, median {self.quantile(0.5):.3g} ms>"
 
     def _repr_html_(self) -> str:
-        shares = (0.1, 0.5, 0.9, 0.99)
-        head = "".join(f"<th>p{100 * share:g}</th>" for share in shares)
-        cells = "".join(f"<td>{self.quantile(share):,.3g} ms</td>" for share in shares)
+        values = {f"p{100 * share:g}": self.quantile(share) for share in (0.1, 0.5, 0.9, 0.99)} | {"mean": self.mean}
+        cells = [f"{value:,.3g} ms" for value in values.values()]
         return (
             f"<p>{len(self.latency):,} writes, {self.setup.clients} clients, {self.setup.members} members, seed "
             f"{self.seed}: {self.throughput:,.0f} writes/s. Write latency:</p>"
-            f"<table><tr>{head}<th>mean</th></tr><tr>{cells}<td>{self.mean:,.3g} ms</td></tr></table>"
+            f"{plain_table([cells], head=list(values))}"
         )
 
     def to_frame(self) -> pd.DataFrame:

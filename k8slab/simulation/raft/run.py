@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
-from html import escape
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
+from k8slab._html import plain_table
 from k8slab._suggestions import MetricDict, SuggestsNames
 from k8slab.domain.raft import RaftConfig
 from k8slab.simulation.raft.faults import MS, Request, Schedule
@@ -378,11 +378,8 @@ class LabRun(SuggestsNames):
         }
         if self.missed_actions:
             facts["missed actions"] = describe_missed(self.missed_actions)
-        rows = "".join(
-            f"<tr><td style='text-align:left'>{name}</td><td style='text-align:left'>{escape(text)}</td></tr>"
-            for name, text in facts.items()
-        )
-        return f"<table>{rows}</table><p>Plots: <code>.plot</code>; frames: <code>.events()</code> and others.</p>"
+        advice = "Plots: <code>.plot</code>; frames: <code>.events()</code> and others."
+        return f"{plain_table(facts.items(), left=[0, 1])}<p>{advice}</p>"
 
 
 def collect_logs(world: SimulatedCluster) -> tuple[MemberLog, ...]:

@@ -18,7 +18,7 @@ from k8slab.domain.node_autoscaling.disruption_labels import SCHEDULER_NAME
 from k8slab.domain.pod_spec import PodSpec
 from k8slab.domain.resources import CPU, MEMORY
 from k8slab.errors import InputError, UnknownName
-from k8slab.limits import REPLICAS
+from k8slab.limits import MIN_INT32, REPLICAS
 from k8slab.policies.routing import DEFAULT_NAME, count_schedulers
 from k8slab.simulation.distributions import Distribution, Duration, as_distribution
 from k8slab.simulation.reprs import repr_without_default
@@ -137,7 +137,7 @@ class _Template(metaclass=SuggestsConstructors):
             # As in the API server, a missing request defaults to its limit.
             missing = {name: limit for name, limit in self.limits.items() if name not in self.requests}
             object.__setattr__(self, "requests", {**self.requests, **missing})
-        check_integer(self.priority, f"{self}: priority", -(2**31))
+        check_integer(self.priority, f"{self}: priority", MIN_INT32)
         duration_ns(self.startup, f"{self}: startup")
         if not isinstance(self.spec.get("schedulerName", ""), str):
             raise InputError(f"{self}: spec.schedulerName must be text")

@@ -11,9 +11,9 @@ from typing import Final
 
 from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import InputError, K8slabError, UnknownName
+from k8slab.limits import MAX_INT32 as MAX_INT32
+from k8slab.limits import MAX_INT64 as MAX_INT64
 
-MAX_INT32: Final = 2**31 - 1
-MAX_INT64: Final = 2**63 - 1
 TARGET_TYPES: Final = ("Utilization", "AverageValue", "Value")
 SELECT_POLICIES: Final = ("Max", "Min", "Disabled")
 POLICY_TYPES: Final = ("Pods", "Percent")

@@ -21,6 +21,7 @@ from k8slab.datasets.kubernetes.templates import template_pod
 from k8slab.domain.pod_spec import HOSTNAME, ZONE
 from k8slab.domain.resources import unit_of
 from k8slab.experiments.progress import ProgressBar
+from k8slab.limits import MAX_INT32
 from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.checks.components import scales
 from k8slab.operations.what_if.findings.kinds import OTHER_ARCHITECTURE, OTHER_OS, OUTAGE
@@ -369,7 +370,7 @@ def _patch(obj: ApiObject, spec: Mapping[str, Any], dump: Dump) -> None:
 
 
 def _replicas(controller: ApiObject) -> int:
-    return controller.spec.integer("replicas", 0, 2**31 - 1, 1)
+    return controller.spec.integer("replicas", 0, MAX_INT32, 1)
 
 
 def _quantity_text(value: Fraction) -> str:

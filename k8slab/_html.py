@@ -1,0 +1,32 @@
+"""The small HTML tables that objects show in notebooks."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+from html import escape
+
+
+class Code(str):
+    """The text of a cell that is shown as code."""
+
+
+def plain_table(rows: Iterable[Sequence[object]], *, head: Sequence[str] = (), left: Container[int] = ()) -> str:
+    """Return a table whose cells are escaped. Notebooks align cells to the right, so `left` lists the text columns.
+
+    >>> plain_table([("a<b", 1)], left=[0])
+    "<table><tr><td style='text-align:left'>a&lt;b</td><td>1</td></tr></table>"
+    >>> plain_table([[Code("x")]], head=["name"])
+    '<table><tr><th>name</th></tr><tr><td><code>x</code></td></tr></table>'
+    """
+    lines = ["".join(f"<th>{escape(name)}</th>" for name in head)] if head else []
+    for row in rows:
+        lines.append("".join(_cell(value, is_left=column in left) for column, value in enumerate(row)))
+    return "<table>" + "".join(f"<tr>{line}</tr>" for line in lines) + "</table>"
+
+
+def _cell(value: object, *, is_left: bool) -> str:
+    text = escape(str(value))
+    if isinstance(value, Code):
+        text = f"<code>{text}</code>"
+    style = " style='text-align:left'" if is_left else ""
+    return f"<td{style}>{text}</td>"
