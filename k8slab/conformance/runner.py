@@ -354,12 +354,21 @@ def _find_duplicates(cases: Iterable[Case]) -> tuple[int, frozenset[int]]:
     return len(seen), frozenset(repeated)
 
 
+def _file_hashes(files: Iterable[Path]) -> dict[str, str]:
+    """Return the hash of each file by its name. A later file of the same name is listed by its path."""
+    hashes: dict[str, str] = {}
+    for path in files:
+        key = path.as_posix() if path.name in hashes else path.name
+        hashes[key] = hashlib.sha256(path.read_bytes()).hexdigest()
+    return hashes
+
+
 class _Tally:
     """Accumulates case results."""
 
     def __init__(self, selected: Suite, files: Iterable[Path]) -> None:
         self._suite = selected
-        self._files = {path.name: hashlib.sha256(path.read_bytes()).hexdigest() for path in files}
+        self._files = _file_hashes(files)
         self._results: list[CaseResult] = []
         self._compared: Counter[tuple[str, str]] = Counter()
         self._equal: Counter[tuple[str, str]] = Counter()

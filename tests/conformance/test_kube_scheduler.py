@@ -144,6 +144,14 @@ def test_exception_fails_only_its_case(tmp_path: Path) -> None:
     assert re.search(r"\(test_kube_scheduler.py:\d+\)$", difference.got)
 
 
+def test_files_of_the_same_name_each_have_a_hash(tmp_path: Path) -> None:
+    for number, name in enumerate(["old", "new"]):
+        (tmp_path / name).mkdir()
+        write(tmp_path / name / "a.jsonl", sums(number))
+    result = run_sums(tmp_path / "old", tmp_path / "new")
+    assert len(set(result.files.values())) == 2
+
+
 def test_all_case_file_formats_are_read(tmp_path: Path) -> None:
     write(tmp_path / "a.jsonl", sums(1), "", sums(2))
     write(tmp_path / "b.jsonl.gz", sums(3))

@@ -127,16 +127,22 @@ def _differences(comparison: Comparison, reference: str, metrics: Sequence[str])
     """Tables of the differences from one reference. A secondary metric is omitted if all policies tie on it."""
     ranked = comparison.ranked()
     tables = []
-    tested = 0
+    test_counts = []  # for each table, the number of rows with a p-value
     for metric in metrics:
         frame = comparison.differences(reference, metric)
-        tested = int(frame["p_value"].notna().sum())
         if len(frame) and (metric == comparison.headline or (frame["verdict"] != "equal").any()):
             rows = sorted(frame.itertuples(), key=lambda row: ranked.index(row.policy))
             tables.append({"label": style.sentence(label_of(metric)), "rows": [_difference(row) for row in rows]})
-    # A two-sided sign-flip test gives at least p = 2 ** (1 - seeds). Holm's correction multiplies that by `tested`.
-    smallest_p = min(1.0, math.ldexp(tested, 1 - comparison.paired_seeds))
-    return {"reference": reference, "tables": tables, "tested": tested, "smallest_p": smallest_p}
+            test_counts.append(int(frame["p_value"].notna().sum()))
+    fewest_tests = min((count for count in test_counts if count), default=0)
+    return {
+        "reference": reference,
+        "tables": tables,
+        "has_tests": fewest_tests > 0,
+        "has_untested": any(count < len(table["rows"]) for count, table in zip(test_counts, tables, strict=True)),
+        # A two-sided sign-flip test gives at least p = 2 ** (1 - seeds), times the tests of a table after correction.
+        "smallest_p": min(1.0, math.ldexp(fewest_tests, 1 - comparison.paired_seeds)),
+    }
 
 
 def _difference(row: Any) -> dict[str, Any]:

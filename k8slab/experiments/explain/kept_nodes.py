@@ -186,13 +186,13 @@ class _ScaleDownChecks:
             return "it was unneeded, but had to wait for the removal of other nodes"
         if self._group.all_or_nothing:
             return f"it was unneeded, but the nodes of group {self._group.name} are only removed together"
-        # The totals are not computed. Any minimum that is set is taken to be the cause.
+        # The totals are not computed. Any minimum that is set is a likely cause.
         totals = [limit.resource for limit in self._config.limits.resources if limit.minimum]
         if totals:
-            return f"it was unneeded, but the cluster would have fallen below its minimum total of {joined(totals)}"
+            return f"it was unneeded, and was probably kept for the cluster's minimum total of {joined(totals)}"
         # A scan that finds only very new pending pods skips its scale-down; see `ScaleUpPlan.too_early`.
         state.seek(scan_ns)
-        return "new pending pods had postponed all scale-downs" if len(state.pending_rows()) else ""
+        return "new pending pods had probably postponed all scale-downs" if len(state.pending_rows()) else ""
 
     def _why_unremovable(self, failed: Unremovable) -> str:
         """Say why a scan had found that the node could not be drained."""
@@ -232,8 +232,8 @@ class _ScaleDownChecks:
         if self._utilization() > self._threshold:
             return f"at the last scan, at {format_duration(scan_ns)}, its utilization was above the threshold"
         # A scan adds the pending pods that it expects on a node to the node's utilization. Any pod that was pending
-        # just before the scan is taken to be the cause.
+        # just before the scan is a likely cause.
         self._state.seek(scan_ns - 1)
         if len(self._state.pending_rows()):
-            return "the pending pods that it planned for the node raised its utilization above the threshold"
+            return "pods were pending at the last scan, and it had probably planned them for the node"
         return ""

@@ -12,7 +12,7 @@ import matplotlib.pyplot as plt
 import pytest
 
 import k8slab
-from k8slab.analysis.scheduling.report import render
+from k8slab.analysis.scheduling.report import _differences, render
 from k8slab.errors import OutputError
 from k8slab.experiments.scheduling.comparison import Comparison
 
@@ -28,6 +28,16 @@ def comparison() -> Comparison:
 @pytest.fixture(scope="module")
 def html(comparison: Comparison) -> str:
     return render(comparison)
+
+
+@pytest.mark.long
+def test_notes_on_the_tests_do_not_depend_on_the_order_of_the_metrics(comparison: Comparison) -> None:
+    without_values = replace(comparison, frame=comparison.frame.assign(nodes_used=float("nan")))
+    metrics = [comparison.headline, "nodes_used"]
+    for ordered in (metrics, metrics[::-1]):
+        group = _differences(without_values, "kube-default", ordered)
+        assert group["has_tests"]
+        assert group["smallest_p"] == 2 * 2 / 2**8  # two policies, two sides and eight seeds
 
 
 class _Page(HTMLParser):

@@ -74,7 +74,7 @@ def test_unneeded_node_waits_for_other_removals_and_for_the_pause_after_them():
 
 def test_minimum_of_the_cluster_keeps_unneeded_nodes():
     found = reasons(run(replace(WEB, replicas=0), cores_total=(24, 99)), 100)
-    assert set(found) == {"it was unneeded, but the cluster would have fallen below its minimum total of cpu."}
+    assert set(found) == {"it was unneeded, and was probably kept for the cluster's minimum total of cpu."}
 
 
 def test_group_that_scales_as_a_whole_keeps_its_unneeded_nodes():
