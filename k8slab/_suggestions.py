@@ -35,7 +35,9 @@ _PER_EVENT: Final = frozenset({
 })  # fmt: skip
 # Users often take these properties for methods.
 _CALLED_BY_MISTAKE: Final = ("metrics", "text", "summary")
+# The attribute that marks a function as wrapped, so that it is not wrapped twice.
 _IS_CHECKED: Final = "__k8slab_checks_keywords__"
+# Held while a function or a class is changed in place.
 _CHANGING: Final = threading.RLock()
 
 
@@ -63,9 +65,11 @@ def suggestion(
 
 def caller_level() -> int:
     """Return the `stacklevel` at which a warning of the calling function points at the first line outside k8slab."""
-    level, frame = 1, sys._getframe(1)
+    level = 1
+    frame = sys._getframe(1)
     while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in ("k8slab", "contextlib"):
-        level, frame = level + 1, frame.f_back
+        level += 1
+        frame = frame.f_back
     return level
 
 
@@ -151,7 +155,8 @@ def suggest_keywords(item: object) -> None:
 
 
 def _check_class(kind: type) -> None:
-    # A protocol only describes the classes of others.
+    """Wrap the constructor and the public methods of a class and its k8slab bases; see `_INTERACTIVE` for which."""
+    # A protocol only describes other classes, and is never instantiated.
     if kind.__name__ in _PER_EVENT or getattr(kind, "_is_protocol", False) or issubclass(kind, BaseException):
         return
     is_interactive = issubclass(kind, SuggestsNames) or kind.__module__.startswith(_INTERACTIVE)
@@ -225,6 +230,7 @@ def _call_body(*args: Any, _k8slab_body: Callable[..., Any], **keywords: Any) ->
 
 
 def _checked(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a wrapper that adds the valid keywords to the function's TypeError for a wrong keyword."""
     if hasattr(function, _IS_CHECKED):
         return function
 
@@ -255,6 +261,8 @@ def _name_valid_keywords(
         # The function passes other keywords on, and only their receiver knows which of them is wrong.
         unknown = [name for name in unknown if name == getattr(error, "keyword", None)]
         known += getattr(error, "known_keywords", ())
+
+    # No keyword is wrong. Add a hint only if too many positional arguments may have been meant for keywords.
     if not unknown:
         kinds = [item.kind for item in parameters]
         by_keyword = [item.name for item in parameters if item.kind is item.KEYWORD_ONLY]
@@ -262,9 +270,11 @@ def _name_valid_keywords(
         if by_keyword and len(args) > most and inspect.Parameter.VAR_POSITIONAL not in kinds:
             error.args = (f"{error}. Pass these by keyword: {', '.join(by_keyword)}.",)
         return
+
     title = function.__qualname__
     if function.__name__ in ("__init__", "__new__"):  # It may be that of a private base class.
         title = args[0].__name__ if isinstance(args[0], type) else type(args[0]).__name__
     ending = suggestion(unknown[0], known, MANY_NAMES, owner=title) if known else ". It takes no keywords."
     error.args = (f"{title}() got an unexpected keyword argument {unknown[0]!r}{ending}",)
+    # If an outer function has passed the keyword on, its wrapper reads these attributes above.
     vars(error).update(keyword=unknown[0], known_keywords=known)

@@ -1,4 +1,9 @@
-"""Admission controller, which applies quotas, limit ranges and priority classes to new and resized pods."""
+"""Admission controller, which applies quotas, limit ranges and priority classes to new and resized pods.
+
+To charge a pod is to add its usage to the quotas of its namespace. Callers ask `check_create` or `check_update` before
+they change a pod, and call `charge_pods` or `recharge_pod` afterwards. The controller finds finished and removed pods
+in the state's journal of changes, and releases their charges. R is the number of resources.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +39,7 @@ _COUNT: Final = "count/pods"
 _MILLI: Final = 1000
 # The quota controller's resync period (--resource-quota-sync-period). A pod that ends triggers an earlier resync.
 RESYNC_NS: Final = 300 * SECOND_NS
+# The code of each final pod phase -> the name of the phase in the Kubernetes API.
 _ENDED: Final = {POD_PHASES.index(phase): phase.value.capitalize() for phase in (PodPhase.SUCCEEDED, PodPhase.FAILED)}
 
 
@@ -102,14 +108,18 @@ class AdmissionController:
         self.exceeded_quotas: dict[int, ExceededQuota] = {}
         self._limits_of = limits_of if limits_of is not None else self._limits_from_spec
         self._rules = {entry.namespace: entry for entry in rules}
+        # Namespace -> its quotas with their current usage.
         self._quotas = {entry.namespace: entry.quotas for entry in rules}
         self._class_of = {value: name for name, value in {**SYSTEM_CLASSES, **(priority_classes or {})}.items()}
         self._released = released
+        # Pod row -> the namespace and the pod that were charged. The same values must be used to release the charge.
         self._charged: dict[int, tuple[str, AdmittedPod]] = {}
+        # The results of `_pod`.
         self._pod_cache: dict[tuple[str, int, bytes, Limits], tuple[AdmittedPod, str]] = {}
         self._grace_seconds = -(-grace_ns // SECOND_NS)  # rounded up
         # Terminating pod row -> the time until which it counts: one grace period after its deletion timestamp.
         self._terminating: dict[int, int] = {}
+        # The state version up to which `_catch_up` has read the journal.
         self._seen = state.version
         # Whether quota has been freed since `released` was last called.
         self._quota_freed = False
@@ -157,10 +167,12 @@ class AdmissionController:
         if pod_row >= 0 and self._state.pod_phase[pod_row] in _ENDED:
             return AdmissionResult(1, request)  # finished pods are not charged
         charge = self._charged.get(pod_row)
+        # A pod that is not charged to this namespace counts as a new pod.
         if namespace not in self._rules or charge is None or charge[0] != namespace:
             return self.check_create(namespace, request, priority, 1, limits)
-        pod = self._resized(charge[1], request, priority, limits)
-        result = admit(AdmissionRequest("Update", pod, charge[1], "resize"), self._quotas[namespace], ())
+        old_pod = charge[1]
+        pod = self._resized(old_pod, request, priority, limits)
+        result = admit(AdmissionRequest("Update", pod, old_pod, "resize"), self._quotas[namespace], ())
         return AdmissionResult(int(result.admitted), request, result.message, result.detail, result.exceeded)
 
     def request_range(self, namespace: str, request: Ints, priority: int) -> tuple[Ints, Ints]:
@@ -182,6 +194,7 @@ class AdmissionController:
         pods = self._state.pod_columns(pod_rows)
         phases = self._state.pod_phase[pod_rows].tolist()
         rows = pod_rows.tolist()
+        # Limits from a caller's function can differ between pods of one spec, so such pods cannot be grouped.
         has_own_limits = self._limits_of != self._limits_from_spec
         # Equal pods share one cached object. Count the pods of each namespace by its id, and charge them together.
         distinct: dict[int, AdmittedPod] = {}
@@ -201,6 +214,7 @@ class AdmissionController:
                 self._charged.update(dict.fromkeys(new, (namespace, pod)))
                 distinct[id(pod)] = pod
                 counts[namespace][id(pod)] += len(new)
+
         usages = {key: pod_usage(pod, NEVER) for key, pod in distinct.items()}
         for namespace, counted in counts.items():
             charges = [PodCharge(distinct[key], usages[key], count) for key, count in counted.items()]
@@ -216,6 +230,7 @@ class AdmissionController:
         self._charge(*charge, release=True)
         pods = self._state.pod_columns(rows)
         limits = self._limits_of(pod_row)
+        # A pod that has moved to another namespace is charged there as a new pod.
         if pods.namespaces[0] != charge[0]:
             self._terminating.pop(pod_row, None)
             self.charge_pods(rows)
@@ -241,6 +256,7 @@ class AdmissionController:
             if change.event_type != "LEAVING":
                 continue
             for row in change.pod_rows.tolist():
+                # The value of a LEAVING change is the cause of the termination, or 0 if the pod no longer terminates.
                 times.pop(row, None)
                 if change.value:
                     times[row] = change.time_ns
@@ -331,6 +347,7 @@ class AdmissionController:
         return (min(self._terminating.values()) // RESYNC_NS + 1) * RESYNC_NS
 
     def _track_terminating(self, change: Change) -> None:
+        """Apply a LEAVING change, whose value is 0 if its pods no longer terminate."""
         for row in change.pod_rows.tolist():
             self._terminating.pop(row, None)
             if change.value:
@@ -342,6 +359,7 @@ class AdmissionController:
             self._terminating[row] = at_ns + 2 * self._grace_seconds_of(row) * SECOND_NS
 
     def _grace_seconds_of(self, row: int) -> int:
+        """Return a pod's grace period. `own_grace_ns` is negative for a pod that uses the default."""
         own_ns = int(own_grace_ns(self._state, np.array([row], dtype=np.int64))[0])
         return self._grace_seconds if own_ns < 0 else own_ns // SECOND_NS
 
@@ -350,6 +368,7 @@ class AdmissionController:
         for row in [row for row, until_ns in self._terminating.items() if until_ns < now_ns]:
             namespace, pod = self._charged[row]
             seconds = self._grace_seconds_of(row)
+            # Go back one grace period, from the end of the charge to the deletion timestamp.
             deleted_ns = self._terminating.pop(row) - seconds * SECOND_NS
             self._quota_freed = True
             self._charge(namespace, pod, release=True)
@@ -368,12 +387,13 @@ class AdmissionController:
                 if charge is not None:
                     self._quota_freed = True
                     self._charge(*charge, release=True)
+                    # A finished pod still exists, so it is charged again with its final phase, for count/pods.
                     if change.event_type == "FINISHED":
                         self._hold(row, charge[0], replace(charge[1], phase=_ENDED[change.value]))
         self._seen = self._state.version
 
     def _hold(self, row: int, namespace: str, pod: AdmittedPod) -> None:
-        """Charge a pod and record the charge. A finished pod matters only to quotas with count/pods."""
+        """Charge a pod and record the charge. Only a finished pod has a `phase`, and it matters only to count/pods."""
         if not pod.phase or any(_COUNT in quota.hard for quota in self._quotas[namespace]):
             self._charged[row] = (namespace, pod)
             self._charge(namespace, pod)
