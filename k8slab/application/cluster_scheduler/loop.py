@@ -1,4 +1,11 @@
-"""The scheduling loop of one term of leadership. Only its thread touches the cache and the queue."""
+"""The scheduling loop of one term of leadership on a real cluster. Only its thread touches the cache and the queue.
+
+Other threads put the watched objects and the API server's answers into an inbox. Each step applies those messages to
+the cache, pops a batch of pending pods, and starts to bind the pods that fit. A pod that does not fit is diagnosed
+afterwards: the loop explains the failure and, if the policy preempts, looks for victims.
+
+A gang is a group of pods that must start together. Its peers are those of its pods that already have a node.
+"""
 
 from __future__ import annotations
 
@@ -42,6 +49,7 @@ _REPEAT_INTERVAL_NS: Final = 300 * SECOND_NS
 _STEP_NS: Final = SECOND_NS
 _DIAGNOSIS_NS: Final = SECOND_NS // 4
 _LISTING_NOTICE_NS: Final = 10 * SECOND_NS
+# How long a gang without a minimum count waits for further pods after its newest pod has entered the queue.
 GANG_PAUSE_NS: Final = 3 * SECOND_NS
 
 
@@ -71,9 +79,14 @@ class SchedulingLoop:
         self._queue = PendingQueue()
         self._bindings = Bindings(cache, self._queue, binder, clock, self._count, self._report_error)
         self._preemptions = Preemptions(cache, binder, self._bindings, observer, self._report_error)
+        # The kinds of objects whose first list has not arrived yet. Scheduling starts when the set is empty.
         self._unlisted = {*cache.kinds, *(["PodDisruptionBudget"] if placer.preempts else [])}
+        # The pods whose last attempt failed, and that wait for `_diagnose`.
         self._undiagnosed: set[ObjectKey] = set()
-        self._listed_ns = 0  # when the pods of the first list entered the queue
+        self._listed_ns = 0  # when the pods of the first list entered the queue; 0 until the first `_sync`
+        # `_next_flush_ns` is when `_step` next advances the bindings and flushes the queue.
+        # `_started_ns` is when `_schedule` began the current batch.
+        # `_postponed_until_ns` is when the last postponed gang is due. `_step` resets it to 0 after that time.
         self.busy_since_ns = self._next_flush_ns = self._started_ns = self._postponed_until_ns = 0
 
     def run(self, source: ObjectSourcePort, keep_running: Callable[[], bool], *, once: bool) -> bool:
@@ -167,11 +180,13 @@ class SchedulingLoop:
                 raise message
 
     def _sync(self, now_ns: int) -> None:
+        """Apply the received changes to the cache, and update the queue entries of the changed pods."""
         changed_pods, may_help = self._cache.sync()
         self._undiagnosed.difference_update(changed_pods)
         if not self._listed_ns:
             self._placer.warn_of_absent_resources()
         self._listed_ns = self._listed_ns or now_ns
+        # The pods of a partly bound gang go to the front of the queue. The cache is asked once for each group.
         is_partly_bound: dict[tuple[str, ...], bool] = {}
         for key in changed_pods:
             pod = self._cache.pending(key)
@@ -197,6 +212,7 @@ class SchedulingLoop:
             if group not in gangs and not self._is_out_of_time():
                 gangs[group] = gang = self._cache.gang(key)
                 if gang is not None:
+                    # The pods before the gang go first. A gang that has already started begins the next batch.
                     self._schedule_pods(batch)
                     batch = self._schedule_gang(gang)
             if group not in gangs:
@@ -212,6 +228,7 @@ class SchedulingLoop:
         return [pod for pod in map(self._cache.pending, keys) if pod is not None]
 
     def _without_obstacles(self, pods: list[PodEntry]) -> list[PodEntry]:
+        """Fail the pods that this scheduler cannot bind on any node, and return the other pods."""
         obstacles = self._placer.obstacles(pods) if pods else []
         for pod, obstacle in zip(pods, obstacles, strict=True):
             if obstacle:
@@ -237,7 +254,14 @@ class SchedulingLoop:
             self._queue.cluster_changed()  # A placed pod can satisfy another's affinity or spread constraint.
 
     def _schedule_gang(self, gang: Gang) -> list[ObjectKey]:
-        """Place enough pods of a gang, or none. Return its pods if it has started, so that they can go one by one."""
+        """Give a gang its turn. Return the pods that the caller must schedule one by one.
+
+        The cases are, in order:
+
+        1. The gang may still get more pods, or the binding of a member is under way: postpone it.
+        2. It lacks pods on nodes, must stay in one topology domain, or is invalid: pass it to `_place_gang`.
+        3. Enough of its pods have nodes: return the pending pods, which no longer depend on each other.
+        """
         pods = sorted(self._pending(gang.members), key=lambda pod: self._queue[pod.stored.key].rank)
         peers = [pod for pod in map(self._cache.pod, gang.members) if pod is not None and pod.node]
         keys = [pod.stored.key for pod in pods]
@@ -265,6 +289,11 @@ class SchedulingLoop:
         return []
 
     def _place_gang(self, gang: Gang, pods: list[PodEntry], needed: int, peers: list[PodEntry]) -> None:
+        """Bind at least `needed` of a gang's pods, or fail all of them.
+
+        The cases are, in order: the gang is invalid, it has too few pods, it fits, or it does not fit. In the last
+        case, the message stays empty and nothing is reported unless a new explanation is due.
+        """
         reason = "SchedulerError"
         message = gang.problem
         if not message and len(pods) < needed:
@@ -276,6 +305,7 @@ class SchedulingLoop:
             name = gang.name if len(placed) + len(peers) > 1 else ""
             self._bindings.start(placed, choose_volumes(self._cache, placed), self._started_ns, name)
             self._queue.cluster_changed()
+            # The optional pods that did not fit return to the queue at once.
             for pod in pods:
                 if not pod.node:
                     self._queue.postpone(pod.stored.key, 0)
@@ -314,6 +344,7 @@ class SchedulingLoop:
             self._sync(self._clock.now())
 
     def _act(self, pod: PodEntry, diagnosis: Diagnosis) -> None:
+        """Start the preemption that a diagnosis has found, or else report the failure."""
         if self._observer is not None and self._placer.preempts and diagnosis.message:
             self._observer.attempted_preemption()
         if diagnosis.node_row >= 0:

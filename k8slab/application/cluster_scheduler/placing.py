@@ -1,4 +1,9 @@
-"""Choose nodes for cached pods and gangs, say why a pod cannot be placed, and select its victims."""
+"""Choose nodes for cached pods and gangs, say why a pod cannot be placed, and select its victims.
+
+As in kube-scheduler, to assume a pod is to record it on its node in the cache before the API server has bound it.
+The placement service remembers the pods that it places, so a trial that is not assumed must be undone with `forget`.
+A gang is a group of pods that must start together. A domain is the set of nodes with one value of a topology label.
+"""
 
 from __future__ import annotations
 
@@ -107,6 +112,7 @@ class CachePlacer:
         state = self._cache.state
         obstacles = [pod.problem for pod in pods]
         readable = [index for index, problem in enumerate(obstacles) if not problem]
+        # The keys of `claiming` are positions in `readable`, whose values are indices into `pods`.
         claiming = claiming_pods(state.pod_columns(_rows([pods[index] for index in readable])))
         if claiming:
             ledger = claim_ledger(state.node_columns())
@@ -148,6 +154,7 @@ class CachePlacer:
         """
         self._sync()
         largest_first = self._largest_first(pods)
+        # The given order is not tried again if it is the same.
         orders = [largest_first] if list(map(id, largest_first)) == list(map(id, pods)) else [largest_first, pods]
         tried = []
         for nodes in self._domains(largest_first, needed, topology_key, peers):
@@ -158,6 +165,8 @@ class CachePlacer:
                     self._assume(trial)
                     return True
                 self._service.forget(_rows(order))
+
+        # The last resort: pack the pods with best fit, in each domain that was tried.
         for nodes in tried:
             if self._packing_may_help(pods, needed, nodes):
                 packing = self._policy.map_profiles(lambda one: replace(one, scores=((BestFit(), 1),), sampling=None))
@@ -171,6 +180,7 @@ class CachePlacer:
         """Return whether the pods differ in size, and the nodes have enough free capacity in total."""
         state = self._cache.state
         requests = state.pod_request[_rows(pods)]
+        # `free` is indexed by resource and node. `least` is, by resource, the sum of the `needed` smallest requests.
         free = np.maximum(state.allocatable - state.requested, 0)[:, state.node_alive if mask is None else mask]
         least = np.sort(requests, axis=0)[:needed].sum(axis=0, dtype=np.float64)
         return bool((requests != requests[0]).any() and (free.sum(axis=1, dtype=np.float64) >= least).all())
@@ -199,6 +209,9 @@ class CachePlacer:
             np.add.at(free, domain_of, np.maximum(state.allocatable - state.requested, 0).T)
             least = np.sort(state.pod_request[_rows(pods)], axis=0)[:needed].sum(axis=0, dtype=np.float64)
             domain_of[(free < least).any(axis=1)[domain_of]] = -1
+
+        # Yield the domain of the node that the policy chooses for the first pod, and repeat without that domain.
+        # If the pod fits no node, `argmax` takes the first remaining node instead.
         while (remaining := domain_of >= 0).any():
             preferred = self._try(pods[:1], remaining).nodes.item(0)
             self._service.forget(_rows(pods[:1]))
@@ -207,12 +220,14 @@ class CachePlacer:
             domain_of[in_domain] = -1
 
     def _try(self, pods: Sequence[PodEntry], mask: Mask | None = None) -> _Trial:
+        """Place pods on the nodes of `mask`, or on all nodes, without assuming them."""
         rows = _rows(pods)
         try:
             with self._running_kernels():
                 chosen = self._service.place(rows) if mask is None else self._service.place_within(rows, mask)
                 return _Trial(pods, chosen, self._service.devices(rows[chosen >= 0]) if chosen.max() >= 0 else None)
         except KernelNotReady:
+            # The service was interrupted, so it is replaced. NumPy places the pods until the kernel is compiled.
             self._reset()
         return self._try_with_numpy(self._policy, pods, mask)
 
@@ -249,13 +264,13 @@ class CachePlacer:
             return
         snapshot = self._policy.snapshot(self._nodes_with_budgets(), self._cache.state.pod_columns(_rows(pods)))
         is_built_in = all(kernel_supports(without_feature_filter(profile)) for profile in self._policy.profiles)
-        known: dict[int, Diagnosis] = {}
-        for index, number in enumerate(filter_classes(snapshot.pods).tolist()):
+        by_filter_class: dict[int, Diagnosis] = {}
+        for index, filter_class in enumerate(filter_classes(snapshot.pods).tolist()):
             spec = snapshot.pods.spec(index)
             # Pods of one filter class share a diagnosis, unless custom plugins, claims or a nomination can affect it.
-            if number not in known or not is_built_in or spec.claims or spec.nominated_to:
-                known[number] = self._diagnose(snapshot, index)
-            yield known[number]
+            if filter_class not in by_filter_class or not is_built_in or spec.claims or spec.nominated_to:
+                by_filter_class[filter_class] = self._diagnose(snapshot, index)
+            yield by_filter_class[filter_class]
 
     def _nodes_with_budgets(self) -> NodeColumns:
         nodes = self._cache.state.node_columns()
@@ -272,10 +287,12 @@ class CachePlacer:
             )
         found = self._policy.preempt(snapshot, pod, evaluation, seed=self._seed)
         message = f"{evaluation.message()}{self._closed_nodes_text()} {found.message}".rstrip()
+        # Preemption found no node. A pod that was not eligible keeps its nomination and waits for earlier victims.
         if found.node_row < 0:
             return Diagnosis(message, ends_nomination=is_nominated and found.eligible)
         for victim in found.victims:
             charge_budgets(snapshot, victim)
+        # `charge_budgets` has lowered `snapshot.allowed`, which maps each budget to the disruptions it still allows.
         budgets = [replace(old, allowed=max(new, 0)) for old, new in snapshot.allowed.items() if new != old.allowed]
         victims = [int(snapshot.placed.pods.rows[victim.row]) for victim in found.victims]
         return Diagnosis(message, found.node_row, victims, budgets)

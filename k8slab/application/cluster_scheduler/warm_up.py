@@ -34,7 +34,8 @@ def warm_up(policy: Policy, cache: Cache, scheduler_name: str, nodes: Sequence[S
         cache.save(stored)
     placer = CachePlacer(policy, cache, 0)
     container = {"name": "main", "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}}}
-    # The scan is used from the second batch of a run that is not short.
+    # The placer uses NumPy for its first SHORT_RUN pods, so the first batch must be that large for the later batches
+    # to reach the compiled kernels.
     for batch, (app, count) in enumerate([("plain", SHORT_RUN), ("served", 2), ("apart", 2), ("apart", 2)]):
         spec: dict[str, Any] = {"schedulerName": scheduler_name, "containers": [container]}
         spec |= {"affinity": _ANTI_AFFINITY} if app == "apart" else {}

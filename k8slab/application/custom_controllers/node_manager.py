@@ -82,7 +82,9 @@ class NodeManager:
         self._report_failures = report_failures
         self._launch_error = launch_error
         # Node row -> the controller that requested its removal, and the end of its last pod's grace period.
+        # The end is NEVER until `_try_removal` finds that all its pods are terminating.
         self._removals: dict[int, tuple[str, int]] = {}
+        # When `run_once` next checks the removals.
         self._next_ns = 0
         self._on_change = on_change
         # Node row -> the controller that deleted its object, and when the garbage collector deletes its pods.
@@ -144,7 +146,9 @@ class NodeManager:
         return accepted
 
     def _check_limits(self, index: int, count: int) -> None:
-        group, (nodes, booting, _) = self.groups[index], self.sizes(index)
+        """Raise InputError if `count` more nodes exceed a limit of the group or of its instance type."""
+        group = self.groups[index]
+        nodes, booting, _ = self.sizes(index)
         size = nodes + booting
         where = f"cannot add {counted(count, 'node')} to group {group.name!r}"
         if size + count > group.max_size:
@@ -156,13 +160,16 @@ class NodeManager:
         if group.all_or_nothing and size + count != group.max_size:
             raise InputError(f"{where}: it is all_or_nothing; expected count={group.max_size - size}")
         if group.limit is not None:
+            # The limit covers all groups of the instance type, and counts the nodes that are being removed too.
             used = sum(sum(self.sizes(k)) for k, other in enumerate(self.groups) if other.kind == group.kind)
             if used + count > group.limit:
                 raise InputError(f"{where}: instance type {group.kind!r} has {used} of at most {group.limit} nodes")
 
     def remove(self, node_row: int, controller: str, reason: str, now_ns: int) -> None:
         """Start to drain and remove a node. Raises InputError if its group would fall below its minimum size."""
-        state, index = self._state, int(self.group_of()[node_row])
+        state = self._state
+        index = int(self.group_of()[node_row])
+        # The first two sizes are the nodes that stay and the nodes that are booting.
         if index >= 0 and sum(self.sizes(index)[:2]) <= (group := self.groups[index]).min_size:
             raise InputError(
                 f"cannot remove node {state.node_name(node_row)!r}: group {group.name!r} is at its "
@@ -204,6 +211,7 @@ class NodeManager:
         """Continue the removals and deletions that another Raft leader started."""
         rows = np.flatnonzero(self._state.node_alive).tolist()
         self._removals = {row: (self.name, NEVER) for row in rows if REMOVAL_TAINT in self._state.node_taints(row)}
+        # The time of another leader's deletion is unknown. With the time 0, its pods are deleted at the next run.
         self._deletions = {
             row: self._deletions.get(row, (self.name, 0)) for row in rows if is_deleted(self._state, row)
         }
@@ -235,7 +243,8 @@ class NodeManager:
 
     def _try_removal(self, node_row: int, now_ns: int) -> bool:
         """Remove the node if it is drained, and return whether it was removed."""
-        state, (controller, deadline_ns) = self._state, self._removals[node_row]
+        state = self._state
+        controller, deadline_ns = self._removals[node_row]
         rows = state.pods_on(node_row)
         rows = rows[~self._daemons(rows)]
         if not is_terminating(state, rows).all():

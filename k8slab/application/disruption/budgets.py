@@ -1,4 +1,9 @@
-"""PodDisruptionBudgets over the state columns: membership, status and eviction decisions."""
+"""PodDisruptionBudgets over the state columns: membership, status and eviction decisions.
+
+The rules are in `domain.disruption.budgets`. This module finds the pods of each budget, calls those rules, and caches
+the results. A budget's number is its index in `DisruptionBudgets.budgets`. An owner is the index of a workload, or -1
+for a pod without a workload, and the owner's scale is its desired number of replicas.
+"""
 
 from __future__ import annotations
 
@@ -85,6 +90,7 @@ class DisruptionBudgets:
     prunes = True
     _failures: Mapping[str, str] = MappingProxyType({})
 
+    # This attribute only gains entries, so a simulation checkpoint records just its length.
     _append_only = ("_protected_by",)
 
     def __init__(
@@ -99,14 +105,20 @@ class DisruptionBudgets:
         self._state = state
         self._scales = scales
         self.budgets = tuple(budgets)
+        # By budget number: the workload that it protects, or None for a budget with a selector.
         self._owners = [self._owner(budget) for budget in self.budgets]
+        # `_match_new_pods` extends the next four attributes, and `_reset_members` clears them.
+        # By budget number: the rows of its pods.
         self._members = [np.zeros(0, dtype=np.int64) for _ in self.budgets]
+        # By pod row: the numbers of its budgets, and whether it has any.
         self._protected_by: dict[int, tuple[int, ...]] = {}
         self._is_protected: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
+        # The pod rows below this count have been matched against the budgets.
         self._matched_count = 0
         # Cached status per budget, as of state version `_seen`.
         self._status_cache: dict[int, _CachedStatus] = {}
         self._seen = state.version
+        # By budget number: `status.disruptedPods`, which maps a pod's row, as text, to when its eviction was admitted.
         self._disrupted: list[dict[str, int]] = [{} for _ in self.budgets]
         for name, count in Counter(budget.name for budget in self.budgets).items():
             if count > 1:
@@ -220,6 +232,7 @@ class DisruptionBudgets:
             return _SYNC_FAILED
         if self._seen != self._state.version:
             self._invalidate_changed()
+        # Recorded evictions expire with time, so the status of a budget that has any is always computed again.
         cached = None if self._disrupted[number] else self._status_cache.get(number)
         if cached is None or int(now_ns) not in cached.valid_ns or cached.scales != [*map(self._scale, cached.owners)]:
             cached = self._status_cache[number] = self._compute_status(number, now_ns)
@@ -287,6 +300,7 @@ class DisruptionBudgets:
         """Yield the budgets that cover some of these pods, in order, each with the pods that it covers."""
         by_owner, keys, index = self._index
         owners = self._state.pod_owner[rows]
+        # Budget number -> arrays of pod rows. The budgets of workloads come first, and then those with selectors.
         matched = {
             number: [rows[owners == owner]] for owner in by_owner.keys() & owners.tolist() for number in by_owner[owner]
         }
@@ -294,6 +308,7 @@ class DisruptionBudgets:
             pods = self._state.pod_columns(rows)
             columns = {NAMESPACE: pods.namespaces, **{key: pods.labels[key] for key in keys if key in pods.labels}}
             # Pods with the same namespace and relevant labels match the same budgets, so one of each group is matched.
+            # `group` is the group of each pod, `first` the first pod of each group, and `members` the rows by group.
             group, first = number_distinct_rows([column.codes for column in columns.values()])
             members = RowsByCode(group, len(first), rows)
             for code, pod in enumerate(first.tolist()):

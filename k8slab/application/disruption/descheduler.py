@@ -51,6 +51,7 @@ class Descheduler:
         self._is_daemon = is_daemon
         self._policy = policy
         self._ticks = Ticks(period_ns, period_ns)
+        # By pod row, when the pod was created. `_record_creations` has read the journal up to the version `_seen`.
         self._seen = state.version
         self._created_ns: Ints = np.zeros(0, dtype=np.int64)
         # The evictions of the current cycle.
@@ -78,6 +79,7 @@ class Descheduler:
             has_budget=self._evictor.budgets.protects,
             usage=self._usage,
         )
+        # With a single node, an evicted pod has no other node to go to.
         if np.count_nonzero(cycle.considered) >= 2:
             for strategy in self._policy.strategies:
                 STRATEGIES[strategy.name](cycle, strategy, partial(self._evict, cycle, strategy))
@@ -91,7 +93,10 @@ class Descheduler:
         self._created_ns[record.pod[added]] = record.at_ns[added]
 
     def _evict(self, cycle: Cycle, strategy: Strategy, pod: int) -> bool:
-        """Evict a pod of the cycle unless a limit, the last check or a budget prevents it. Return whether it was."""
+        """Evict a pod of the cycle unless a limit, `Cycle.passes_last_check` or a budget prevents it.
+
+        Return whether the pod counts as evicted.
+        """
         limits = self._policy.limits
         row = int(cycle.rows[pod])
         node = int(cycle.node[pod])

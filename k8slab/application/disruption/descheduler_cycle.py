@@ -1,4 +1,11 @@
-"""The cluster as one cycle of the descheduler sees it: which pods are evictable, and where they fit."""
+"""The cluster as one cycle of the descheduler sees it: which pods are evictable, and where they fit.
+
+Shapes use n bound pods, N nodes and R resources. "Upstream" is the Kubernetes descheduler.
+
+Labels, specs and taints are dictionary-encoded: a column has distinct `values`, and `codes` that index them, with -1
+for no value. Several functions compute one result for each value, append the result for no value, and index that
+array with the codes, so that -1 selects the appended result.
+"""
 
 from __future__ import annotations
 
@@ -68,12 +75,17 @@ class Cycle:
         self._created_ns = created_ns[self.rows]
         self._is_daemon = is_daemon
         self._has_budget = has_budget
+        # The results of `allowed_nodes` by spec code and tolerations, and of `selected` by its arguments.
         self._allowed: dict[tuple[int, Tolerations], Mask] = {}
         self._selected: dict[tuple[Selector | None, tuple[str, ...]], Mask] = {}
 
     def amounts(self, *, by_usage: bool) -> tuple[Ints, Ints]:
-        """Return the requests of the pods, int64[n, R], and nodes, int64[R, N], or else with CPU and memory as used."""
-        of_pods, of_nodes = self.state.pod_request[self.rows], self.requested.copy()
+        """Return the requests of the pods, int64[n, R], and their sums on the nodes, int64[R, N].
+
+        With `by_usage`, the CPU and the memory are the amounts in use instead.
+        """
+        of_pods = self.state.pod_request[self.rows]
+        of_nodes = self.requested.copy()
         if by_usage:
             assert self._usage is not None
             used = self._usage.usage(self.rows, self.now_ns)
@@ -127,7 +139,7 @@ class Cycle:
 
     @cached_property
     def age_ns(self) -> Ints:
-        """The time since each pod's creation."""
+        """The time since each pod's creation. The label CREATED_AGO adds a pod's age at the start of the run."""
         return self.now_ns - self._created_ns + self.number_in_label(CREATED_AGO) * SECOND_NS
 
     @cached_property
@@ -246,10 +258,12 @@ class Cycle:
         """
         request = self.state.pod_request[self.rows[pod]][:, None]
         has_room = ((request <= self.state.allocatable - self.requested) | (request == 0)).all(axis=0)
+        # The pod's current node already counts the pod's requests.
         has_room[self.node[pod]] = True
         fitting: Mask = self.allowed_nodes(pod) & ~self.cordoned & has_room
         for term in self.pods.spec(pod).anti_affinity:
             if term.topology_key in self.nodes.labels:
+                # Rule out the nodes of the pods that the term selects, if these nodes have the topology label.
                 occupied = self.node[self.rivals(pod, term)]
                 fitting[occupied[self.nodes.labels[term.topology_key].codes[occupied] >= 0]] = False
         return fitting

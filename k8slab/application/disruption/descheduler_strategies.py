@@ -1,4 +1,7 @@
-"""The strategies of the descheduler. Each goes through the pods of a cycle, and asks for evictions one at a time."""
+"""The strategies of the descheduler. Each goes through the pods of a cycle, and asks for evictions one at a time.
+
+A pod is an index into `Cycle.rows`. "Upstream" is the Kubernetes descheduler, whose behavior the strategies follow.
+"""
 
 from __future__ import annotations
 
@@ -93,6 +96,7 @@ def balance_utilization(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
         )
         for node in _indices(cycle.considered)
     ]
+    # The thresholds are percentages, in the order of `resources`.
     low = [float(value) for value in strategy.thresholds.values()]
     high = [float(strategy.targets.get(name, 100)) for name in strategy.thresholds]
     if strategy.deviation:
@@ -111,12 +115,14 @@ def balance_utilization(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
 
 def balance_duplicates(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
     """Evict the pods of a controller beyond an even share per node. Upstream does not check for free capacity."""
+    # (controller, images) -> node -> pods. The pods of one group on one node are duplicates.
     groups: dict[object, dict[int, list[int]]] = defaultdict(lambda: defaultdict(list))
     for pod in _indices(cycle.evictable(strategy)):
         owner = cycle.owner(pod)
         if owner is not None and cycle.passes_last_check(pod, strategy.protections):
             groups[owner, cycle.pods.spec(pod).images][int(cycle.node[pod])].append(pod)
     for key, by_node in groups.items():
+        # Any one duplicate stands for the group when its usable nodes are counted.
         duplicate = next((pods[-1] for pods in by_node.values() if len(pods) > 1), None)
         if duplicate is not None:
             usable_nodes = int(np.count_nonzero(cycle.allowed_nodes(duplicate) & cycle.considered))
@@ -142,6 +148,7 @@ class _Spread(NamedTuple):
 def balance_spread(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
     """Evict pods from domains that exceed a constraint's skew. As upstream, protected pods do not count at all."""
     evictable = cycle.evictable(strategy) & ~cycle.terminating()
+    # The distinct constraints of the evictable pods. The dict is an ordered set.
     spreads: dict[_Spread, None] = {}
     for pod in _indices(evictable & cycle.with_spec(lambda spec: spec.spread)):
         spec = cycle.pods.spec(pod)
@@ -162,14 +169,18 @@ def balance_spread(cycle: Cycle, strategy: Strategy, evict: Evict) -> None:
 
 
 def _spread_victims(cycle: Cycle, spread: _Spread, evictable: Mask, needs_room: bool) -> list[int]:
+    """Return the pods to evict for one constraint. With `needs_room`, only pods that fit a domain below the mean."""
     constraint = spread.constraint
     if constraint.topology_key not in cycle.nodes.labels:
         return []
+    # By node, the code of its topology domain, or -1 if the node lacks the label.
     domain_of = cycle.nodes.labels[constraint.topology_key].codes
     # As in the scheduler, a domain counts even if its nodes are unschedulable now.
     eligible = cycle.considered & (domain_of >= 0) & matching_nodes(spread.node_rules, cycle.nodes)
     if constraint.honor_taints:
         eligible &= cycle.tolerated_nodes(spread.tolerations)
+
+    # Domain code -> the pods in the domain that the constraint selects.
     domains: dict[int, list[int]] = {code: [] for code in np.unique(domain_of[eligible]).tolist()}
     counted = evictable & cycle.selected(constraint.selector, (spread.namespace,)) & (domain_of[cycle.node] >= 0)
     for pod in _indices(counted):
@@ -177,11 +188,13 @@ def _spread_victims(cycle: Cycle, spread: _Spread, evictable: Mask, needs_room: 
     sizes = [len(pods) for pods in domains.values()]
     if not sizes or max(sizes) - min(sizes) <= constraint.max_skew:
         return []
+
     mean = sum(sizes) / len(sizes)
     destinations = eligible & np.isin(domain_of, [code for code, pods in domains.items() if len(pods) < mean])
     fits = {pod: cycle.fits_elsewhere(pod, destinations) for pod in _indices(counted)}
 
     def victims_last(pod: int) -> tuple[bool, bool, int]:
+        """Return a sort key. `spread_evictions` takes the pods at the end of each domain's list first."""
         spec = cycle.pods.spec(pod)
         has_node_rules = bool(spec.node_selector or spec.node_required is not None or spec.node_preferred)
         # Upstream's comparison puts the higher priority last.

@@ -1,4 +1,8 @@
-"""Pod termination: by eviction, which respects budgets; by drain, which retries evictions; or by deletion."""
+"""Pod termination: by eviction, which respects budgets; by drain, which retries evictions; or by deletion.
+
+A bare pod is a pod that no simulated workload owns. The state's column `pod_leaving` holds the cause of each pod's
+termination, or 0 for a pod that is not terminating.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +70,15 @@ def is_cordoned(state: ClusterStatePort, node_row: int) -> bool:
 
 @dataclass
 class _Drain:
-    """A drain in progress: the pods not yet evicted, and the last rejection message for each."""
+    """A drain in progress.
+
+    node_row   : the drained node
+    reason     : the reason that is recorded with each eviction
+    since_ns   : when the drain began
+    next_ns    : when the evictions are next attempted
+    remaining  : the rows of the pods that are not yet evicted
+    rejections : pod row -> its last rejection message
+    """
 
     node_row: int
     reason: str
@@ -86,6 +98,7 @@ def own_grace_ns(state: ClusterStatePort, pod_rows: Ints) -> Ints:
     if labels is None:
         return np.full(len(pod_rows), -1)
     by_code = [int(text) * SECOND_NS if re.fullmatch("[0-9]{1,9}", text) else -1 for text in labels.values]
+    # A pod without the label has the code -1, which selects the appended entry.
     return np.array([*by_code, -1], dtype=np.int64)[labels.codes]
 
 
@@ -136,11 +149,16 @@ class Evictor:
         self._retry_ns = retry_ns
         self._daemons = daemons
         self._skips_backoff = skips_backoff
+        # A heap of (end of a grace period, sequence number, pod rows). The unique number keeps the heap from
+        # comparing arrays.
         self._deadlines: list[tuple[int, int, Ints]] = []
         self._sequence = 0
+        # The nodes whose kubelets are unreachable: `lose` adds a node, and `regain` and `reconnect` remove it.
         self._unreachable: set[int] = set()
+        # By node row.
         self._drains: dict[int, _Drain] = {}
         self._cordons: dict[int, Cordon] = {}
+        # The pods from `take_over` and `never_requeue`, which are removed in the end even if they are bare.
         self._adopted: Ints = np.zeros(0, dtype=np.int64)
 
     # -- Requests from other controllers -------------------------------------------------
@@ -201,24 +219,24 @@ class Evictor:
         admitted = np.zeros(len(pod_rows), dtype=np.bool_)
         # Admitted pods wait to be deleted together, which is faster, until the order of the deletions matters.
         waiting: list[int] = []
-        their_budgets: set[int] = set()
+        budgets_of_waiting: set[int] = set()
 
         def delete_waiting() -> None:
             if waiting:
                 self.delete(np.array([*dict.fromkeys(waiting)], dtype=np.int64), reason, now_ns)
             waiting.clear()
-            their_budgets.clear()
+            budgets_of_waiting.clear()
 
         for index, row in enumerate(np.asarray(pod_rows, dtype=np.int64).tolist()):
             budgets = self.budgets.covering(row)
             # A deletion changes the status of the pod's budgets. On an unreachable node, it can end the pod at once.
-            if self._unreachable or not their_budgets.isdisjoint(budgets):
+            if self._unreachable or not budgets_of_waiting.isdisjoint(budgets):
                 delete_waiting()
             outcome, detail = self.budgets.admit(row, now_ns)
             if outcome is Eviction.ADMITTED:
                 admitted[index] = True
                 waiting.append(row)
-                their_budgets.update(budgets)
+                budgets_of_waiting.update(budgets)
             elif rejections.get(row) != detail:
                 delete_waiting()  # Events stay in the order of the requests.
                 rejections[row] = detail
@@ -311,7 +329,8 @@ class Evictor:
         self._deadlines = [(at_ns, number, rows.renumber(pods)) for at_ns, number, pods in self._deadlines]
         self._adopted = rows.renumber(self._adopted)
         for drain in self._drains.values():
-            drain.remaining, drain.rejections = rows.renumber(drain.remaining).tolist(), rows.rekey(drain.rejections)
+            drain.remaining = rows.renumber(drain.remaining).tolist()
+            drain.rejections = rows.rekey(drain.rejections)
 
     # -- Stored form -----------------------------------------------------------------------
 
@@ -373,6 +392,7 @@ class Evictor:
         if expired:
             rows = np.array([*dict.fromkeys(expired)], dtype=np.int64)
             rows = rows[is_terminating(self._state, rows)]  # the pods of a gang are requeued before their deadline
+            # On an unreachable node, only a pod with a grace period of 0 ends. The others wait for the kubelet.
             if self._unreachable and np.count_nonzero(is_unreachable := self._on_unreachable_node(rows)):
                 rows = rows[~is_unreachable | (own_grace_ns(self._state, rows) == 0)]
             self._finish(rows)
@@ -397,6 +417,7 @@ class Evictor:
     def _begin_termination(self, rows: Ints, now_ns: int, grace_ns: int | None = None, cause: int = DELETED) -> None:
         """Mark pods as terminating. `grace_ns` overrides their grace periods."""
         state = self._state
+        # Bare pods on an unreachable node become pending at once, unless a StatefulSet controls them.
         if self._unreachable and np.count_nonzero(is_unreachable := self._on_unreachable_node(rows)):
             abandoned = is_unreachable & (state.pod_owner[rows] < 0) & ~self._is_stateful(rows)
             self._finish(rows[abandoned])
@@ -406,6 +427,7 @@ class Evictor:
         state.set_leaving(rows, cause)
         periods_ns = self.grace_periods_ns(rows) if grace_ns is None else np.full(len(rows), grace_ns)
         if self._skips_backoff:
+            # A pod that has restarted, and whose container starts in the future, is waiting in its backoff.
             periods_ns[(state.pod_restarts[rows] > 0) & (state.pod_runs_ns[rows] > now_ns)] = 0
         for period_ns in sorted(set(periods_ns.tolist())):
             self._schedule_finish(rows[periods_ns == period_ns], now_ns + period_ns)
@@ -414,6 +436,7 @@ class Evictor:
         """Return which pods name a StatefulSet as their controller. Two pods of one name must never run at once."""
         specs = self._state.pod_columns(rows).specs.compact()
         stateful = [spec.owner is not None and spec.owner.kind == "StatefulSet" for spec in specs.values]
+        # A pod without a spec has the code -1, which selects the appended entry.
         return np.array([*stateful, False], dtype=np.bool_)[specs.codes]
 
     def _on_unreachable_node(self, rows: Ints) -> Mask:

@@ -17,7 +17,9 @@ from k8slab.domain.ports import ClusterStatePort, EventSinkPort, HeartbeatPort
 from k8slab.domain.row_map import RowMap
 from k8slab.domain.state_codes import CORDONED, NOT_READY, READY, UNKNOWN
 
+# An entry of `_saved_readiness` without pods.
 _NO_PODS: Final = (np.zeros(0, dtype=np.int64),) * 3
+# Takes a node's row, whether the node is suspected, and the time.
 Watcher = Callable[[int, bool, int], object]
 
 
@@ -59,6 +61,7 @@ class NodeHealthMonitor:
         self._cordoned = cordoned
         self._watchers = watchers
         self._truth = truth
+        # Node row -> when its condition last changed. `_emit` sets it.
         self._since: dict[int, int] = {}
         # Suspected node -> (pod rows, container start times, ready times), as last known to its kubelet.
         self._saved_readiness: dict[int, tuple[Ints, Ints, Ints]] = {}
@@ -87,6 +90,7 @@ class NodeHealthMonitor:
         """Record the Ready condition that a kubelet reports. An Unknown node takes it on when it recovers."""
         self._not_ready = self._not_ready - {row} if is_ready else self._not_ready | {row}
         node_state = self._state.node_state[row]
+        # Nothing changes now if the node is gone, is Unknown, or already has the reported condition.
         if not self._exists(row) or node_state == UNKNOWN or is_ready == (node_state != NOT_READY):
             return
         if is_ready:
@@ -117,6 +121,7 @@ class NodeHealthMonitor:
         if len(deferred):
             ready_ns = state.pod_ready_ns[deferred]
             state.set_ready(deferred, NEVER)
+            # Save the ready times that the restarts have set, so that they apply after the recovery.
             for at_ns in np.unique(ready_ns).tolist():
                 self.report(deferred[ready_ns == at_ns], at_ns)
 
@@ -163,6 +168,7 @@ class NodeHealthMonitor:
         return unhealthy | np.isin(nodes, list(self._not_ready)) if self._not_ready else unhealthy
 
     def _save_readiness(self, row: int, pod_rows: Ints, ready_ns: Ints) -> None:
+        """Save the ready times of some pods of the node `row`, in place of any that were saved for them earlier."""
         pods, runs, ready = self._saved_readiness.get(row, _NO_PODS)
         others = ~np.isin(pods, pod_rows)
         self._saved_readiness[row] = (
@@ -182,6 +188,7 @@ class NodeHealthMonitor:
         self._emit(row, "Unknown" if node_state == UNKNOWN else "NotReady", now_ns)
 
     def _mark_recovered(self, row: int, now_ns: int) -> None:
+        # Heartbeats have resumed, but the kubelet still reports NotReady.
         if row in self._not_ready:
             self._mark_unhealthy(row, NOT_READY, now_ns)
             return
@@ -191,7 +198,8 @@ class NodeHealthMonitor:
         pods, runs, ready = self._saved_readiness.pop(row, _NO_PODS)
         # Skip pods that have left or restarted since; the code that did so has set their readiness.
         same = state.pod_alive[pods] & (state.pod_node[pods] == row) & (state.pod_runs_ns[pods] == runs)
-        pods, ready = pods[same], np.maximum(ready[same], now_ns)
+        pods = pods[same]
+        ready = np.maximum(ready[same], now_ns)
         for at_ns in np.unique(ready).tolist():
             state.set_ready(pods[ready == at_ns], at_ns)
         self._emit(row, "Ready", now_ns)

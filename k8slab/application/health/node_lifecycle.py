@@ -1,4 +1,14 @@
-"""Node lifecycle controller: taints unhealthy nodes at a per-zone rate, and evicts pods by taint."""
+"""Node lifecycle controller: taints unhealthy nodes at a per-zone rate, and evicts pods by taint.
+
+It works in three stages:
+
+1. A pass, which is one round of the node monitor, puts each unhealthy node into the queue of its zone. It also sets
+   the rate of each queue from the share of unhealthy nodes in the zone.
+2. When its queue releases a node, the node gets a NoExecute taint. The queues name a node by its row, as text.
+3. Each pod on a node with such a taint gets a timer from its tolerations, and is deleted when the timer fires.
+
+The journal is the state's list of changes, and a `Record` holds a part of that list as arrays.
+"""
 
 from __future__ import annotations
 
@@ -49,6 +59,7 @@ _READY: Final = {UNKNOWN: "Unknown", NOT_READY: "False"}
 _ADDED, _REMOVED, _UPDATED, _BOUND = (
     EVENT_TYPES.index(event_type) for event_type in ("NODE_ADDED", "NODE_REMOVED", "NODE_UPDATED", "BOUND")
 )
+# By event type code, whether the event can change a node's taints.
 _SETS_TAINTS: Final = np.isin(EVENT_TYPES, ("NODE_ADDED", "NODE_UPDATED"))
 
 
@@ -140,14 +151,20 @@ class NodeLifecycleController:
         self._threshold = unhealthy_zone_threshold
         self._period_ns = period_ns
         self._daemons = daemons
+        # The names of the zones. By node row: the index of its zone, and whether it counts toward the zone's health.
+        # `_index_new_nodes` extends all three.
         self._zones: list[str] = []
         self._zone_of = np.zeros(0, dtype=np.int64)
         self._counts_in_zone = np.zeros(0, dtype=np.bool_)
+        # By zone, the nodes that wait for a NoExecute taint.
         self._queues: dict[str, EvictionQueue] = {}
+        # The nodes that were passed to `changed` since the last `run_once`.
         self._changed: set[int] = set()
+        # The time of the next pass, or None if no pass is needed.
         self._pass_ns: int | None = None
         # Node row -> its NoExecute taints, if it has any, as of the last state version read.
         self._evicting: dict[int, Taints] = {}
+        # The state version up to which `run_once` has read the journal.
         self._seen = state.version
         # Nodes that had NoExecute taints from the start; the journal may no longer record them.
         self._initial = [row for row in self._live_rows(state.node_alive) if _no_execute(self._taints(row))]
@@ -158,11 +175,13 @@ class NodeLifecycleController:
         self._timers: dict[int, dict[int, EvictionTimer]] = {}
         self._due: list[_DueEviction] = []
         self._sequence = 0
+        # The time of the latest eviction, which `_fire` sets and `_paced` reads.
         self._evicted_ns: int | None = None
         # Start from the result that earlier passes would have had, because passes without changes are skipped.
         self._index_new_nodes()
         unhealthy = self._unhealthy_mask()
         disruption = evaluate_zones(self._count(unhealthy), {}, self._rates, self._threshold)
+        # The state of each zone, and the unhealthy nodes, as of the last pass.
         self._states = dict(disruption.states)
         # While no node is unhealthy, adding or removing nodes cannot change a zone's state.
         self._unhealthy_rows = self._live_rows(unhealthy)
@@ -309,7 +328,7 @@ class NodeLifecycleController:
             self._state.update_node(row, taints=desired)
 
     def _taint_no_execute(self, row: int, now_ns: int) -> bool:
-        """Set the NoExecute taint for the node's readiness. Always return True."""
+        """Set the NoExecute taint for the node's readiness. Return True, so that the queue does not retry the node."""
         if not self._state.node_alive[row] or is_deleted(self._state, row):
             return True
         taints = self._taints(row)
@@ -340,6 +359,7 @@ class NodeLifecycleController:
 
     def _may_change_zones(self, record: Record) -> bool:
         """Return whether added or removed nodes may have changed a zone's state."""
+        # An event type is one byte, so `in` on the bytes tests whether the record has an event of a type.
         event_types = record.event_type.tobytes()
         added = record.node[record.event_type == _ADDED].tolist() if _ADDED in event_types else ()
         return _REMOVED in event_types or any(
@@ -387,6 +407,7 @@ class NodeLifecycleController:
         return self._live_rows(rows)
 
     def _update_node(self, row: int, unhealthy: bool, now_ns: int) -> None:
+        """Clear a healthy node, swap the readiness taint of an unhealthy node that has one, or queue the node."""
         if not unhealthy:
             self._mark_healthy(row, now_ns)
             return
@@ -456,6 +477,7 @@ class NodeLifecycleController:
 
     def _affected_nodes(self, record: Record) -> list[int]:
         """Return the nodes whose NoExecute taints changed, and the nodes with NoExecute taints that got pods."""
+        # An event type is one byte, so `in` on the bytes tests whether the record has an event of a type.
         event_types = record.event_type.tobytes()
         found: set[int] = set()
         if _ADDED in event_types or _UPDATED in event_types:
@@ -474,12 +496,15 @@ class NodeLifecycleController:
         if not taints:
             return
         self._evicting[row] = taints
+
         state = self._state
         pods = state.pods_on(row)
         pods = pods[~is_terminating(state, pods)]
         # A pod that was unbound and bound again gets a new timer.
         bound_ns = dict(zip(pods.tolist(), state.pod_started[pods].tolist(), strict=True))
         before = {pod: timer for pod, timer in before.items() if bound_ns.get(pod, now_ns) <= timer.created_ns}
+
+        # `timers` gets the timer of each pod that must be evicted. `groups` gets the pods of each new timer.
         tolerations = state.pod_columns(pods).tolerations
         daemon = [False] * len(pods) if self._daemons is None else self._daemons(pods).tolist()
         timers: dict[int, EvictionTimer] = {}
@@ -498,6 +523,7 @@ class NodeLifecycleController:
                 timers[pod] = timer = self._paced(timer, bound_ns[pod])
                 if timer != before.get(pod):
                     groups.setdefault(timer, []).append(pod)
+
         self._timers[row] = timers
         for timer, group in groups.items():
             self._sequence += 1

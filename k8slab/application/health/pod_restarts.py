@@ -95,6 +95,7 @@ class PodRestarts:
         """Return when a pod restarts, or NEVER if it does not, and update its backoff entry."""
         bound_ns = int(self._state.pod_started[row])
         stored = self._entries.get(row)
+        # The stored backoff applies only if it belongs to the pod's current binding.
         entry = stored[0] if stored is not None and stored[1] == bound_ns else None
         decision = restart_after_exit(self._backoff, entry, policy, exit_code, now_ns)
         if decision.at_ns is None:
@@ -105,6 +106,7 @@ class PodRestarts:
         return decision.at_ns
 
     def _apply(self, rows: Ints, at_ns: Ints, reason: str, now_ns: int, exit_code: int, detail: str) -> None:
+        """Restart, finish or stop each pod, given its restart time from `_decide`, and emit the events."""
         state = self._state
         finished = at_ns == NEVER
         stopped = ~finished & self._stays_stopped(rows)

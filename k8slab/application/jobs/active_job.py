@@ -21,7 +21,11 @@ if TYPE_CHECKING:
 
 
 class JobInputs(OrderInputs):
-    """The inputs of `ActiveJob`, and whether the last function has read other pods.
+    """The inputs of `ActiveJob`, which all jobs of a run share.
+
+    `ActiveJob` sets `read_neighbors` when a function reads anything that depends on other pods, and `read_time` when
+    it reads anything that depends on the time. The caller of a speed function resets both flags before the call, and
+    learns from them when to evaluate the speed again.
 
     cpu_usage : takes pod rows, and returns the milli-CPU that each uses while it runs, int64[n]
     """
@@ -51,6 +55,7 @@ class ActiveJob(QueuedJob):
     """
 
     _inputs: JobInputs
+    # The job's number. The name is plural because a `QueuedJob` can stand for an array of jobs.
     _jobs: int
 
     def __init__(self, inputs: JobInputs, job: int, trial: tuple[Ints, Ints] | None = None) -> None:
@@ -80,6 +85,7 @@ class ActiveJob(QueuedJob):
     def pod_rows(self) -> Ints:
         """int64[size]: the rows of the running pods."""
         pods = self._trial[0] if self._trial else self._inputs.progress.running.get(self._jobs)
+        # `members[:0]` is an empty array of pod rows.
         return self._table.members[:0] if pods is None else pods
 
     @property
@@ -108,6 +114,7 @@ class ActiveJob(QueuedJob):
 
     @property
     def _unfinished_pods(self) -> Ints:
+        """The rows of the job's existing pods that are pending or running, whose phase codes are below SUCCEEDED."""
         state = self._inputs.state
         pods = self._table.pods_of(self._jobs)
         if len(pods) == 1:  # most jobs, and NumPy is slow for one pod
@@ -118,6 +125,7 @@ class ActiveJob(QueuedJob):
     @property
     def is_elastic(self) -> bool:
         """Whether the trace gives the job a range of sizes, from `min_size` to `max_size`."""
+        # `nominal` is the size of an elastic job in the trace, and 0 for any other job.
         return bool(self._table.nominal.item(self._jobs))
 
     @property
@@ -143,6 +151,7 @@ class ActiveJob(QueuedJob):
         """The other jobs that run on this job's nodes."""
         self._inputs.read_neighbors = True
         jobs = self._table.jobs_of(self._inputs.state.pods_on(np.unique(self.node_rows)))
+        # A pod that belongs to no job has the job -1.
         return [ActiveJob(self._inputs, job) for job in np.unique(jobs).tolist() if job not in (-1, self._jobs)]
 
     @property
@@ -231,11 +240,16 @@ class ActiveJob(QueuedJob):
         return self._load(state.schema.index(CPU), used[nodes], usage)
 
     def _load(self, resource: int, used: Floats | Ints, amounts: Callable[[Ints], Ints]) -> Floats:
-        """Return the amount used on each pod's node, with a trial's unbound pods, divided by the node's capacity."""
+        """Return the amount used on each pod's node, divided by the node's capacity.
+
+        used    : for each of the job's pods, the total amount of the bound pods on its node
+        amounts : takes pod rows, and returns the amount of each pod
+        """
         self._inputs.read_neighbors = True
         state = self._inputs.state
         pods = self.pod_rows
         nodes = self.node_rows
         if self._trial:
+            # Add the trial's pods that are not bound yet: sum their amounts by node, and look up each pod's node.
             used = used + np.bincount(nodes, amounts(pods) * (state.pod_node[pods] < 0))[nodes]
         return np.asarray(used / np.maximum(state.allocatable[resource, nodes], 1))

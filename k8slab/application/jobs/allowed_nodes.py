@@ -1,4 +1,9 @@
-"""The nodes that the static filters allow for each class of pods, while autoscalers add, taint and remove nodes."""
+"""The nodes that the static filters allow for each class of pods, while autoscalers add, taint and remove nodes.
+
+Static filters, such as those for taints and node affinity, do not depend on other pods. A class is a set of pods with
+the same node constraints. The result is a table, bool[S, N], with a row for each class and a column for each node.
+Nodes with the same `node_key` have the same column, so a changed node can often reuse a known column.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +20,7 @@ from k8slab.policies.incremental.node_classes import ignores_hostnames, node_key
 from k8slab.policies.incremental.victims import without_pods
 from k8slab.policies.snapshot import SchedulingSnapshot
 
-# Beyond this many changed nodes, the filters take less time than the nodes' keys.
+# With more changed nodes than this, running the filters again is faster than computing the key of each node.
 _MAX_KEYS = 16
 
 
@@ -57,12 +62,15 @@ class AllowedNodes:
             row: node_key(nodes, row, ignore_labels=False, ignore_hostname=True) if nodes.alive[row] else None
             for row in rows
         }
+        # An unknown key needs the filters. The keys omit the hostname, so columns are saved only if no filter reads it.
         if not all(key in self._by_key for key in keys.values()):
             table = self._evaluate(nodes, samples)
             specs = self._state.pod_columns(np.array(samples, dtype=np.int64)).specs
             if ignores_hostnames(self._policy, specs.compact().values):
                 self._by_key.update({key: table[:, row].copy() for row, key in keys.items()})
             return table
+
+        # All keys are known: copy the table, and fill in the columns of the changed nodes.
         table = np.empty((len(samples), len(nodes)), dtype=np.bool_)
         table[:, :known] = self._table
         for row, key in keys.items():

@@ -1,4 +1,16 @@
-"""The cluster's capacity as the job scheduler sees it: now, without any job, and at the head job's shadow time."""
+"""The cluster's capacity as the job scheduler sees it: now, without any job, and at the head job's shadow time.
+
+The capacity test packs a job's pods by first fit, which is much faster than asking the placement policy. The terms are:
+
+- head job: the first job in the queue that cannot start. Its shadow time is when it is expected to fit.
+- drained: the free capacity if no job ran. Pods that belong to no job still count.
+- class: a set of pods with the same node constraints.
+- shape: a set of waiting jobs with the same needs, which share the result of a test.
+- domain: the nodes with one value of a topology label. A job with a topology key must fit within one domain.
+- exact: the test is exact for a job if a failure of first fit proves that the job does not fit.
+
+Array shapes use N nodes, R resources, D GPU devices per node and J jobs.
+"""
 
 from __future__ import annotations
 
@@ -87,20 +99,27 @@ class CapacityModel:
         self._table = table
         self._tracker = tracker
         self._has_devices = any(map(tracks_devices, policy.profiles))
+        # By pod row, the requested device units.
         self._gpu_request = np.zeros(0, dtype=np.int64)
         self._classes = PodClassIndex(_node_constraints)
         self._static = AllowedNodes(state, policy)
+        # The most pods of any job, which is the length of the kernels' scratch arrays.
         self._largest_job = 1
+        # The cached value of `needs`. Changes of pods and nodes reset it to None.
         self._needs: PodNeeds | None = None
+        # The cached results of `domains_by`.
         self._domains: dict[int, tuple[Domains, Ints]] = {}
         self._devices = self._read_devices()
+        # The cached drained capacity, and by shape whether a job fits it. `other_pods_changed` resets both.
         self._drained: FreeCapacity | None = None
         self._fits_drained: dict[int, bool] = {}
+        # The number of each shape, and by that number the result of `_identical_pods_needed`.
         self._shapes: dict[_Shape, int] = {}
-        # `WaitingJobs.copies` by shape, and two columns of `WaitingJobs`.
         self._copies_of_shape: list[int] = []
+        # By job: its first waiting pod, and how many pods like that one it needs. `_read_shape` sets both.
         self._sample = np.zeros(table.count, dtype=np.int64)
         self._copies = np.zeros(table.count, dtype=np.int64)
+        # The cached results of `is_exact`, by the requests and classes of the pods.
         self._is_exact: dict[bytes, bool] = {}
         self.changed_jobs: set[int] = set()
         is_custom = policy.sampling or len(policy.profiles) > 1 or node_plugins_of(policy) or unsupported_field(policy)
@@ -124,6 +143,7 @@ class CapacityModel:
             self._static.classes_added()
         self._gpu_request[rows] = device_requests(state.schema.names, pods.requests)
         self._largest_job = max(self._largest_job, int(self._table.size[self._table.jobs_of(rows)].max()))
+        # Without new classes or a larger job, the allowed nodes and the scratch arrays of `_needs` stay valid.
         if self._needs is not None and not has_new_classes and self._largest_job == len(self._needs.trial_node):
             self._needs = self._needs._replace(
                 request=state.pod_request, gpu_request=self._gpu_request, node_class=self._classes.class_of
@@ -137,7 +157,7 @@ class CapacityModel:
         self._static.nodes_changed(rows)
         if self._devices.allocatable != self._state.allocatable.tobytes():
             self._devices = self._read_devices()
-        # The domain of all nodes depends only on their number.
+        # Topology -1 has one domain with all nodes, which stays valid while the number of nodes is the same.
         whole = self._domains.get(-1)
         self._domains = {-1: whole} if whole and len(whole[1]) == self._state.node_count else {}
         self._tree = None
@@ -151,6 +171,7 @@ class CapacityModel:
     def shape(self, job: int) -> int:
         """Return a number that is equal for waiting jobs that no capacity test can tell apart."""
         number: int = self._tracker.shape.item(job)
+        # The tracker resets a job's shape to -1 when the job's pods change.
         return number if number >= 0 else self._read_shape(job)
 
     def _read_shape(self, job: int) -> int:
@@ -177,6 +198,7 @@ class CapacityModel:
         """Return how many pods like its first one a job needs at least. 0 if the test for the job is not exact."""
         if not self.is_exact(waiting):
             return 0
+        # In an exact job, all pods are identical, except that the last one may be smaller.
         first, last = self._state.pod_request[waiting.pods[[0, -1]]].tolist()
         return waiting.needed if first == last else waiting.needed - 1
 
@@ -186,7 +208,7 @@ class CapacityModel:
         return len(self._shapes)
 
     def waiting_jobs(self, jobs: Ints) -> WaitingJobs:
-        """Return the needs of waiting jobs. The rows of `jobs` are valid."""
+        """Return the needs of waiting jobs. The arrays are indexed by job, and are up to date only for `jobs`."""
         tracker = self._tracker
         for job in jobs[tracker.shape[jobs] < 0].tolist():
             self._read_shape(job)
@@ -220,6 +242,7 @@ class CapacityModel:
         )
 
     def _read_devices(self) -> _NodeDevices:
+        """Return the nodes' GPU devices. If single devices are not tracked, D is 0 and every size is -1."""
         state = self._state
         allocatable = state.allocatable.tobytes()
         if self._has_devices and (nodes := state.node_columns()).devices is not None and nodes.devices.used.shape[1]:
@@ -250,6 +273,7 @@ class CapacityModel:
 
     def without(self, held: Room) -> FreeCapacity:
         """Return the free capacity without some running pods of jobs. The caller must not change it."""
+        # Without all running pods, the result is the drained capacity, which is cached.
         if len(held.pods) == len(self._tracker.running):
             self._drained = self._drained or self.drained()
             return self._drained
@@ -280,7 +304,10 @@ class CapacityModel:
         return self._fits_drained[shape]
 
     def running(self, end_ns: Ints) -> RunningPods:
-        """Return the running pods of all jobs, sorted by their expected ends, int64[n]."""
+        """Return the running pods of all jobs, with their order by expected end.
+
+        end_ns : int64[n]  the expected end of each pod, in the order of `JobTracker.running`
+        """
         running = self._tracker.running
         order = end_ns.argsort()
         pods = np.fromiter(running, dtype=np.int64, count=len(running))
@@ -315,6 +342,7 @@ class CapacityModel:
         if waiting.peer_node < 0:
             return domains
         domain = domain_of[waiting.peer_node]
+        # Two bounds describe one domain. A single bound describes none, for a peer on a node without the label.
         return domains._replace(bounds=domains.bounds[domain : domain + 2] if domain >= 0 else domains.bounds[:1])
 
     def domains_by(self, topology: int) -> tuple[Domains, Ints]:
@@ -327,6 +355,8 @@ class CapacityModel:
                 domain_of[self.tree.nodes] = self.tree.domains_of_nodes(self.levels.index(key))
             elif key in nodes.labels:
                 domain_of = nodes.labels[key].codes.astype(np.int64)
+            # Sort the nodes by domain, so that domain k has `order[bounds[k] : bounds[k + 1]]`. The nodes without a
+            # domain (-1) come before the first bound. Domains [1, -1, 0, 1] give order [1, 2, 0, 3], bounds [1, 2, 4].
             order = np.argsort(domain_of, kind="stable")
             bounds = np.searchsorted(domain_of[order], np.arange(domain_of.max(initial=0) + 2))
             self._domains[topology] = kernels.capacity.Domains(order, bounds), domain_of
@@ -353,10 +383,14 @@ class CapacityModel:
         return bool(kernels.capacity.packs(free, self.needs, waiting.pods, waiting.needed, nodes.nonzero()[0]))
 
     def spare_nodes(self, free: FreeCapacity, future: FreeCapacity, head: int, pod: int) -> Mask | None:
-        """Return bool[N]: the nodes that fit a pod now and beside the head later; None if all that fit now do."""
+        """Return bool[N]: the nodes on which a pod can start now without delaying the head job.
+
+        `future` is the free capacity at the shadow time. Returns None if every node that fits the pod now will do.
+        """
         waiting = self._tracker.waiting[head]
         domains = self.domains(head, waiting)
         domain = 0
+        # If the head job has several domains to choose from, assume the first in which it will fit.
         if len(domains.bounds) > 2:
             domain = max(kernels.capacity.first_domain(future, self.needs, waiting.pods, waiting.needed, domains, 0), 0)
         nodes = domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]
@@ -381,7 +415,10 @@ class CapacityModel:
         return self._is_exact[key]
 
     def irregular_pods(self, members: Ints, first: Ints) -> Mask:
-        """Return bool[n]: the pods that are neither identical to the previous one of their job, nor last and smaller.
+        """Return bool[n]: the pods that make the test of their job inexact.
+
+        A pod is regular if it is the first of its job, or has the class and the requests of the previous pod. The last
+        pod of a job may also request less than the previous pod.
 
         first : int64[J]  the position in `members`, int64[n], at which each job begins
         """

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 
 
 class FreeNow:
-    """Follows the journal, and keeps the result of each shape's test for as long as it holds.
+    """Caches the free capacity and the results of capacity tests, until the state's journal shows a relevant change.
+
+    Waiting jobs with the same needs have the same shape (`CapacityModel.shape`), and share one result.
 
     An arrival changes nothing. A binding only takes capacity away, so a shape that did not fit still does not.
     """
@@ -29,9 +31,10 @@ class FreeNow:
         self._state = state
         self._tracker = tracker
         self._model = model
+        # The state version up to which the journal has been read, and the free capacity then, or None until needed.
         self._version = state.version
         self._free: FreeCapacity | None = None
-        # By shape.
+        # The shapes that are known to fail `may_fit`, as a mask, and those known to pass. `_read_journal` resets both.
         self._lacks_room = np.zeros(0, dtype=np.bool_)
         self._fitting: set[int] = set()
 
@@ -55,6 +58,7 @@ class FreeNow:
         if self._lacks_room[shape]:
             return False
         waiting = self._tracker.waiting[job]
+        # Compare the totals first. A failure of first fit counts only for a job for which that test is exact.
         is_covered = all(map(le, self._tracker.least[job].tolist(), free.total.tolist()))
         if is_covered and (not model.is_exact(waiting) or model.fits(free, job, waiting)):
             self._fitting.add(shape)
@@ -68,13 +72,14 @@ class FreeNow:
         return self.may_fit(job) and (self._model.is_exact(waiting) or self._model.fits(self.capacity, job, waiting))
 
     def with_room(self, jobs: Ints) -> Ints:
-        """Drop the waiting jobs that fail `may_fit`. A gang can remain until that has tested its shape."""
+        """Return the jobs that may fit, in order. The test is quick, so a gang in the result can fail `may_fit`."""
         model = self._model
         free = self.capacity
         waiting = model.waiting_jobs(jobs)
         self._lacks_room = with_room(self._lacks_room, model.shape_count)
         has_room = np.zeros(model.shape_count, dtype=np.bool_)
         kept = jobs.copy()
+        # The kernel moves the jobs that may fit to the front of `kept`, and returns their number.
         return kept[: kernels.turns.keep_with_room(free, model.needs, waiting, kept, self._lacks_room, has_room)]
 
     def _read_journal(self) -> None:

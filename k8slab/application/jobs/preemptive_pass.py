@@ -12,6 +12,9 @@
 5. `JobProgress.stop` records how much work each victim keeps. A victim is then a waiting job. Its turn comes later in
    the same pass, so it may start again at once on other nodes.
 
+A job's place is its index in the sorted jobs of step 1. Waiting jobs with the same needs have the same shape. A job is
+out of reach if it would not fit even if all running jobs at later places stopped.
+
 Other queues do not stop jobs. With them, single pods preempt by priority as in kube-scheduler (`JobScheduler`), and
 Kueue evicts jobs to reclaim quota (`domain.kueue.preemption`).
 """
@@ -67,13 +70,14 @@ class PreemptivePass(SchedulingPass):
     On several nodes, a job keeps its nodes unless an earlier job needs them.
     """
 
+    # Set by `_start_in_order`, before any job starts or stops.
     _start: _Start
 
     def __init__(self, parts: QueueParts, inputs: OrderInputs, progress: JobProgress, stopper: JobStopperPort) -> None:
         super().__init__(parts, inputs)
         self._progress = progress
         self._stopper = stopper
-        # What a job can reach on each node only shrinks during a pass, so a shape that has no room gets none later.
+        # By shape, whether its jobs are out of reach. Later places have fewer jobs to stop, so this holds for the pass.
         self._out_of_reach = np.zeros(0, dtype=np.bool_)
 
     def preempt_and_start(self) -> int:
@@ -101,6 +105,7 @@ class PreemptivePass(SchedulingPass):
 
     def _start_in_order(self, jobs: Ints) -> None:
         self._start = _Start(jobs, self._parts.tracker.least.take(jobs, axis=0), self._free.total)
+        # The places of the waiting jobs that have not had their turn yet.
         turns = self._turns(0)
         while len(turns):
             place = turns.item(0)
@@ -110,6 +115,7 @@ class PreemptivePass(SchedulingPass):
             elif skipped := self._count_out_of_reach(turns):
                 turns = turns[skipped:]
             elif self._preempt_for(place):
+                # The victims are waiting jobs now, and get their turns too.
                 turns = self._turns(place + 1)
             elif self._parts.queue.when_blocked == "wait" and self._blocks(job):
                 return  # no later job may overtake one that cannot start
@@ -132,7 +138,7 @@ class PreemptivePass(SchedulingPass):
         """Return how many of the leading waiting jobs would not fit even if all later running jobs stopped."""
         parts = self._parts
         model = parts.model
-        # With "wait", a job that cannot start matters too.
+        # With "wait", a job that cannot start may block the queue, so it must not be skipped.
         if parts.queue.when_blocked == "wait" or parts.force:
             return 0
         queue = self._start.jobs
@@ -150,7 +156,10 @@ class PreemptivePass(SchedulingPass):
 
     @cached_property
     def _candidates(self) -> Candidates | None:
-        """This is first read before a job is stopped, so the progress still has the running jobs of the start."""
+        """The jobs that may be stopped, or None if no job runs.
+
+        The first read precedes the first preemption, so `_progress` still lists the jobs that ran at the start.
+        """
         pods = self._progress.running_pods()
         start = self._start
         return Candidates(self._parts, start.jobs, pods, start.least, start.free_total) if len(pods) else None
@@ -174,9 +183,10 @@ class PreemptivePass(SchedulingPass):
         return True
 
     def _start_in_place_of(self, job: int, victims: list[int]) -> bool:
+        """Unbind the victims and start the job. If it does not start, bind the victims again and return False."""
         progress = self._progress
         now_ns = self._inputs.now_ns
-        # Earlier changes must be applied now, because `_restore` skips all that are not.
+        # `_restore` makes the progress skip all unread changes, so the earlier changes must be read now.
         progress.sync(now_ns)
         bindings = [self._binding(victim) for victim in victims]
         for victim in victims:

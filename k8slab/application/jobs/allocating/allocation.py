@@ -1,4 +1,12 @@
-"""Call a queue's allocation function, check its answer, and apply it."""
+"""Call a queue's allocation function, check its answer, and apply it.
+
+An allocation function takes the running and the waiting jobs, and a `Capacity`. Its answer maps jobs to their numbers
+of pods, and may also name node labels, nodes or GPUs. `Allocator` stops the jobs that the answer changes, and then
+`_Placing` starts them as the answer says.
+
+A job's view is its `ActiveJob`. A `Room` is a set of pods with their nodes and GPU devices, and a `Profile` holds the
+reservations of such rooms over time. N is the number of nodes.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +64,7 @@ class Allocator:
     function    : the run's copy of `allocate`
     rejected    : the jobs that the function has rejected
     unplaced    : the number of starts that did not fit the nodes, under ``when_blocked="skip"``
-    intrusions  : the number of starts that took room that the function had reserved for a later start
+    intrusions  : the number of starts that took capacity that the function had reserved for a later start
     """
 
     def __init__(
@@ -74,9 +82,11 @@ class Allocator:
         self.intrusions = 0
         # The jobs of the last call by number, in its order.
         self._views: dict[int, ActiveJob] = {}
+        # The capacity of the last call, from which the next one reuses values.
         self._capacity: Capacity | None = None
         # The jobs whose arrival has been reported to the hooks, and whose completion has not.
         self._announced: set[int] = set()
+        # The time between rounds, or 0 if the function is called after each event.
         self._period_ns = 0 if parts.queue.every is None else duration_ns(parts.queue.every)
         # The times of the next round, of the call that the function has asked for, and of the last call.
         self._round_ns = NEVER
@@ -113,9 +123,9 @@ class Allocator:
         pods = progress.running_pods()
         if not np.count_nonzero(is_terminating(parts.state, pods)):
             return jobs, pods
-        holders = parts.table.job_of[pods]
-        ending = holders[is_terminating(parts.state, pods)]
-        return jobs.difference(ending.tolist()), pods[~np.isin(holders, ending)]
+        job_of_pod = parts.table.job_of[pods]
+        ending = job_of_pod[is_terminating(parts.state, pods)]
+        return jobs.difference(ending.tolist()), pods[~np.isin(job_of_pod, ending)]
 
     def _update_views(self, active: set[int]) -> None:
         """Make `_views` hold these jobs, in the queue's order."""
@@ -126,6 +136,7 @@ class Allocator:
         changed = active.symmetric_difference(views)
         if is_by_submission and not changed:
             return
+        # Each changed job has either left, and loses its view, or is new, and gets one.
         for job in changed:
             if views.pop(job, None) is None:
                 views[job] = ActiveJob(inputs, job)
@@ -134,10 +145,12 @@ class Allocator:
         if not is_by_submission:
             jobs = jobs[sort_positions(parts.queue.order, inputs, jobs)]
         inputs.progress.position[jobs] = np.arange(len(jobs))
+        # Rebuild the dict only if the order has changed.
         if np.count_nonzero(jobs != listed):
             self._views = {job: views[job] for job in jobs.tolist()}
 
     def _call_hooks(self, now_ns: int) -> None:
+        """Report the jobs that have completed, and then the jobs that have arrived, since the last call."""
         parts = self._parts
         active = {*self._inputs.progress.running, *parts.tracker.waiting}
         absent = np.fromiter(self._announced - active, dtype=np.int64)
@@ -173,7 +186,8 @@ class Allocator:
         jobs, running_pods = self._active()
         self._update_views(jobs)
         capacity = self._capacity = Capacity(self._parts, running_pods, now_ns, self._capacity)
-        # This method leaves out the jobs that stay as they are. An inherited one would skip a subclass's `__call__`.
+        # Built-in functions have a faster method, `__k8slab_revise__`, whose answer leaves out the unchanged jobs.
+        # It counts only if the class itself defines it, because an inherited one would skip a subclass's `__call__`.
         revise = vars(type(self.function)).get("__k8slab_revise__")
         try:
             if revise is None:
@@ -207,7 +221,10 @@ class Allocator:
             self.rejected.append(job.number)
 
     def _changes(self, answer: Mapping[Any, Any], capacity: Capacity, *, is_whole: bool) -> dict[int, _Wanted]:
-        """Return the jobs whose size or nodes the answer changes. A job that a whole answer omits must wait."""
+        """Return the jobs whose size or nodes the answer changes.
+
+        is_whole : whether the answer lists every job that is to run. A running job that it omits must then stop
+        """
         profile = capacity._profile
         reserved = {} if profile is None else profile.reserved
         sizes = capacity._sizes
@@ -230,7 +247,11 @@ class Allocator:
         return changes
 
     def _read(self, job: ActiveJob, value: Any, masks: dict[str, Mask]) -> _Wanted:
-        """Check one job's part of an answer. `masks` keeps the nodes of each set of labels in that answer."""
+        """Check one job's part of an answer. `masks` caches the nodes of each set of labels in that answer.
+
+        The forms of `value` are, in order: (size, node labels), a node name for each pod, a list with
+        (node name, GPU indexes) for each pod, and a size.
+        """
         if _is_pair(value) and isinstance(value[1], Mapping):
             size, labels = value
             allowed = self._allowed_nodes(job, size, labels, masks)
@@ -268,7 +289,7 @@ class Allocator:
                 reason: StopReason = "resize" if wanted.size else (parts.queue.preemption or "suspend")
                 progress.stop(job, reason, now_ns)
         starts = [(job, wanted) for job, wanted in changes.items() if wanted.size]
-        # The jobs with the least freedom go first.
+        # The jobs with the least freedom go first: those with named nodes, then those with labels, then the rest.
         for job, wanted in sorted(starts, key=lambda item: (item[1].nodes is None, item[1].allowed is None)):
             placing = _Placing(parts, self._inputs, self._stopper)
             try:
@@ -277,7 +298,8 @@ class Allocator:
                 if parts.queue.when_blocked != "skip":
                     raise
                 self.unplaced += 1
-            # A job that starts in this call too finds other room or counts as unplaced.
+            # Only a broken reservation for a later time is an intrusion. A job whose reservation begins now either
+            # finds other nodes in this loop or counts as unplaced.
             if placing.has_intruded and wanted.profile is not None:
                 self.intrusions += wanted.profile.is_overbooked(only_later=True)
         progress.sync(now_ns)
@@ -326,7 +348,7 @@ def _is_unchanged(job: ActiveJob, wanted: _Wanted) -> bool:
 class _Placing(SchedulingPass):
     """Starts jobs with given sizes. The placement policy applies its filters, and chooses among the allowed nodes."""
 
-    # Whether a start has taken room that was reserved for another job.
+    # Whether `_start_reserved` has taken capacity that was reserved for another job.
     has_intruded = False
 
     def __init__(self, parts: QueueParts, inputs: JobInputs, stopper: JobStopperPort) -> None:
@@ -338,6 +360,8 @@ class _Placing(SchedulingPass):
         if wanted.profile is not None:
             self._start_reserved(job, wanted, wanted.profile)
             return
+        # `_place` reads the job's pods from `_waiting`, so that entry is replaced with each group of pods in turn.
+        # `whole_job` keeps the original entry, and `pods` holds the pods that are not bound yet.
         waiting = whole_job = self._waiting[job]
         pods = waiting.pods
         for count, allowed, description in self._groups(wanted):
@@ -347,6 +371,7 @@ class _Placing(SchedulingPass):
                 reason = self._shortage(pods[:count], allowed)
                 name = self._parts.table.name_of(job)
                 self._waiting[job] = whole_job
+                # Undo the groups that are already bound.
                 if len(pods) < len(whole_job.pods):
                     self._stopper.unbind_job(job)
                 raise _DoesNotFit(f"{counted(count, 'pod')} of job {name} cannot run on {description}: {reason}")
@@ -369,15 +394,21 @@ class _Placing(SchedulingPass):
         needs = parts.model.needs
         reservation = profile.reserved[job]
         pods = self._waiting[job].pods[: wanted.size]
+
+        # First, let the policy choose among the nodes that have enough left for the smallest requests while the
+        # reservation lasts.
         free = profile.free_for(job)
         has_room = (np.maximum(free.resources, 0) >= needs.request[pods].min(axis=0)).all(axis=1)
         room = self._choose_room(job, pods, has_room if wanted.allowed is None else has_room & wanted.allowed)
         if room is None or not kernels.reservations.has_room(free, needs, *room):
             if room is not None:
                 parts.placer.forget(room.pods)
+            # Second, try the reserved nodes. If the policy found no nodes at all, do so only if the pods have no
+            # constraints that depend on other pods.
             may_fit = room is not None or parts.state.plain(pods).all()
             if may_fit and self._bind_room(job, reservation.room._replace(pods=pods)):
                 return
+            # Third, let the policy choose without regard to the reservations.
             room = self._choose_room(job, pods, wanted.allowed)
             self.has_intruded = room is not None and not kernels.reservations.has_room(free, needs, *room)
         if room is None:
@@ -401,6 +432,7 @@ class _Placing(SchedulingPass):
             return False
         for position in range(len(room.pods)):
             pod, node, units = (column[position : position + 1] for column in room)
+            # Offer the policy only the one node, to run its filters. The binding then uses the reserved devices.
             if parts.placer.place_within(pod, np.arange(parts.state.node_count) == node).item(0) < 0:
                 if position:  # Earlier pods have been bound.
                     self._stopper.unbind_job(job)
@@ -420,6 +452,7 @@ class _Placing(SchedulingPass):
                 "Give the node alone."
             )
         requests = device_requests(state.schema.names, state.pod_request[placed.pods])
+        # By pod and device, the units that the pod takes.
         units = np.zeros((len(gpus), self._parts.model.device_count), dtype=np.int64)
         for pod, indexes in enumerate(gpus):
             if not requests[pod] or indexes[0] < 0 or indexes[-1] >= units.shape[1]:
@@ -442,9 +475,11 @@ class _Placing(SchedulingPass):
             return [(wanted.size, wanted.allowed, "the nodes" if wanted.allowed is None else "the allowed nodes")]
         state = self._parts.state
         rows = np.arange(state.node_count)
+        # Consecutive pods on the same node form one group.
         return [(len(list(run)), rows == row, f"node {state.node_name(row)}") for row, run in groupby(wanted.nodes)]
 
     def _shortage(self, pods: Ints, allowed: Mask | None) -> str:
+        """Return the reason why these pods do not fit the allowed nodes, for an error message."""
         needs = self._parts.model.needs
         usable = needs.allowed[needs.node_class[pods[0]]]
         if allowed is not None:

@@ -1,4 +1,9 @@
-"""`Capacity`: what an allocation function can divide among the jobs, and what else it can ask for."""
+"""`Capacity`: what an allocation function can divide among the jobs, and what else it can ask for.
+
+`Allocator` creates a `Capacity` for each call of the function. The function's requests (`reject`, `call_at` and
+`follow`) are only recorded in it, and `Allocator` carries them out after the call. A job's room is the nodes and GPU
+devices that its pods occupy; see `Room`.
+"""
 
 from __future__ import annotations
 
@@ -80,9 +85,12 @@ class Holdings(NamedTuple):
 
 
 class Supply:
-    """The schedulable nodes and what they offer, which stays the same from call to call while `free` and `needs` do.
+    """The schedulable nodes and what they offer. Calls share one instance until `free` or `needs` is replaced.
 
-    bids : the last bid of each job on these nodes, by the job's number
+    free  : what each node would have free if none of the jobs ran
+    needs : the requests and the allowed nodes of all pods
+    rows  : the rows of the nodes that at least one class of pods may use. The `node_` arrays are in this order
+    bids  : the last bid of each job on these nodes, by the job's number
     """
 
     def __init__(self, parts: QueueParts, free: FreeCapacity, needs: PodNeeds) -> None:
@@ -140,9 +148,11 @@ class Capacity:
         self._parts = parts
         self._free = model.without(self._holdings.room)
         self._state = parts.state
+        # The jobs that the function has passed to `reject`.
         self._rejected: list[ActiveJob] = []
         # The reservations that the function has made for its answer.
         self._profile: Profile | None = None
+        # The earliest time that the function has passed to `call_at`.
         self._next_ns = NEVER
         supply = None if previous is None else previous._supply
         if supply is None or supply.free is not self._free or supply.needs is not self._needs:
@@ -194,8 +204,8 @@ class Capacity:
         model = self._parts.model
         pods = self._parts.table.pods_of(job.number)
         queued = self._parts.tracker.waiting.get(job.number)
-        # `fits_drained` tests a job as it waits in the queue, on the nodes without any job's pods. That is the same
-        # question if all the job's pods wait, it needs its minimum size, and `_free` is that same capacity.
+        # `fits_drained` is a cached test of a job as it waits in the queue, on nodes on which no job runs. It gives
+        # the answer if all the job's pods wait, the job needs its minimum size, and `_free` is the capacity it tests.
         waits_with_all_pods = queued is not None and len(queued.pods) == len(pods) and queued.needed == job.min_size
         if waits_with_all_pods and not labels and model.is_drained(self._free):
             return model.fits_drained(job.number)  # Jobs with the same needs share one cached result.
@@ -263,6 +273,7 @@ class Capacity:
         waiting = self._parts.tracker.waiting.get(number)
         running = job._inputs.progress.running.get(number)
         last = self._supply.bids.get(number)
+        # Both objects are replaced when the job's pods change, so the same objects mean that the bid still holds.
         if last is not None and last.sources[0] is waiting and last.sources[1] is running:
             return last
         size = usual_size(job)

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.allocating.allocation_capacity import Capacity, NodeCapacity
     from k8slab.domain.arrays import Floats
 
+# The index of the milli-GPU in a vector.
 GPUS: Final = 2
 
 

@@ -1,4 +1,9 @@
-"""Divide the nodes among jobs in order of precedence, for allocation functions that suspend jobs."""
+"""Divide the nodes among jobs in order of precedence, for allocation functions that suspend jobs.
+
+A job's room is the nodes and GPU devices that its pods occupy, and a grant assigns room to a job in the plan. A running
+bidder is undecided until it has asked for a grant, or an earlier bidder has displaced it. Nothing here changes the
+cluster.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +61,8 @@ class Division:
         self._needs = capacity._needs
         self._kept = kept or {}
         self._sizes = capacity.sizes
+        # By job number, where each running bidder runs now. `_undecided` keeps the bidders' order, so `popitem`
+        # displaces the last bidder.
         self._held = {job.number: capacity.room_of(job) for job in bidders if job.number in self._sizes}
         self._undecided = dict(self._held)
         # The jobs whose room is not where they run.
@@ -65,6 +72,7 @@ class Division:
         self._idle = self._ungranted.copy()
         for room in self._undecided.values():
             self._add(self._idle, room, -1)
+        # The last result of `_needs_within`.
         self._restriction = _Restriction(None, None, self._needs)
 
     def grant(
@@ -99,6 +107,8 @@ class Division:
             False if there is no room. The job then keeps its earlier grant.
         """
         number = job.number
+
+        # An undecided job that can stay as it is keeps its room. Otherwise its room becomes idle.
         held = self._undecided.pop(number, None)
         if held is not None:
             if accepts is None and self._may_stay(held, size, allowed, avoided):  # as most jobs do
@@ -106,9 +116,14 @@ class Division:
                 self.rooms[number] = held
                 return True
             self._add(self._idle, held, 1)
+
+        # The job may reuse the room of its earlier grant, so release that room for the search.
         earlier = self.rooms.get(number) or (self._held_room(job) if number in self._kept else None)
         if earlier is not None:
             self._add_grant(earlier, 1)
+
+        # Prefer the job's current room, unless it is on avoided nodes and there is idle room elsewhere. A job that
+        # cannot keep its room, and finds no such idle room, takes any room and may displace undecided jobs.
         current = self._own_room(job, size, allowed)
         room = current
         if current is None or (avoided is not None and any(avoided[current.nodes].tolist())):
@@ -116,6 +131,7 @@ class Division:
             if avoided is not None:
                 room = self._pack(self._idle, demand, self._needs_within(allowed, avoided)) or current
             room = room or self._take_room(demand, self._needs_within(allowed, None))
+
         if room is None or (accepts is not None and not accepts(room)):
             if earlier is not None:
                 self._add_grant(earlier, -1)
@@ -143,6 +159,7 @@ class Division:
         capacity = self._capacity
         running = dict.fromkeys([*self._kept, *self.rooms], NEVER) if end_ns is None else dict(end_ns)
         reserved = {}
+        # A job that moves, starts or changes its size needs a reservation that begins now. The others keep running.
         for job, room in self.rooms.items():
             if job in self._moved or len(room.pods) != self._sizes[job]:
                 reserved[job] = Reservation(capacity.now_ns, running.pop(job), room)
@@ -179,6 +196,7 @@ class Division:
 
     def _take_room(self, demand: Demand, needs: PodNeeds) -> Room | None:
         """Return idle room, after displacing as few of the last running jobs as it takes."""
+        # First test whether the pods fit if all undecided jobs are displaced, so that none is displaced in vain.
         room = self._pack(self._ungranted, demand, needs)
         if room is None or not self._undecided:  # Without undecided jobs, all ungranted room is idle.
             return room
@@ -187,6 +205,7 @@ class Division:
         return room
 
     def _pack(self, free: FreeCapacity, demand: Demand, needs: PodNeeds) -> Room | None:
+        """Return the room that first fit finds for all pods within one topology domain, or None."""
         domain = kernels.capacity.first_domain(free, needs, demand.pods, len(demand.pods), demand.domains, 0)
         return demand.found_room(needs) if domain >= 0 else None
 

@@ -1,4 +1,9 @@
-"""Reservations of nodes and GPU devices over time, for allocation functions."""
+"""Reservations of nodes and GPU devices over time, for allocation functions.
+
+A job's room is the nodes and GPU devices that its pods occupy. `Profile` keeps the reservations as a table of events,
+each of which says when one pod takes or returns its resources. `kernels.jobs.reservations` describes the table and
+searches it. D is the number of GPU devices per node.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +22,7 @@ if TYPE_CHECKING:
     from k8slab.application.jobs.allocating.allocation_capacity import Capacity
     from k8slab.kernels.jobs.capacity import Domains, FreeCapacity, PodNeeds
 
+# The end time of a running pod that does not stay. `charge_until` skips the pods with a negative end.
 _PAST_NS: Final = -1
 
 
@@ -97,11 +103,12 @@ class Staying(NamedTuple):
     @classmethod
     def until(cls, end_ns: Mapping[int, int], capacity: Capacity) -> Staying:
         """Build the result for the running jobs in `end_ns`, which maps a job's number to its end."""
-        room, holders, holder_list, _ = capacity._holdings
-        pod_end_ns = np.fromiter(map(end_ns.get, holder_list, repeat(_PAST_NS)), np.int64, len(holders))
+        room, job_of_pod, job_list, _ = capacity._holdings
+        pod_end_ns = np.fromiter(map(end_ns.get, job_list, repeat(_PAST_NS)), np.int64, len(job_of_pod))
         free = capacity._free.copy()
-        returns = np.empty((len(holders), kernels.reservations.UNITS + room.units.shape[1]), dtype=np.int64)
-        count = kernels.reservations.charge_until(free, capacity._needs, *room, holders, pod_end_ns, returns)
+        # At most one event for each pod: UNITS fixed columns, followed by one column for each device.
+        returns = np.empty((len(job_of_pod), kernels.reservations.UNITS + room.units.shape[1]), dtype=np.int64)
+        count = kernels.reservations.charge_until(free, capacity._needs, *room, job_of_pod, pod_end_ns, returns)
         return cls(free, returns[:count])
 
 
@@ -131,8 +138,10 @@ class Profile:
         self.reserved = reserved
         self._capacity = capacity
         self._running = running
+        # The jobs whose reservations have changed since their events were written. The dict is an ordered set.
         self._outdated: dict[int, None] = {}
         self._needs = capacity._needs
+        # `_current` builds the timeline when it is first needed, and updates it for the outdated jobs.
         self._timeline: _Timeline | None = None
 
     def reserve(self, job: int, reservation: Reservation) -> None:
@@ -150,7 +159,10 @@ class Profile:
         self.reserved[job] = reservation
 
     def _current(self, ignored: int = -1) -> _Timeline:
-        """Return the timeline, in which the events of one job may be out of date."""
+        """Return the timeline, after updating the events of all outdated jobs except `ignored` (-1 for none).
+
+        A search for one job skips the events of that job, so they need no update.
+        """
         if self._timeline is None:
             free, returns = Staying.until(self._running, self._capacity)
             self._timeline = _Timeline(free, self._with_reservations(returns, -1, self.reserved))
@@ -164,7 +176,9 @@ class Profile:
         return self._timeline
 
     def _with_reservations(self, events: Ints, dropped_job: int, reserved: Mapping[int, Reservation]) -> Ints:
+        """Return the events without those of `dropped_job` (-1 for none), and with the events of `reserved`."""
         spans = [(job, item.start_ns, item.end_ns, len(item.room.pods)) for job, item in reserved.items()]
+        # Join the rooms into one array each of pods, nodes and units. An empty room gives the arrays their shapes.
         rooms = [item.room for item in reserved.values()] or [self._capacity._holdings.room.first(0)]
         columns = map(np.concatenate, zip(*rooms, strict=True)) if len(rooms) > 1 else rooms[0]
         return kernels.reservations.with_reservations(  # type: ignore[no-any-return]
@@ -228,6 +242,7 @@ class Profile:
         if not self.reserved:
             return False
         devices = self._capacity._parts.model.device_count
+        # A reservation is invalid if the number of devices per node has changed since it was made.
         if any(item.room.units.shape[1] != devices for item in self.reserved.values()):
             return True
         # With `only_later`, the check starts one nanosecond from now.

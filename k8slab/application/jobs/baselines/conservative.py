@@ -1,4 +1,8 @@
-"""Conservative backfilling."""
+"""Conservative backfilling.
+
+"Room" means free capacity on particular nodes and GPUs. A `Profile` holds the reservations of all jobs over time, and
+finds the earliest time at which there is room for another job.
+"""
 
 from __future__ import annotations
 
@@ -61,6 +65,7 @@ class ConservativeBackfilling:
         running = capacity.sizes
         waiting = [number for number in jobs if number not in running]
         has_more_room = self._release_room(jobs, capacity)
+        # Take the waiting jobs' reservations out of `_reserved`, because `_expected_ends` needs only running jobs.
         earlier = {number: self._reserved.pop(number) for number in waiting if number in self._reserved}
         end_ns = self._expected_ends(jobs, capacity)
 

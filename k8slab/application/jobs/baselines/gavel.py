@@ -1,4 +1,9 @@
-"""Gavel's heterogeneity-aware least attained service."""
+"""Gavel's heterogeneity-aware least attained service.
+
+A linear program (`time_shares`) gives each job a fraction of the time on each GPU type. Each pair of a job and a type
+has an account. In every round, the account is owed its fraction of a round, and the accounts that have got the least
+of what they are owed run first. A job's bid is its size and its requests; see `Capacity.bid`.
+"""
 
 from __future__ import annotations
 
@@ -168,6 +173,7 @@ class GavelLas:
         rounds.accounts = {pair: rounds.accounts.get(pair, _Account()) for pair, speed in speeds.items() if speed}
         if not rounds.accounts:
             return
+        # `speeds` was filled job by job and type by type, which is also the order of `shares.flat`.
         table = np.reshape(list(speeds.values()), (len(jobs), len(nodes)))
         type_gpus = np.array(list(rounds.type_gpus.values())) / 1000
         shares = time_shares(table, np.array([job.gpus for job in jobs]), type_gpus)
@@ -194,11 +200,16 @@ def time_shares(speeds: Floats, job_gpus: Floats, type_gpus: Floats) -> Floats:
     from scipy.sparse import coo_array
 
     jobs, types = speeds.shape
+    # `usual` is each job's speed on a GPU drawn at random. `service` is what a job gets from all the time on a type.
     usual = speeds @ type_gpus / type_gpus.sum()
     service = job_gpus[:, None] * speeds / np.where(usual > 0, usual, 1.0)[:, None]
     # The variables are the fractions, followed by the least service.
     fraction = np.arange(speeds.size)
     job, kind = np.divmod(fraction, types)
+    # The constraints have the form matrix @ variables <= limits. Each term lists entries of the sparse matrix:
+    #   rows 0 to J - 1   : least service - the job's service <= 0, for each job that can run (first two terms)
+    #   rows J to 2J - 1  : the sum of the job's fractions <= 1
+    #   the last T rows   : the GPUs that the jobs use on average <= the GPUs of the type
     terms = [  # the constraints, variables and coefficients
         (job, fraction, -service.ravel()),  # no job has less than the least service
         (np.arange(jobs), np.full(jobs, speeds.size), usual > 0),
@@ -208,6 +219,7 @@ def time_shares(speeds: Floats, job_gpus: Floats, type_gpus: Floats) -> Floats:
     rows, columns, values = map(np.concatenate, zip(*terms, strict=True))
     limits = np.concatenate([np.zeros(jobs), np.ones(jobs), type_gpus])
     bounds = [*((0, float(speed > 0)) for speed in speeds.flat), (0, service.max())]
+    # `linprog` minimizes, so the least service has the cost -1.
     costs = np.append(_TIE_BREAK * job_gpus[job] / jobs, -1.0)
     solution = linprog(costs, coo_array((values, (rows, columns))), limits, bounds=bounds)
     assert solution.success, solution.message  # no time for any job is always feasible

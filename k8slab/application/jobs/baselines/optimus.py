@@ -85,4 +85,5 @@ class Optimus:
         if after <= before:
             return 0.0
         saved_s = job.remaining_s * (1 / before - 1 / after) if before else float("inf")
+        # The lower bound avoids a division by zero for a pod without requests.
         return float(saved_s) / max(dominant_share(request(job, 1), total(capacity)), 1e-12)

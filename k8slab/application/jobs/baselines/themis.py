@@ -1,4 +1,9 @@
-"""The finish-time fairness of Themis. It uses only the public API, so a copy of this file runs as it is."""
+"""The finish-time fairness of Themis. It uses only the public API, so a copy of this file runs as it is.
+
+A lease is a job's right to its resources until a given time. The jobs without a lease are the bidders. Each call ranks
+them by unfairness, and `_Offers` gives each a lease if there is room, which means free capacity on particular nodes.
+The first bidder that gets no lease reserves nodes for a later time, so that smaller jobs cannot delay it forever.
+"""
 
 from __future__ import annotations
 
@@ -139,6 +144,7 @@ class Themis:
         history.next = offers.next
 
         refused = [job for job in bidders if job.number not in offers.leases]
+        # If any job wants more, ask for a call when the first lease ends.
         if refused or any(_can_grow(job, offers.size(job)) for job in elastic):
             capacity.call_at_ns(min(offers.leases.values(), default=NEVER))
         grown = [job for job in elastic if job.number in leases and offers.size(job) != job.size]
@@ -188,9 +194,11 @@ class Themis:
         ahead_s = lease_s + job.remaining_s
         life_s = job.wait_s + ahead_s
         # The number of jobs is assumed to stay as it is now.
+        # `mean_jobs` is the integral of the number of jobs over this job's life, divided by that life.
         mean_jobs = (history.job_seconds - history.at_arrival[job.number] + history.job_count * ahead_s) / life_s
         # Only an elastic job can run faster than in its trace, if its part of the cluster is large enough.
         least_slowdown = usual_size(job) / job.max_size if job.is_elastic else 1.0
+        # On 1 / mean_jobs of the cluster, a job that needs `share` of the cluster is slower by their ratio.
         slowdown = max(mean_jobs * share, least_slowdown)
         return float(life_s / max(duration_s * slowdown, 1e-9))
 
@@ -249,6 +257,7 @@ class _Offers:
         for job, bid in self._bidders.items():
             if last is not None and job.number == last.job and self.next is None:
                 self._avoided = None  # The nodes were kept for this job.
+            # Try the job's full size, and then its fewest pods. `least` is the smallest demand that was tried.
             least = bid.demand
             is_granted = self._grant(job, bid.demand)
             if not is_granted and bid.least < bid.size:
