@@ -55,5 +55,6 @@ def promote_young_objects() -> None:
     if gc.get_freeze_count():  # The caller's frozen objects must stay frozen.
         gc.collect(1)
     else:
+        # Unfreezing puts all frozen objects into the oldest generation, without the cost of a collection.
         gc.freeze()
         gc.unfreeze()

@@ -28,6 +28,7 @@ def aliases() -> dict[str, str]:
 
 def released_attribute(module: str, name: str) -> Any:
     """Return the object that a release offered as `module.name`, or raise AttributeError."""
+    # An alias of the name itself takes precedence over an alias of its module. Special names are never forwarded.
     path = None if name.startswith("__") else aliases().get(f"{module}:{name}") or aliases().get(module)
     if path is not None:
         successor, _, renamed = path.partition(":")
@@ -80,6 +81,7 @@ class _ReleasedModule(ModuleType):
         delattr(*self._target(name))
 
     def _target(self, name: str) -> tuple[ModuleType, str]:
+        """Return the current module and name of an attribute of this released module."""
         path = aliases().get(f"{self.__name__}:{name}") or aliases()[self.__name__]
         successor, _, renamed = path.partition(":")
         return import_module(successor), renamed or name

@@ -22,8 +22,10 @@ _LOADING: Final = threading.RLock()
 def lazy_getattr(module: str, exports: Mapping[str, Iterable[str]] | None = None) -> Callable[[str], Any]:
     """Return a `__getattr__` for `module` that finds its exports, its submodules and its released names.
 
-    `exports` maps each defining module to the names that `module` takes from it. The names that a public
-    module has already imported suggest keywords from now on, and the others from their first use.
+    `exports` maps each defining module to the names that `module` takes from it.
+
+    Exported functions and classes are passed to `suggest_keywords`, so that a wrong keyword gets a suggestion. Names
+    that a public module has already imported are passed now, and the other names when they are first used.
     """
     if module in PUBLIC_MODULES:
         imported = vars(sys.modules[module])
@@ -32,6 +34,7 @@ def lazy_getattr(module: str, exports: Mapping[str, Iterable[str]] | None = None
     sources = {name: source for source, names in (exports or {}).items() for name in names}
 
     def find(name: str) -> Any:
+        """Look for an export, a submodule, a released name, and a name of another public module, in this order."""
         namespace = vars(sys.modules[module])
         if name in sources:
             # With `fromlist`, the name may also be a submodule that has not been imported yet.
@@ -49,7 +52,8 @@ def lazy_getattr(module: str, exports: Mapping[str, Iterable[str]] | None = None
         return public_attribute(module, name)
 
     def find_in_turn(name: str) -> Any:
-        # A thread inside an import holds locks of modules, which the thread whose turn it is may be waiting for.
+        # A thread inside an import must not wait for `_LOADING`: it holds module locks that the owner of `_LOADING`
+        # may need.
         if _is_importing():
             return find(name)
         with _LOADING:
@@ -62,6 +66,7 @@ def _is_importing() -> bool:
     """Return whether the calling thread is executing the body of a module that it imports."""
     frame: FrameType | None = sys._getframe()
     while frame is not None:
+        # This function of importlib is on the stack during every import.
         if frame.f_code.co_name == "_find_and_load":
             return True
         frame = frame.f_back

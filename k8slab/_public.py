@@ -24,10 +24,12 @@ def public_attribute(module: str, name: str) -> Any:
     """Return what another public module exports as `name`. Otherwise raise an error that says what to import."""
     # Importing k8slab.envs loads Gymnasium, so that module is searched only for names that end in "Env".
     others = [other for other in PUBLIC_MODULES if other != module and (other != _ENVS or name.endswith("Env"))]
+    # A name's homes are the other public modules that export it.
     homes = [other for other in others if name in _exports(other)]
     # Raft has its own nodes, clusters and faults, so `simulation.Crash` and `raft.Cluster` would mislead.
     usable = [home for home in homes if module == "k8slab" or (home == _RAFT) == (module == _RAFT)]
     values = [getattr(import_module(home), name) for home in usable]
+    # The name is ambiguous if two homes export different objects under it.
     if values and all(value is values[0] for value in values):
         return values[0]
     if homes:
@@ -43,7 +45,10 @@ def public_attribute(module: str, name: str) -> Any:
 
 
 def _reachable(module: str, other: str) -> list[str]:
-    """Return the names of `other` that a misspelling in `module` may mean."""
+    """Return the names of `other` that a misspelling in `module` may mean.
+
+    The names of Raft and those of the other modules are kept apart, except for a lookup in `k8slab` itself.
+    """
     return _exports(other) if module in ("k8slab", other) or _RAFT not in (module, other) else []
 
 

@@ -29,6 +29,7 @@ def counts_figure(counts: pd.DataFrame, title: str, unit: str, bad: Collection[s
 def plot_counts(counts: pd.DataFrame, title: str, unit: str, bad: Collection[str], ax: Axes) -> Axes:
     """Draw a bar per row, with a part per column. The columns in `bad` get warm colors, and their rows come first."""
     is_bad = counts.columns.isin(list(bad))
+    # `lexsort` sorts by its last key first: by the sum of the bad columns, and then by the total, both descending.
     order = np.lexsort((-counts.sum(axis="columns"), -counts.loc[:, is_bad].sum(axis="columns")))
     shown = counts.iloc[order[:_MAX_BARS]]
     positions = np.arange(len(shown))

@@ -41,6 +41,8 @@ _INVALID_IN_XML: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 
 
 class _Report(jinja2.Template):
+    """A template whose pages get a table of contents, and whose folded sections become `details` elements."""
+
     def render(self, *args: Any, **values: Any) -> str:
         return _FOLDED.sub(_FOLD, _with_contents(super().render(*args, **values)))
 

@@ -13,6 +13,7 @@ from k8slab._suggestions import SuggestsNames
 P = ParamSpec("P")
 R = TypeVar("R")
 
+# The first entry in the section "Parameters" of a numpydoc docstring, with its indented description.
 _FIRST_PARAMETER: Final = re.compile(r"(?<=^Parameters\n----------\n).*\n(?:    .*\n)+", re.MULTILINE)
 _AXES_SECTIONS: Final = """
 

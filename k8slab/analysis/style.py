@@ -80,6 +80,7 @@ class _AutomaticLayout(TightLayoutEngine):
         self._margins = dict(vars(figure.subplotpars))
 
     def execute(self, fig: Figure) -> None:
+        # `_margins` are the margins that this engine last saw or set. Other margins were set by the user, and stay.
         if vars(fig.subplotpars) == self._margins:
             super().execute(fig)
             super().execute(fig)  # the first pass changes the ticks, and how far texts stick out
@@ -250,7 +251,8 @@ def panel_inches(ax: Axes) -> tuple[float, float] | None:
         return None
     cell = cell.get_topmost_subplotspec()
     rows, columns = cell.get_gridspec().get_geometry()
-    width, height = ax.figure.bbox.width / ax.figure.dpi, ax.figure.bbox.height / ax.figure.dpi
+    width = ax.figure.bbox.width / ax.figure.dpi
+    height = ax.figure.bbox.height / ax.figure.dpi
     return None if rows * columns == 1 else (width * len(cell.colspan) / columns, height * len(cell.rowspan) / rows)
 
 
@@ -270,8 +272,10 @@ def _fit_panel(ax: Axes, title: Text, note: Text | None) -> None:
     if panel is None:
         return
     width, height = panel
+
     names = ax.yaxis.get_tightbbox()
     length = 0.95 * width - (0 if names is None else names.width / ax.figure.dpi)
+    # Each text, with the inches that a line of it may take.
     lengths = (title, 0.85 * length), (note, length), (ax.xaxis.label, length), (ax.yaxis.label, 0.56 * height)
     for text, inches in lengths:
         if text is not None:
@@ -305,7 +309,8 @@ def finish(ax: Axes, title: str, x: str, y: str, *, note: str = "", grid: Grid =
     matplotlib.axes.Axes
         `ax`.
     """
-    x_label, y_label = with_duration_ticks(ax.xaxis, x), with_duration_ticks(ax.yaxis, y)
+    x_label = with_duration_ticks(ax.xaxis, x)
+    y_label = with_duration_ticks(ax.yaxis, y)
     # A title that repeats a label must also lose its unit.
     title = title.replace(x, x_label).replace(y, y_label)
     scale = _font_scale(ax)
@@ -372,6 +377,7 @@ def legend(ax: Axes, title: str = "", handles: Sequence[Any] | None = None) -> N
     size = 9 * _font_scale(ax)
     place: dict[str, Any] = {"loc": "upper left", "bbox_to_anchor": (1.01, 1.0)}
     if panel is not None and panel[0] < _SIDE_LEGEND_INCHES:
+        # Use as many columns as fit the panel, with six characters for each entry's symbol and spacing.
         longest = max((len(handle.get_label()) for handle in handles), default=0)
         columns = max(characters(0.85 * panel[0], size) // (longest + 6), 1)
         place |= {"ncols": columns, "columnspacing": 1.0}

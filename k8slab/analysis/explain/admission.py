@@ -1,4 +1,8 @@
-"""Why Kueue had not admitted a job at an earlier time."""
+"""Why Kueue had not admitted a job at an earlier time.
+
+Kueue's log is replayed up to that time, and its flavor assignment is repeated for the job. The assignment's mode is
+FIT if the quota suffices, PREEMPT if it suffices after preemptions, and lower if it does not suffice.
+"""
 
 from __future__ import annotations
 
@@ -37,22 +41,29 @@ class PastAdmission:
             return Finding(Cause.NOT_ADMITTED, "")
         queue = workload.queue
         pending = past.scheduler.pending[queue]
+        # The job was not waiting for quota, but for something else, such as the end of a backoff.
         if workload not in pending or has_no_usable_flavor(workload):
             return Finding(Cause.NOT_ADMITTED, "", queue.name)
+
         entry = assign(replace(workload, resume=()), past.scheduler.config.fair_strategies)
         if entry.mode is PREEMPT and all(victim.is_evicting for victim in entry.victims):
             return Finding(Cause.PREEMPTION, "", queue.name)
+        # In a strict queue, only the first job can be admitted.
         is_behind = queue.config.is_strict and pending.head() is not workload
         if entry.mode < PREEMPT:
             return Finding(Cause.QUOTA, "", queue.name).along_with(
                 self._overtaken(workload) or self._full(entry, demand)
             )
+
+        # The quota was within reach. A misfit is a flavor in whose topology Kueue found no place for the pods.
         misfits = latest_misfits(past.scheduler, workload)
         if misfits:
             flavors = [misfit.flavor for misfit in misfits if misfit.flavor]
             return self._without_placement(self._fit(demand, flavors[:1]))
+
         if not is_behind:
             return Finding(Cause.QUEUE_ORDER if entry.mode is FIT else Cause.QUOTA, "", queue.name)
+        # A job behind another in a strict queue is held by the order, unless the nodes were full anyway.
         behind = Finding(Cause.QUEUE_ORDER, "", queue.name, "queueingStrategy")
         full = self._full(entry, demand) if entry.mode is FIT else None
         return behind if full is None else full.along_with(behind)
@@ -64,6 +75,7 @@ class PastAdmission:
             return Fit(filters, demand)
         pods = filters.state.pod_columns(demand.pods)
         jobs = self._controller.jobs
+        # Edit each distinct pod template once. `codes` is the position of each pod's template in `numbers`.
         numbers, codes = np.unique(jobs.template[demand.pods], return_inverse=True)
         edited = []
         for number in numbers.tolist():
@@ -89,6 +101,7 @@ class PastAdmission:
         fits = (self._fit(demand, [name]) for name in (flavors if self._controller.edits_pods else flavors[:1]))
         last = None
         for fit in fits:
+            # Flavors without a matching node are ignored. One flavor with enough free means that nothing is full.
             if fit.matching.any():
                 if not len(fit.lacking):
                     return None

@@ -1,4 +1,8 @@
-"""The pending pods that compete for some nodes, and the capacity that would have kept up with them."""
+"""The pending pods that compete for some nodes, and the capacity that would have kept up with them.
+
+An obstacle such as fragmentation is the cause of a wait only if its removal would have served the whole backlog, and
+not just one pod. The "own" pods of a backlog are the pod or the gang whose wait is being explained.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +22,14 @@ if TYPE_CHECKING:
 
 
 class Backlog(NamedTuple):
-    """The pending pods that can use some nodes. The first `own` of them are those whose wait is explained.
+    """The K pending pods that can use some nodes.
 
-    requests    : int64[K, R]
-    duration_ns : int64[K]  how long each pod would run
+    pods        : int64[K]     the rows of the pods, starting with the own pods
+    own         : the number of own pods
+    requests    : int64[K, R]  the request of each pod for each resource
+    duration_ns : int64[K]     how long each pod would run
     start_ns    : the time since which pods have waited for these nodes without a break
+    now_ns      : the time of the backlog
     """
 
     pods: Ints
@@ -38,13 +45,16 @@ class Backlog(NamedTuple):
         return np.asarray(self.duration_ns.astype(np.float64) @ self.requests)
 
     def at_once(self) -> Ints:
-        """Return the requests, int64[k, R], for which there must be room at once to clear the backlog.
+        """Return the requests, int64[k, R], that must fit at the same time to clear the backlog.
 
-        Room that had been usable since `start_ns` would have run several short pods in turn. So a pod that runs for a
-        third of that time counts as a third, and one in three such pods is returned. The own pods always are.
+        Capacity that had been usable since `start_ns` would have run several short pods in turn. So a pod that runs for
+        a third of that time counts as a third, and one in three such pods is returned. All own pods are returned.
         """
         period_ns = max(self.now_ns - self.start_ns, 1)
         shares = np.minimum(self.duration_ns / period_ns, 1.0)
+        # `count[i]` is how many of the pods up to i are returned: the rounded sum of their shares, but at least the
+        # own pods among them. A pod is returned where the count rises. For five shares of 0.4 with one own pod, the
+        # counts are 1, 1, 1, 2, 2, so pods 0 and 3 are returned.
         count = np.maximum(np.floor(np.cumsum(shares) + 0.5), np.minimum(np.arange(1, len(shares) + 1), self.own))
         return np.asarray(self.requests[np.diff(count, prepend=0) > 0])
 
@@ -74,6 +84,7 @@ class PastBacklogs:
         self._state = filters.state
         self._is_held = is_held
         journal = run.world.state.journal.columns(copy=False)
+        # A wait is a span without a node. Keep those that have a length, or that lasted until the run ended.
         waits = spans.take((spans.node < 0) & ((spans.end_ns > spans.start_ns) | (spans.last < 0)))
         is_bound = (waits.last >= 0) & (journal["verb"][waits.last] == BOUND)
         # Here `node` is the node that ends the wait, or -1.
@@ -84,6 +95,7 @@ class PastBacklogs:
         self._busy_periods = lru_cache(maxsize=16)(self._find_busy_periods)
 
     def _current(self) -> Ints:
+        """Return the indices in `_waits` of the waits that are in progress at the time of the state."""
         now_ns = self._state.now_ns
         begun = self._waits.start_ns.searchsorted(now_ns, side="right")
         return np.flatnonzero(self._waits.end_ns[:begun] > now_ns)
@@ -97,22 +109,31 @@ class PastBacklogs:
         """Return the backlog for some nodes, which have a capacity of int64[R, N]. It starts with `needed` own pods."""
         state = self._state
         current = self._current()
-        pods, final = self._waits.pod[current], self._waits.node[current]
+        # For each pending pod, `final_node` is the node that it got in the end, or -1.
+        pods = self._waits.pod[current]
+        final_node = self._waits.node[current]
         is_own = np.zeros(state.pod_count, dtype=np.bool_)
         is_own[own] = True
-        competes = nodes[final] & (final >= 0)
-        if (unplaced := np.flatnonzero((final < 0) & ~is_own[pods])).size:
+
+        # A pod competes if it later got one of the nodes. A pod that got no node competes if it is small enough for
+        # the nodes and matches one of them.
+        competes = nodes[final_node] & (final_node >= 0)
+        if (unplaced := np.flatnonzero((final_node < 0) & ~is_own[pods])).size:
             is_small = (self._requests(pods[unplaced]) <= capacity[:, nodes].max(axis=1, initial=0)).all(axis=1)
             competes[unplaced] = is_small & self._filters.match_any(pods[unplaced], nodes)
+        # Pods that Kueue has not admitted do not compete with admitted pods.
         if not self._is_held(own[:1]).any():
             competes &= ~self._is_held(pods)
+
         oldest_ns = int(self._waits.start_ns[current[competes | is_own[pods]]].min(initial=state.now_ns))
+        # The own pods are sorted from the largest, so these are the smallest that the job needs.
         pods = np.concatenate([own[-needed:], pods[competes & ~is_own[pods]]])
         start_ns = self._busy_since(oldest_ns, nodes)
         duration_ns = self._run.world.kubelets.lifetime(pods)
         return Backlog(pods, needed, self._requests(pods), duration_ns, start_ns, state.now_ns)
 
     def _requests(self, pods: Ints) -> Ints:
+        """Return the requests of pods, with 0 for the resources that the policy's filters ignore."""
         return np.asarray(self._state.pod_request[pods] * self._filters.is_checked)
 
     def _busy_since(self, at_ns: int, nodes: Mask) -> int:
@@ -122,9 +143,17 @@ class PastBacklogs:
         return int(start_ns[period]) if period >= 0 and at_ns < end_ns[period] else at_ns
 
     def _find_busy_periods(self, node_mask: bytes) -> tuple[Ints, Ints]:
+        """Merge the overlapping waits that ended on some nodes, and return the starts and ends of the merged periods.
+
+        The mask of the nodes is given as bytes, so that it can be a key of the cache.
+        """
         waits = self._waits
         chosen = np.frombuffer(node_mask, dtype=np.bool_)[waits.node] & (waits.node >= 0)
-        start_ns, reach_ns = waits.start_ns[chosen], np.maximum.accumulate(waits.end_ns[chosen])
+        # The waits are sorted by start. `reach_ns` is the latest end so far, and a wait that starts no earlier than
+        # that begins a new period.
+        start_ns = waits.start_ns[chosen]
+        reach_ns = np.maximum.accumulate(waits.end_ns[chosen])
         is_first = np.ones(len(start_ns), dtype=np.bool_)
         is_first[1:] = start_ns[1:] >= reach_ns[:-1]
+        # The roll marks the last wait of each period, which is the wait before the next first one.
         return start_ns[is_first], reach_ns[np.roll(is_first, -1)]

@@ -86,7 +86,11 @@ class Finding(NamedTuple):
         return self if other is None else self._replace(also=other._replace(also=None))
 
     def for_one(self) -> Finding:
-        """Return the finding for one pod or job. Another order would shorten its wait, although not the total wait."""
+        """Return the finding as it applies to one pod or job, instead of to the total wait.
+
+        If the cluster was full and the pod was also overtaken, the two causes change places. Another order would have
+        shortened this pod's wait, although not the total wait.
+        """
         if self.cause is Cause.FULL and self.also is not None and self.also.cause is Cause.OVERTAKEN:
             return self.also.along_with(self)
         return self

@@ -83,6 +83,7 @@ def spot_interruption(diagnosis: Diagnosis, pod: int) -> list[str]:
     spans = diagnosis.spans
     start_ns = diagnosis.backlogs.wait_start_ns(pod)
     owner = state.pod_owner[pod]
+    # The nodes that the pod, or any pod of its workload, was on just before the wait began.
     is_related = state.pod_owner[spans.pod] == owner if owner >= 0 else spans.pod == pod
     nodes = spans.node[is_related & (spans.start_ns < start_ns) & (start_ns <= spans.end_ns)]
     warnings = warnings[np.isin(faults["node_row"][warnings], nodes) & (faults["start_ns"][warnings] <= start_ns)]
@@ -98,7 +99,8 @@ def spot_interruption(diagnosis: Diagnosis, pod: int) -> list[str]:
 
 def _outages(diagnosis: Diagnosis, fit: Fit) -> list[str]:
     """Name the faults and drains of the nodes that the pod could not use."""
-    state, frames = diagnosis.state, diagnosis.run.frames
+    state = diagnosis.state
+    frames = diagnosis.run.frames
     names = state.node_names.take(fit.unavailable).to_array()
     faults = frames.faults[frames.faults["node"].isin(names) & frames.faults["pod"].isna()]
     faults = faults[(faults["start_ns"] <= state.now_ns) & (state.now_ns <= faults["end_ns"])]
@@ -142,12 +144,14 @@ def _holders(diagnosis: Diagnosis, fit: Fit, cause: Cause) -> list[str]:
 
 def _holder_names(diagnosis: Diagnosis, pods: Ints) -> npt.NDArray[np.object_]:
     """Return the workload, stream or job of each pod, or else its name."""
-    state, world = diagnosis.state, diagnosis.run.world
+    state = diagnosis.state
+    world = diagnosis.run.world
     names = state.pod_names.take(pods).to_array()
     holders = names.copy()
     if diagnosis.queue is not None:
         jobs = diagnosis.queue.job_of[pods]
         holders[jobs >= 0] = "job " + diagnosis.run.frames.job_outcomes.names(jobs[jobs >= 0])
+    # A stream is a generated sequence of pods without a workload. Their names are the stream's name and a number.
     for stream in (bare for bare in world.jobs.bare if not bare.is_trace):
         in_stream = np.isin(pods, stream.rows)
         holders[in_stream] = [f"stream {name.rpartition('-')[0]}" for name in names[in_stream]]

@@ -1,4 +1,12 @@
-"""Find the cause for which a pod waits at one time, by running the scheduler's checks on the state of that time."""
+"""Find the cause for which a pod waits at one time, by running the scheduler's checks on the state of that time.
+
+`Diagnosis.find` first looks for causes that keep the scheduler from trying the pod, such as a quota. It then runs the
+filters. If the pod does not fit, `Obstacles` and `PastScaleUps` say why. If it fits, the job queue or the store held it
+back.
+
+A demand is the pending pod, or the pending pods of its gang. A stay is the time that a pod spends on one node. The
+final nodes of a wait are the nodes to which the pods are bound when the wait ends.
+"""
 
 from __future__ import annotations
 
@@ -82,6 +90,7 @@ class Diagnosis:
         return PastBacklogs(self.run, self.filters, self.spans, self._are_held)
 
     def _are_held(self, pods: Ints) -> Mask:
+        """Return which pods belong to a job that Kueue has not admitted."""
         if self.queue is None or self.run.world.parts.kueue is None:
             return np.zeros(len(pods), dtype=np.bool_)
         jobs, job_of_pod = np.unique(self.queue.job_of[pods], return_inverse=True)
@@ -103,6 +112,7 @@ class Diagnosis:
         """The sorted times at which a cause can change."""
         parts = self.run.world.parts
         journal = self.run.world.state.journal.columns(copy=False)
+        # By event type, whether it can change a cause. The events of containers cannot.
         matters = ~np.isin(EVENT_TYPES, list(OF_CONTAINERS))
         others = [0]
         if parts.kueue is not None:
@@ -156,6 +166,7 @@ class Diagnosis:
             return Finding(Cause.UNKNOWN, f"It cannot be checked, because a plugin failed: {error}")
 
     def _before_filters(self, pod: int, demand: Demand) -> Finding | None:
+        """Return a cause that applies before any node is considered: a dependency, Kueue, or an incomplete gang."""
         state = self.state
         if not len(demand.pods):
             parents = state.pod_columns(np.array([pod])).labels_of(0).get(DEPENDS_ON)
@@ -174,6 +185,8 @@ class Diagnosis:
             return Finding(Cause.GATE, f"The scheduler reports: {fit.gate}.")
         if not fit.fits:
             return self._victims(pod) or self._why_not(pod, fit, end_ns, is_brief=is_brief)
+
+        # The pods fit the nodes, so look for a reason in the queue's topology, the queue's order and the store.
         held = None
         if self.queue is not None and (job := self.job_of(pod)) >= 0:
             if topology := self.queue.lacking_room(job, fit):
@@ -183,15 +196,20 @@ class Diagnosis:
         return held or self._commit() or unknown
 
     def _why_not(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
-        """Say why pods fit no node. If a node group could run them, the lack of room is due to its autoscaler."""
+        """Say why pods fit no node: because of an obstacle on the nodes, or because of the node autoscaler.
+
+        If a node group could run the pods, the autoscaler is the main cause, and an avoidable obstacle is the second.
+        """
         obstacle = self._obstacle(pod, fit, end_ns, is_brief=is_brief)
         scale_ups = self.scale_ups
         if scale_ups is None:
             return obstacle
+        # `awaited` is a finding if the pods ended up on a node that was booting at this time.
         awaited = scale_ups.booting_nodes(self._fresh_final_nodes(pod, end_ns))
         if awaited is None and obstacle.cause is Cause.RESERVATION:
             return obstacle
         scale_up = awaited or scale_ups.find(fit, end_ns)
+        # No node group could have helped.
         if scale_up is None:
             too_large = scale_ups.too_large(fit) if obstacle.cause is Cause.NO_MATCHING_NODE else None
             return too_large or obstacle
@@ -203,9 +221,11 @@ class Diagnosis:
         return scale_up.along_with(obstacle) if obstacle.cause in _AVOIDABLE else scale_up
 
     def _obstacle(self, pod: int, fit: Fit, end_ns: int, *, is_brief: bool) -> Finding:
+        """Say why pods do not fit the existing nodes."""
         memory = self.run.world.memory
         if memory is not None and len(pressed := memory.pressed_nodes(self.state.now_ns)):
-            # Unless that taint is all that stops the pods, the other obstacles are judged without it.
+            # The memory pressure taint is the cause if the pods fit without it. Otherwise, the other obstacles are
+            # judged as if the pods tolerated the taint.
             fit = fit.tolerating(MEMORY_PRESSURE)
             if fit.fits and len(nodes := pressed[fit.has_room[pressed]]):
                 detail = f"It would have fit with {listed(map(self.state.node_name, nodes.tolist()))}."
@@ -214,6 +234,7 @@ class Diagnosis:
         return Obstacles(self, fit, is_brief=is_brief).find(recovered)
 
     def _victims(self, pod: int) -> Finding | None:
+        """Return a finding if the pod is nominated to a node on which pods are still terminating."""
         state = self.state
         node = state.pod_nominated.item(pod)
         if node < 0:
@@ -230,6 +251,7 @@ class Diagnosis:
     def _final_nodes(self, pod: int, end_ns: int) -> Ints:
         """Return the nodes to which a pod, or its gang, was bound at the end of a wait."""
         spans = self.spans
+        # The spans that begin exactly at the end of the wait.
         started = slice(spans.start_ns.searchsorted(end_ns), spans.start_ns.searchsorted(end_ns, side="right"))
         nodes = spans.node[started][self.units_of(spans.pod[started]) == self.units_of(np.array([pod]))]
         return np.unique(nodes[nodes >= 0])
@@ -238,6 +260,7 @@ class Diagnosis:
         """Return the final nodes that have a node event, such as a change of state, at the end of the wait."""
         events = self.run.world.state.record(0)
         step = slice(events.at_ns.searchsorted(end_ns), events.at_ns.searchsorted(end_ns, side="right"))
+        # An event without a pod is an event of its node.
         changed = events.node[step][events.pod[step] < 0]
         return np.intersect1d(changed, self._final_nodes(pod, end_ns)) if len(changed) else changed
 
@@ -250,12 +273,14 @@ class Diagnosis:
     def _first_release_ns(self) -> Ints:
         """int64[N]: when a pod that had run for some time first left each node, or NEVER."""
         spans = self.spans
+        # The spans on a node that ended before the run did, and had a length.
         stays = spans.take((spans.node >= 0) & (spans.last >= 0) & (spans.end_ns > spans.start_ns))
         first_ns = np.full(self.state.node_count, NEVER)
         np.minimum.at(first_ns, stays.node, stays.end_ns)
         return first_ns
 
     def _commit(self) -> Finding | None:
+        """Return a finding if a write of the scheduler to the store was in progress at the time of the state."""
         asked_ns, committed_ns = self._commits
         now_ns = self.state.now_ns
         index = asked_ns.searchsorted(now_ns, side="right") - 1
@@ -296,6 +321,7 @@ class Diagnosis:
         state = self.state
         job = self.job_of(pod)
         queue = self.queue if job >= 0 else None
+        # No later pod can be preferred to a pod of the highest priority, or in a queue that keeps the order of arrival.
         is_first = state.pod_priority[pod] == self._top_priority if queue is None else queue.is_by_arrival
         if is_first:
             return np.zeros(0, dtype=np.int64)

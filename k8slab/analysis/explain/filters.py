@@ -1,4 +1,9 @@
-"""A run's filters on its past state. The results of static filters are cached while the nodes do not change."""
+"""A run's filters on its past state. The results of static filters are cached while the nodes do not change.
+
+Static filters, such as those for taints and node affinity, do not depend on other pods. A node matches a pod if it
+passes them. Pods that the static filters cannot tell apart are of one kind, and share their results. A node is
+unavailable if it is down, cordoned or being removed. Shapes use N nodes, R resources and G node groups.
+"""
 
 from __future__ import annotations
 
@@ -61,9 +66,10 @@ class Exclusion(NamedTuple):
 class PastFilters:
     """The filters of a policy, at the time of a `PastState`.
 
-    deleted   : the nodes of the initial cluster that count as unavailable once they are gone
-    policy    : the policy without scores, sampling or preemption
-    by_amount : whether a pod without inter-pod constraints fits wherever it matches and the amounts suffice
+    deleted    : the nodes of the initial cluster that count as unavailable once they are gone
+    policy     : the policy without scores, sampling or preemption
+    by_amount  : whether a pod without inter-pod constraints fits wherever it matches and the amounts suffice
+    is_checked : bool[R]  the resources whose requests must fit a node
     """
 
     def __init__(self, state: PastState, policy: Policy, deleted: Ints | None = None) -> None:
@@ -73,24 +79,29 @@ class PastFilters:
         filters = [item for profile in policy.profiles for item in profile.filters]
         specs = state.node_columns().bound_specs
         self.by_amount = all(map(_depends_on_amounts, filters)) and not any(spec.anti_affinity for spec in specs)
+        # Whether the scheduler counts each bound pod with exactly its request, so that `free` needs no snapshot.
         self._charges_requests = not spec_table(specs).adjustments(state.schema)[0].any()
         self.tracks_devices = any(map(tracks_devices, policy.profiles))
         self._has_custom_static = any(is_static(item) and type(item) not in STATIC_FILTERS for item in filters)
         fit_filters = [item for item in filters if isinstance(item, plugins.NodeResourcesFit)]
         is_checked = [not any(item.ignores(name) for item in fit_filters) for name in state.schema.names]
         self.is_checked = np.array(is_checked) & (not policy.may_overfill)
+        # The results of the static filters by (kind, all_available), and of the node templates by kind.
         self._results: dict[tuple[Any, ...], _StaticResult] = {}
         self._on_templates: dict[tuple[int, ...], Mask] = {}
+        # `_follow_nodes` resets `_results` and `_available` when the state's node version differs from this one.
         self._available: Mask | None = None
         self._node_version = -1
 
     def _keys(self, pods: PodColumns) -> Ints:
+        """Return one row of codes per pod, which is equal for the pods of one kind."""
         columns: list[Any] = [
             pods.tolerations.codes,
             pods.specs.codes,
             model_codes(pods),
             self.policy.profile_indices(pods),
         ]
+        # A custom static filter may read anything, so each pod is then a kind of its own.
         return np.array([*columns, pods.rows] if self._has_custom_static else columns).T
 
     def kinds(self, pods: PodColumns) -> Kinds:
@@ -168,6 +179,7 @@ class PastFilters:
         if self._available is None:
             nodes = self.state.node_columns()
             is_marked = [any(taint.key in _UNAVAILABLE for taint in taints) for taints in nodes.taints.values]
+            # State 0 is ready. A node without taints has the code -1, which selects the appended False.
             self._available = nodes.alive & (nodes.state == 0) & ~np.array([*is_marked, False])[nodes.taints.codes]
         return self._available
 
@@ -185,6 +197,7 @@ class PastFilters:
         """Return the terminating pods on nodes that are not ready or are cordoned. A node that is down keeps them."""
         state = self.state
         pods = np.flatnonzero((state.pod_leaving != 0) & (state.pod_node >= 0))
+        # Any node state other than 0 means that the node is not ready or is cordoned.
         return np.asarray(pods[state.node_state[state.pod_node[pods]] != 0])
 
     def free(self, pods: PodColumns) -> Ints:
@@ -202,6 +215,7 @@ class PastFilters:
         units = device_requests(state.schema.names, pods.requests[:1]).item()
         if not (units and self.tracks_devices):
             return True
+        # With tracked GPUs, the amounts decide only if the pod asks for whole devices, and no device is shared.
         capacity, used, _ = state.node_devices
         has_shares = (units % capacity[capacity > 0]).any() or ((used > 0) & (used < capacity)).any()
         return not has_shares and state.node_label(SLICING_LABEL) is None

@@ -1,4 +1,9 @@
-"""Whether a pod or a gang fit the nodes at an earlier time, and what the filters said."""
+"""Whether a pod or a gang fit the nodes at an earlier time, and what the filters said.
+
+A node matches the pods if it passes the static filters, such as those for taints and node affinity, and lies in a
+topology domain that the pods may use. It has room if its free amounts also suffice for one of the pods. Pods without a
+topology key have a single domain with all nodes. Shapes use N nodes, R resources and G node groups.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +52,8 @@ class Fit:
     with_nominated  : whether nominated pods reserve capacity
     drained         : a node to leave out along with its pods, or -1
     pods            : the columns of the pods, if these are to differ from those in the state
+
+    The attribute `matching` is bool[N], and `free` is int64[R, N] under these assumptions.
     """
 
     def __init__(
@@ -74,12 +81,14 @@ class Fit:
             self._domain[drained] = -1
         self.matching = self._matching(all_available=all_available)
         self.free = filters.free(self._pods)
+        # The bound pods that are assumed to be gone. Their requests count as free.
         self._gone = filters.stuck_pods() if all_available else np.zeros(0, dtype=np.int64)
         if drained >= 0:
             self._gone = np.flatnonzero(self._state.pod_node == drained)
         if len(self._gone):
             np.add.at(self.free.T, self._state.pod_node[self._gone], self._state.pod_request[self._gone])
         requests = self._pods.requests * filters.is_checked
+        # By resource, two lower bounds: the smallest request of any pod, and the sum of the `needed` smallest requests.
         self._smallest = requests.min(axis=0)
         self._total = np.sort(requests, axis=0)[: demand.needed].sum(axis=0)
 
@@ -150,12 +159,14 @@ class Fit:
         Only the free amounts, int64[R, N], are checked.
         """
         nodes = self.matching if nodes is None else nodes
-        free, domain = free[:, nodes], self._domain[nodes]
+        free = free[:, nodes]
+        domain = self._domain[nodes]
         if (free.sum(axis=1) < self._total).any():
             return domain[:0]
         requested = self._smallest > 0
         # An upper bound on the number of pods that each node holds.
         slots = (free[requested] // self._smallest[requested, None]).min(axis=0, initial=self.demand.needed)
+        # A domain needs enough slots. Its totals must suffice too, which for a single domain was checked above.
         enough = np.bincount(domain, slots) >= self.demand.needed
         if self.demand.topology_key:
             for amounts, total in zip(free, self._total, strict=True):
@@ -178,6 +189,7 @@ class Fit:
         if len(self.lacking):
             return False
         domains = self.domains_with_room(self.free)
+        # The filters need not run if no domain has room, or if the amounts are known to decide.
         if not len(domains) or (self.depends_on_amounts and self._nodes.nominated is None):
             return bool(len(domains))
         if len(self._pods) == 1:
@@ -236,6 +248,7 @@ class Fit:
         """Return bool[G]: the templates whose new nodes could run the largest pod."""
         available = np.array([template.available for template in templates])
         suitable = (self.largest_request <= available).all(axis=1) & self.matching_templates(templates)
+        # With a topology key, the new node needs that label, and with the value of the peer's node if there is a peer.
         if key := self.demand.topology_key:
             peer = self.demand.peer_node
             values = [template.labels.get(key) for template in templates]
@@ -261,7 +274,11 @@ class Fit:
         return int((self._smallest / np.maximum(self.free[:, self.matching].max(axis=1, initial=0), 1e-9)).argmax())
 
     def shortage(self, free: Ints, adjective: str) -> str:
-        """Compare the request with the amounts, int64[R, N], that do not hold it."""
+        """Describe how the request compares with some amounts, int64[R, N], that do not hold it.
+
+        The text names the first of these that applies: the resources whose total is too small, those that are too
+        small on every node, those that are too small on some node, or all requested resources.
+        """
         free = free[:, self.matching]
         too_little = free.sum(axis=1) < self._total
         is_short = too_little if too_little.any() else (free < self._smallest[:, None]).all(axis=1)

@@ -59,13 +59,14 @@ def _of_cluster_autoscaler(scaler: ClusterAutoscaler, cloud: Cloud, world: World
     for number, group in enumerate(cloud.groups):
         text = f"max_size of group {group.name} ({counted(group.max_size, 'node')})"
         yield GroupLimit("max_size", text, (numbers == number).astype(np.int64), group.max_size)
+    # The nodes outside all groups count against the cluster-wide limits, so they are subtracted from each maximum.
     in_no_group = cloud.group_of() < 0
     if max_nodes := scaler.max_nodes_total:
         text = f"max_nodes_total ({counted(max_nodes, 'node')})"
         yield GroupLimit("max_nodes_total", text, np.ones_like(numbers), max_nodes - int(in_no_group.sum()))
     for total in scaler.config().limits.resources:
         row = world.state.schema.index(total.resource)
-        # cluster-autoscaler counts whole cores.
+        # cluster-autoscaler counts whole cores. `-(-a // unit) * unit` rounds up to a multiple of the unit.
         setting, unit = ("cores_total", 1000) if total.resource == CPU else ("memory_total", 1)
         per_node = -(-np.array([group.template.capacity[row] for group in cloud.groups]) // unit) * unit
         ungrouped_total = -(-world.state.allocatable[row, in_no_group] // unit) * unit

@@ -1,4 +1,9 @@
-"""The job queue at an earlier time, and why it held back a job that fit."""
+"""The job queue at an earlier time, and why it held back a job that fit.
+
+The head job is the first job in the queue that does not fit. The queue's `when_blocked` decides about the jobs behind
+it. With "skip", they may start. With "backfill", they may start if they do not delay the head job. With "wait" and
+"hold", they wait.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +42,7 @@ class PastQueue:
         self._scheduler = scheduler
         self._queue = run.simulation.queue
         self._table = run.frames.job_outcomes.table
+        # By pod row, the pod's job, or -1. Job j has the pods `_by_job[_bounds[j] : _bounds[j + 1]]`.
         self.job_of = self._table.jobs_of(np.arange(state.pod_count))
         self._by_job = np.argsort(self.job_of, kind="stable")
         self._bounds = self.job_of[self._by_job].searchsorted(np.arange(self._table.count + 1))
@@ -47,7 +53,8 @@ class PastQueue:
 
     def demand(self, job: int) -> Demand:
         """Return the pending pods of a job, and how many it needs. This follows `JobTracker`."""
-        state, table = self._state, self._table
+        state = self._state
+        table = self._table
         pods = self.pods_of(job)
         needed = table.min_count.item(job) - int(np.count_nonzero(state.pod_phase[pods] == SUCCEEDED))
         pods = pods[state.pod_leaving[pods] == 0]
@@ -148,6 +155,8 @@ class PastQueue:
         if queue.when_blocked == "skip":
             return None
         before = self.jobs_before(job)
+        # Find the head job among the jobs ahead, or among all waiting jobs if the order is unknown. A job that is
+        # partly running, incomplete or without quota blocks no other job.
         for head in (self._waiting_jobs() if before is None else before).tolist():
             demand = self.demand(head)
             if demand.peer_node >= 0 or len(demand.pods) < demand.needed or self.lacks_quota(head):
@@ -158,9 +167,9 @@ class PastQueue:
         return None
 
     def lacking_room(self, job: int, fit: Fit) -> Finding | None:
-        """Say how much room the queue's topology had for a job, if that was too little.
+        """Return a finding if the queue's topology placement has no room for a job, or else None.
 
-        The topology accounts for paths and slices.
+        Unlike `Fit`, which knows one topology key, this placement follows all levels of the topology and the slices.
         """
         placer = self._scheduler.parts.topology
         if placer is None or job in placer.declined:
@@ -171,8 +180,10 @@ class PastQueue:
             return None
         levels = self._scheduler.parts.model.levels
         tree = DomainTree(levels, self._filters.nodes(all_available=False).labels, self._state.node_count)
+        # By node, how many of the job's smallest pods fit.
         pods = fitting_pods(fit.free.T, self._state.pod_request[demand.pods].min(axis=0)) * fit.matching
         found = place(tree, request, demand.needed, pods[tree.nodes])
+        # `place` returns a text if it finds no placement.
         if not isinstance(found, str):
             return None
         return Finding(Cause.TOPOLOGY, f"The topology of queue {self._queue.name} had {found}.", demand.topology_key)
@@ -212,6 +223,7 @@ class PastQueue:
         start = f"It fit, but it was behind job {self._table.name_of(head)}, which did not."
         if self._queue.when_blocked != "backfill":
             return Finding(Cause.QUEUE_ORDER, f"{start} Queue {self._queue.name} lets no job overtake.")
+        # The reservation's time cannot be recomputed if jobs have varying progress, or if more than amounts decide.
         if self._run.world.parts.progress is not None or not fit.depends_on_amounts:
             return Finding(Cause.RESERVATION, f"{start} Queue {self._queue.name} starts no job that may delay it.")
         now_ns = self._state.now_ns

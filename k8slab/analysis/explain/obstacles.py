@@ -1,4 +1,15 @@
-"""Why a pod or a gang did not fit the nodes. An obstacle is the main cause only if its removal clears the backlog."""
+"""Why a pod or a gang did not fit the nodes.
+
+The backlog is the pods that wait for the same nodes. An obstacle is the main cause only if its removal would clear the
+backlog. Otherwise the main cause is a full cluster, and the obstacle is the second cause.
+
+A node matches if it passes the filters for taints and labels, has room if its free amounts suffice, and is unavailable
+if it is down, cordoned or being removed. `Obstacles.find` asks, in order:
+
+1. Could the matching nodes hold the pods if they were empty? (`_missing_nodes`)
+2. What stops the pods on the available nodes? (`_on_available_nodes`)
+3. Is a current or an earlier outage the real cause of that? (`_outage` and `_past_outage`)
+"""
 
 from __future__ import annotations
 
@@ -48,6 +59,7 @@ class Obstacles:
         self._diagnosis = diagnosis
         self._state = diagnosis.state
         self._fit = fit
+        # int64[R, N]: what each node would have free with only its DaemonSet pods.
         self._capacity = diagnosis.capacity()
 
     def find(self, recovered: Ints) -> Finding:
@@ -70,22 +82,29 @@ class Obstacles:
 
     @cached_property
     def _own_backlog(self) -> Backlog:
+        """The backlog of the matching nodes."""
         # With the mask itself instead of a copy, `_backlog` would call this property again.
         return self._backlog(self._fit.matching.copy())
 
     @cached_property
     def _all_available(self) -> Fit:
+        """The fit if no node were unavailable. It is `_fit` itself if none is."""
         return self._fit.variant(all_available=True) if len(self._fit.unavailable) else self._fit
 
     @cached_property
     def _anywhere(self) -> Fit:
-        """The fit without the topology key."""
+        """The fit without the topology key. It is `_fit` itself if the pods have no such key."""
         fit = self._fit
         return fit.variant(demand=fit.demand._replace(topology_key="")) if fit.demand.topology_key else fit
 
     # -- nodes that could not hold the pods even if they were empty -------------------------
 
     def _missing_nodes(self) -> Finding | None:
+        """Return a cause if the pods would not fit even on empty nodes.
+
+        If they would not fit with the unavailable nodes either, the cause is the topology key, the size of the matching
+        nodes, or the lack of any matching node. Otherwise, it is the unavailable nodes.
+        """
         available = self._all_available
         capacity = self._capacity
         if not len(available.domains_with_room(capacity)):
@@ -116,7 +135,8 @@ class Obstacles:
             names = listed(map(self._state.node_name, awaited.tolist()))
             return Finding(Cause.UNAVAILABLE, f"{_lead(finding)} It started as soon as {names} became available.")
         if finding.cause is not Cause.CONSTRAINTS:
-            # Otherwise one cordoned node would be blamed for every wait in an overloaded cluster.
+            # The unavailable nodes must clear the backlog, as far as its pods are small enough for them. Without this
+            # test, one cordoned node would be blamed for every wait in an overloaded cluster.
             backlog = self._backlog(available.matching).up_to(available.free[:, unavailable].max(axis=1))
             if not backlog.fits_in(available.free[:, available.matching]):
                 return None
@@ -136,6 +156,7 @@ class Obstacles:
         # An outage counts if it overlaps the time of the backlog, and if its node could hold one of the pods.
         is_relevant = (end_ns > start_ns) & self._all_available.with_room(self._capacity)[outages.node]
         resource = self._fit.scarcest
+        # The lost capacity times the length of the outages, which has the same unit as the backlog's work.
         lost = self._capacity[resource, outages.node[is_relevant]] @ (end_ns - start_ns)[is_relevant].astype(np.float64)
         if not is_relevant.any() or lost < _OUTAGE_SHARE * backlog.work[resource]:
             return None
@@ -149,6 +170,11 @@ class Obstacles:
     # -- the available nodes --------------------------------------------------------------------
 
     def _on_available_nodes(self) -> Finding:
+        """Say why the pods do not fit the available nodes.
+
+        The cases are, in order: nominated pods reserve the room; filters such as pod affinity reject every node; a
+        restriction keeps the pods off nodes with room; or there is too little room.
+        """
         fit = self._fit
         has_room = not len(fit.lacking) and bool(len(fit.domains_with_room(fit.free)))
         if has_room and (reserved := self._reservation()):
@@ -156,6 +182,7 @@ class Obstacles:
         if rejected := self._rejected_everywhere():
             lack = None if has_room else Finding(Cause.FULL, self._shortage(), self._resource)
             return rejected.along_with(lack)
+
         restriction = (self._constraint() if has_room else None) or self._topology() or self._excluded_nodes()
         if restriction is None:
             return self._lack_of_room(has_room=has_room)
@@ -190,9 +217,11 @@ class Obstacles:
 
     @cached_property
     def _rejected(self) -> Mask:
+        """bool[N]: the nodes that any filter of `_rejections` rejects."""
         return np.asarray(np.logical_or.reduce([np.zeros_like(self._fit.matching), *self._rejections.values()]))
 
     def _rejected_everywhere(self) -> Finding | None:
+        """Return a finding if the filters reject every matching node that is large enough for one of the pods."""
         if not self._rejections:
             return None
         nodes = self._fit.with_room(self._capacity)
@@ -211,12 +240,15 @@ class Obstacles:
             count = int((fit.has_room & self._rejected).sum())
             detail = f"{joined(names)} rejected the {counted(count, 'node')} with room."
             return _Restriction(Finding(Cause.CONSTRAINTS, detail, names[0]), fit.matching)
+        # The filters ran for one pod only. The pods of a gang with inter-pod constraints may also exclude each other.
         if len(fit.demand.pods) > 1 and not self._state.plain(fit.demand.pods).all():
             return _Restriction(Finding(Cause.CONSTRAINTS, self._pieces()), fit.matching)
         return None
 
     def _topology(self) -> _Restriction | None:
-        fit, anywhere = self._fit, self._anywhere
+        """Name the topology key if the pods would fit without it."""
+        fit = self._fit
+        anywhere = self._anywhere
         if anywhere is fit or not anywhere.fits:
             return None
         detail = self._pieces() if len(fit.domains_with_room(fit.free)) else self._shortage()
@@ -266,6 +298,7 @@ class Obstacles:
         )
 
     def _lack_of_room(self, *, has_room: bool) -> Finding:
+        """Decide among a full cluster, a fragmented cluster, and later arrivals that have overtaken the pods."""
         detail = self._pieces() if has_room else self._shortage()
         if len(self._anywhere.lacking):
             full = Finding(Cause.FULL, detail, self._resource)
@@ -276,6 +309,7 @@ class Obstacles:
         overtaken = self._overtaken()
         if overtaken is None:
             return full
+        # Overtaking is the main cause only if the explained pod, which is first in the backlog, is also the oldest.
         # With older pods in the backlog, another order would mostly move the wait to other pods.
         arrived_ns = self._diagnosis.run.history.arrived_ns[self._own_backlog.pods]
         return overtaken.along_with(full) if arrived_ns[0] <= arrived_ns.min() else full.along_with(overtaken)
@@ -304,13 +338,15 @@ class Obstacles:
 
     def _overtaken(self) -> Finding | None:
         """Name the later arrivals that were scheduled first, if the pods and all older pods fit in their place."""
-        state, fit = self._state, self._fit
+        state = self._state
+        fit = self._fit
         overtakers = self._diagnosis.overtakers(fit.demand.pods.item(0), fit.matching)
         is_starved = not len(overtakers) and self._can_starve
         if is_starved:
             overtakers = self._diagnosis.later_arrivals(fit.demand.pods.item(0), fit.matching)
         if not len(overtakers):
             return None
+        # Test the pods, and the older pods of the backlog, on the capacity that would be free without the overtakers.
         free = fit.free.copy()
         np.add.at(free.T, state.pod_node[overtakers], state.pod_request[overtakers])
         arrived_ns = self._diagnosis.run.history.arrived_ns[self._own_backlog.pods]

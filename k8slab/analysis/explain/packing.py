@@ -27,12 +27,16 @@ def can_pack(capacity: Ints, requests: Ints) -> bool:
         step = np.maximum(largest // _GRID_STEPS, 1)
         sizes, counts = _classes(requests // step * step)
     free = capacity.copy()
+    # Place one class at a time, starting with the class that needs the largest fraction of any resource of a node.
     for row in np.argsort(-(sizes / largest).max(axis=1), kind="stable")[:_MAX_CLASSES].tolist():
-        size, count = sizes[row], counts.item(row)
+        size = sizes[row]
+        count = counts.item(row)
         requested = size > 0
+        # By node, how many pods of this class fit.
         slots = (free[requested] // size[requested, None]).min(axis=0, initial=count)
         if slots.sum() < count:
             return False
+        # Fill the nodes in order: each takes the pods that the earlier nodes have left, up to its slots.
         earlier = np.cumsum(slots) - slots
         free -= size[:, None] * np.clip(count - earlier, 0, slots)
     return True
@@ -43,6 +47,7 @@ def can_share_devices(devices: Ints, units: Ints) -> bool:
     size = int(devices.max(initial=0))
     if not size:
         return True
+    # Split each request into whole devices and a remainder, and pack the devices as nodes with one resource.
     whole = np.full((units // size).sum(), size)
     return can_pack(devices[None, :], np.concatenate([whole, units % size])[:, None])
 

@@ -1,4 +1,9 @@
-"""Why a node autoscaler had not yet provided a node for pods that one of its groups could run."""
+"""Why a node autoscaler had not yet provided a node for pods that one of its groups could run.
+
+A lease is the cloud's record of one launched node. A group is suitable if a new node of it could run the pods. A
+backoff is a time in which the autoscaler does not use a group, after a failed launch. Masks of groups are bool[G], and
+masks of launches are bool[L].
+"""
 
 from __future__ import annotations
 
@@ -74,8 +79,10 @@ class PastScaleUps:
         self._fails_at_random = [group.instance_type.launch_failure > 0 for group in cloud.node_groups]
         self._scaler = node_autoscaler(diagnosis.run)
         self._limits = [] if self._scaler is None else group_limits(self._scaler, cloud, diagnosis.run.world)
+        # Karpenter launches no nodes in a drifted group, whose nodes no longer match their node pool.
         self._can_launch = np.array([DRIFTED_LABEL not in group.template.labels for group in cloud.groups])
         karpenter = diagnosis.run.world.find_controller(KarpenterLoop)
+        # The times in which Karpenter avoids a group after a spot interruption.
         self._avoided = [] if karpenter is None else karpenter.avoided
         self._templates = tuple(group.template for group in cloud.groups)
         rows = [
@@ -127,7 +134,16 @@ class PastScaleUps:
         return Finding(Cause.BOOTING, detail, self._groups[launches.group[last]].name, "boot")
 
     def find(self, fit: Fit, end_ns: int) -> Finding | None:
-        """Say why the pods have no new node, or return None if no group could run them. The wait ends at `end_ns`."""
+        """Say why the pods have no new node, or return None if no group could run them. The wait ends at `end_ns`.
+
+        The cases are, in order:
+
+        1. The pods' priority is too low for a scale-up.
+        2. A launch for the pods is in progress.
+        3. A suitable group can grow, and the autoscaler has yet to act.
+        4. All suitable groups are at a limit.
+        5. The groups that are not at a limit are in a backoff, or are avoided.
+        """
         if self._scaler is None:
             return None
         suitable = fit.on_templates(self._templates) & self._can_launch
@@ -138,20 +154,25 @@ class PastScaleUps:
         at_limit = self._limit(limits) if len(limits) == suitable.sum() else None
         if cutoff := self._cutoff(pod, suitable):
             return cutoff.along_with(at_limit)
+
         can_grow = suitable.copy()
         can_grow[list(limits)] = False
         backoffs = self._current(self._backoffs, can_grow)
         avoided = self._current(self._avoided, can_grow)
         can_grow[[backoff.group for backoff in (*backoffs, *avoided)]] = False
+
         considered_ns = self._considered_ns(pod)
         booting = self._booting() & suitable[self._launches.group]
         if can_grow.any():
-            # A group that can grow has launched all that the pods of that time need.
+            # While a group can grow, the autoscaler launches all that pending pods need. So any launch since the pod
+            # was first considered counts as a launch for the pod.
             is_for_pod = self._launches.launched_ns >= considered_ns
         else:
+            # No group can grow, so the booting nodes count only if they also hold the pods that came earlier.
             is_for_pod = booting & self._have_room_for(pod, booting)
         if launch := self._launch_in_progress(booting & (is_for_pod | self._join_after(end_ns))):
             return launch
+
         if can_grow.any():
             return self._delay(can_grow, considered_ns, end_ns)
         if not backoffs and not avoided:
@@ -165,6 +186,7 @@ class PastScaleUps:
         if self._scaler is None or not len(groups):
             return None
         available = np.array([self._templates[group].available for group in groups.tolist()])
+        # By matching group and resource, whether a new node has less than the largest pod requests.
         is_short = available < fit.largest_request
         if not is_short.any(axis=1).all():
             return None
@@ -183,6 +205,7 @@ class PastScaleUps:
         return bool(self._reached_limits(self._can_launch))
 
     def _current(self, backoffs: list[Backoff], groups: Mask) -> list[Backoff]:
+        """Return the backoffs of some groups that are in effect at the time of the state."""
         now_ns = self._state.now_ns
         return [
             backoff for backoff in backoffs if groups[backoff.group] and backoff.start_ns <= now_ns < backoff.end_ns
@@ -293,6 +316,7 @@ class PastScaleUps:
         setting = "scan_interval" if isinstance(scaler, ClusterAutoscaler) else "batch_max"
         patience_ns = _ROUNDS * duration_ns(getattr(scaler, setting)) + _COLLECTION_NS
         launches = self._launches
+        # `next_ns` is the next launch or failed launch of a group that can grow, or else the end of the wait.
         later = can_grow[launches.group] & (launches.launched_ns > now_ns)
         failures_ns = [
             backoff.start_ns for backoff in self._backoffs if can_grow[backoff.group] and backoff.start_ns > now_ns
@@ -302,6 +326,7 @@ class PastScaleUps:
             return None
         if now_ns < considered_ns:
             setting = "new_pod_delay"
+        # Name the group of the next launch, or else the first group that can grow.
         group = self._groups[launches.group[later.argmax()] if later.any() else can_grow.argmax()].name
         value = format_duration(duration_ns(getattr(scaler, setting)))
         return Finding(Cause.SCALE_UP_DELAY, f"Group {group} could grow, and {setting} is {value}.", group, setting)

@@ -49,6 +49,7 @@ def longest_table(longest: pd.DataFrame, evidence: Sequence[Evidence] | None, ki
 
 def longest_section(table: pd.DataFrame) -> dict[str, Any]:
     """Return the section with the rows of one or more results of `longest_table`."""
+    # The columns that are not facts of the evidence, such as the name and the wait time, are always kept.
     names = [name for name in table.columns if name not in LABELS]
     facts = [label for label in _FACTS if label in table]
     table = table[[*names, *facts]].fillna("-")

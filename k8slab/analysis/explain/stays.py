@@ -1,4 +1,7 @@
-"""The stays of pods on nodes, and the waits between them, derived from the journal."""
+"""The stays of pods on nodes, and the waits between them, derived from the state's journal of changes.
+
+A stay is the time from a pod's binding until the pod leaves the node. A span is a stay or a wait.
+"""
 
 from __future__ import annotations
 
@@ -49,16 +52,22 @@ class Spans(NamedTuple):
 def pod_spans(run: RunRecord) -> Spans:
     """Return all waits and stays of the pods of a run."""
     journal = run.world.state.journal.columns(copy=False)
-    event, time_ns = journal["verb"], journal["time_ns"]
+    event = journal["verb"]
+    time_ns = journal["time_ns"]
     begins = (event == ADDED) | (event == BOUND) | (event == UNBOUND)
+
+    # The journal rows that begin or end a span, grouped by pod. The stable sort keeps each pod's rows in time order.
     rows = np.flatnonzero(begins | (event == FINISHED) | (event == REMOVED))
     rows = rows[np.argsort(journal["pod_row"][rows], kind="stable")]
     pod = journal["pod_row"][rows]
     same_pod = pod[1:] == pod[:-1]
+
+    # By journal row: the next such row of the same pod, or -1, and the time since the pod's previous such row.
     following = np.full(len(event), -1)
     following[rows[:-1][same_pod]] = rows[1:][same_pod]
     wait_ns = np.zeros(len(event), dtype=np.int64)
     wait_ns[rows[1:][same_pod]] = np.diff(time_ns[rows])[same_pod]
+
     first = np.flatnonzero(begins)
     last = following[first]
     return Spans(
@@ -79,6 +88,7 @@ def stay_ends(run: RunRecord, stays: Spans) -> pd.DataFrame:
     succeeded = (event == FINISHED) & (journal["value"][stays.last] == SUCCEEDED)
     action, reason = _ending_actions(run, stays, (event >= 0) & ~succeeded)
     _, node_removed_ns = run.history.node_lifetimes()
+    # The first condition that holds decides. A stay for which none holds ended with the pod's deletion.
     conditions = {
         "running": event < 0,
         "succeeded": succeeded,
@@ -118,6 +128,7 @@ def pod_intervals_frame(run: RunRecord) -> pd.DataFrame:
     spans = pod_spans(run)
     stays = spans.take(spans.node >= 0)
     ends = stay_ends(run, stays)
+    # By pod row, the position in `frames.pods`, which has only the pods that arrived.
     position = np.cumsum(run.history.arrived_ns < NEVER) - 1
     return pd.DataFrame(
         {

@@ -1,4 +1,8 @@
-"""Split the waits of pods or jobs by cause."""
+"""Split the waits of pods or jobs by cause.
+
+`moments` chooses the times at which waits are checked, `with_causes` finds the cause at each time, and the functions
+that end in `_frame` add up the waiting that each time stands for.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +22,12 @@ from k8slab.domain.instants import SECOND_NS
 from k8slab.errors import UnknownName
 from k8slab.units import format_duration
 
+# The largest and the smallest default number of checked moments.
 _SAMPLES: Final = 1000
 _MIN_SAMPLES: Final = 100
 # The budget of pod reads: the default number of samples, times the bound pods that each check may have to read.
 _POD_READS: Final = 2_000_000
+# The number of longest waits that are listed, and the normal quantile of a 95 % confidence interval.
 _LONGEST: Final = 10
 _Z_95: Final = 1.96
 
@@ -59,8 +65,11 @@ def pod_waits(diagnosis: Diagnosis) -> Waits:
 def _job_waits(diagnosis: Diagnosis) -> Waits:
     """Return the intervals in which jobs had no nodes, between their submission and their end."""
     outcomes = diagnosis.run.frames.job_outcomes
-    table, segments = outcomes.table, outcomes.segments
+    table = outcomes.table
+    segments = outcomes.segments
     jobs = outcomes.submitted[outcomes.status[outcomes.submitted] != REJECTED]
+    # A segment is an interval in which a job ran. A wait starts at the submission or at the end of a segment, and it
+    # ends at the start of a segment or at the end of the job.
     job = np.concatenate([jobs, segments.job])
     start_ns = np.concatenate([table.submit_ns[jobs], segments.end_ns])
     end_ns = np.concatenate([np.minimum(outcomes.end_ns[jobs], diagnosis.run.until_ns), segments.start_ns])
@@ -71,6 +80,7 @@ def _job_waits(diagnosis: Diagnosis) -> Waits:
 
 def default_samples(diagnosis: Diagnosis) -> int:
     """Return the number of moments that can be checked in a few seconds."""
+    # The largest number of pods that were running at once.
     bound = int(np.cumsum(diagnosis.run.history.running.change).max(initial=1))
     return min(max(_POD_READS // bound, _MIN_SAMPLES), _SAMPLES)
 
@@ -82,30 +92,36 @@ def moments(diagnosis: Diagnosis, waits: Waits, samples: float) -> pd.DataFrame:
     `samples` suffice, there is a row for each change of the state. Otherwise the total wait is cut into equal parts,
     with one random time in each, and the column `sampled` is True.
     """
-    # The pods of a gang wait for the same cause.
-    first, pods = equal_rows(np.column_stack([waits.end_ns, waits.start_ns, diagnosis.units_of(waits.pod)]))
+    # The pods of a gang wait for the same cause, so equal waits of one job are merged. `pod_counts` has their numbers.
+    first, pod_counts = equal_rows(np.column_stack([waits.end_ns, waits.start_ns, diagnosis.units_of(waits.pod)]))
     pod, start_ns, end_ns = waits.take(first)
+
+    # By wait: the index in `change_ns` of the last change up to its start, and the number of states during the wait.
     change_ns = diagnosis.change_ns
     first = change_ns.searchsorted(start_ns, side="right") - 1
     counts = change_ns.searchsorted(end_ns) - first
+
+    # Both branches give `wait`, the wait of each moment, and `change`, the last change up to the moment.
     sampled = counts.sum() > samples
     if sampled:
         count = int(samples)
         # Lay all waits end to end, each weighted by its pods, and draw one point in each equal part.
-        ends = np.cumsum((end_ns - start_ns) * pods.astype(np.float64))
+        ends = np.cumsum((end_ns - start_ns) * pod_counts.astype(np.float64))
         points = (np.arange(count) + np.random.default_rng(0).random(count)) * ends[-1] / count
         wait = ends.searchsorted(points).clip(max=len(ends) - 1)
-        before_end_ns = np.maximum((ends[wait] - points) / pods[wait], 1).astype(np.int64)
+        # Convert each point into a time within its wait, and move it back to the change that began the state.
+        before_end_ns = np.maximum((ends[wait] - points) / pod_counts[wait], 1).astype(np.int64)
         change = change_ns.searchsorted(end_ns[wait] - before_end_ns, side="right") - 1
         at_ns = np.maximum(change_ns[change], start_ns[wait])
         weight_ns = np.full(count, ends[-1] / count)
     else:
         wait = np.repeat(np.arange(len(pod)), counts)
-        # The consecutive indices of the changes during each wait, starting at the wait's `first`.
+        # The consecutive indices of the changes during each wait, starting at the wait's `first`. With first [4, 9]
+        # and counts [2, 3], they are [4, 5, 9, 10, 11].
         change = np.arange(len(wait)) + (first - np.cumsum(counts) + counts)[wait]
         at_ns = np.maximum(change_ns[change], start_ns[wait])
         next_ns = np.minimum(np.append(change_ns, diagnosis.run.until_ns)[change + 1], end_ns[wait])
-        weight_ns = (next_ns - at_ns) * pods[wait].astype(np.float64)
+        weight_ns = (next_ns - at_ns) * pod_counts[wait].astype(np.float64)
     columns = {"pod": pod[wait], "at_ns": at_ns, "end_ns": end_ns[wait], "weight_ns": weight_ns}
     return pd.DataFrame(columns).assign(sampled=sampled)
 
@@ -214,6 +230,7 @@ def find_longest(diagnosis: Diagnosis, kind: str) -> LongestWaits:
     waits = waits_of(diagnosis, kind)
     total_ns = pd.Series(waits.end_ns - waits.start_ns).groupby(waits.pod).sum().nlargest(_LONGEST)
     pods = total_ns.index.to_numpy(np.int64)
+    # Each of the longest waits needs only its main cause, so it gets a small part of the samples.
     samples = max(default_samples(diagnosis) // 30, 5)
     chosen = [moments(diagnosis, waits.take(waits.pod == pod), samples) for pod in pods]
     rows = {}

@@ -1,4 +1,8 @@
-"""The JSON document that the page reads: the timelines within a window, aggregated if they are too large."""
+"""The JSON document that the page reads: the timelines within a window, aggregated if they are too large.
+
+A stay is the time that a pod spends on one node, and the page draws it as a bar. Each timeline becomes a variant, which
+is one of the runs that the page compares.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +26,7 @@ MAX_BARS: Final = 300_000
 MAX_EVENTS_PER_KIND: Final = 20_000
 _MAX_TIME_BINS: Final = 500
 _PEAK_BINS: Final = 2000
+# The columns whose values are on the horizontal axis, and are rounded.
 _POSITIONS: Final = ("start", "end", "at", "wait")
 _MAX_REPLICA_STEPS: Final = 10_000
 _POSITION_DECIMALS: Final = 3
@@ -120,7 +125,9 @@ def _resource(column: str) -> dict[str, Any]:
 
 def _within(timeline: Timeline, window: Window) -> Timeline:
     """Drop what lies outside the window, and the pods that then have neither a stay nor a wait."""
-    stays, waits = window.overlapping(timeline.stays), window.overlapping(timeline.waits)
+    stays = window.overlapping(timeline.stays)
+    waits = window.overlapping(timeline.waits)
+    # The pods that remain, in ascending order. Each table's column `pod` is renumbered to positions in this array.
     kept = np.union1d(stays["pod"], waits["pod"])
     longest = timeline.causes.longest
     return replace(
@@ -147,6 +154,7 @@ def _aggregated(timeline: Timeline, window: Window) -> Timeline:
     node_count = len(timeline.nodes)
     bins = int(np.clip(MAX_BARS // max(node_count, 1), 1, _MAX_TIME_BINS))
     edges = np.linspace(window.start, window.end, bins + 1)
+    # Each stay adds its requests to its node at its start, and subtracts them at its end.
     positions = np.maximum(np.concatenate([stays["start"], stays["end"]]), window.start)
     nodes = np.tile(stays["node"], 2)
     means = {}
@@ -196,6 +204,7 @@ def _variant(timeline: Timeline, columns: list[str]) -> dict[str, Any]:
 
 def _causes(timeline: Timeline) -> dict[str, Any]:
     causes = timeline.causes
+    # Replace the label of each period's wait with its position. A wait outside the window gets -1.
     periods = causes.periods.assign(wait=timeline.waits.index.get_indexer(causes.periods["wait"]))
     return {
         "periods": _table(periods[periods["wait"] >= 0]),

@@ -1,4 +1,8 @@
-"""The causes of a run's waits: of each wait, of all pending pods over time, and of the longest waits."""
+"""The causes of a run's waits: of each wait, of all pending pods over time, and of the longest waits.
+
+A check is the cause that the run has found for one pod at one moment. Small runs check every change of the state, and
+large runs check a sample of moments. A unit is a set of pods that wait together: a job, or a single pod.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,8 @@ def run_causes(run: RunRecord, waits: pd.DataFrame) -> Causes:
     """Return the causes of `Timeline.waits`, as far as a loaded run has them."""
     if run.wait_tables is None or waits.empty:
         return Causes()
-    pods, checks = run.frames.pods, run.wait_checks
+    pods = run.frames.pods
+    checks = run.wait_checks
     longest = _longest(run.wait_tables.longest_waits, pods, run.waiting_kind)
     longest["evidence"] = pd.Series(_fields(run.wait_evidence, len(longest)), longest.index, object)
     if checks is None:
@@ -66,6 +71,7 @@ def cause_periods(waits: pd.DataFrame, checks: WaitChecks, units: Ints) -> pd.Da
             "cause": np.array(checks.cause, dtype=object),
         }
     )
+    # Pair each wait with the checks of its unit, and keep the checks that fall within the wait.
     pairs = waits.assign(wait=waits.index, unit=units[waits["pod"]]).merge(moments, on="unit")
     pairs = pairs[(pairs["at"] >= pairs["start"] - _ROUNDING_S) & (pairs["at"] < pairs["end"])]
     pairs = pairs.assign(at=np.maximum(pairs["at"], pairs["start"])).sort_values(["wait", "at"], ignore_index=True)
@@ -100,9 +106,11 @@ def estimated_pending(periods: pd.DataFrame, waits: pd.DataFrame) -> dict[str, S
         return {}
     total = Steps.total(waits["start"], waits["end"])
     is_waiting = total.value > 0
+    # The intervals are cut where the first pod begins or the last pod stops to wait, and at every tenth moment.
     switches = total.start[np.diff(is_waiting, prepend=False)]
     edges = np.union1d(switches, np.unique(periods["at"])[_POOLED_MOMENTS::_POOLED_MOMENTS])
     interval = edges.searchsorted(periods["at"], side="right") - 1
+    # Each row stands for an equal part of the total wait. Spread over its interval, that is a mean number of pods.
     wait_per_row = (waits["end"] - waits["start"]).sum() / len(periods)
     pooled = periods.assign(
         start=edges[interval], end=edges[interval + 1], pods=wait_per_row / np.diff(edges)[interval]

@@ -100,7 +100,9 @@ def _split_at_resizes(stays: pd.DataFrame, frames: RunFrames) -> pd.DataFrame:
 
 def _waits(frames: RunFrames, end: float) -> pd.DataFrame:
     """Return the wait before each stay, and the last wait of each pod that did not get a node again."""
-    pods, intervals = frames.pods, frames._built_in("pod_intervals")
+    pods = frames.pods
+    intervals = frames._built_in("pod_intervals")
+    # A pod's last wait is what remains of its total pending time after the waits before its stays.
     before_stays = np.bincount(intervals["pod_row"], intervals["wait_s"], len(pods))
     length = np.concatenate([intervals["wait_s"], pods["pending_s"] - before_stays])
     wait_end = np.concatenate([intervals["start_s"], pods["ended_s"].fillna(end)])

@@ -160,9 +160,11 @@ def described_pods(pods: pd.DataFrame, wait: npt.ArrayLike) -> pd.DataFrame:
 
 def node_rows(nodes: pd.DataFrame, names: pd.Series, at: pd.Series) -> Ints:
     """Return the row of the node that has each name at each time, or -1. A new node can reuse a removed one's name."""
+    # Start with the first node of each name. An unknown name is found at -1, which selects the appended -1.
     is_first = ~nodes["name"].duplicated().to_numpy()
     found = pd.Index(nodes["name"][is_first]).get_indexer(names)
     rows = np.append(np.flatnonzero(is_first), -1)[found]
+    # A later node of the same name takes over from its start.
     for row in np.flatnonzero(~is_first):
         rows[(names == nodes["name"].iloc[row]) & (at >= nodes["start"].iloc[row])] = row
     return np.asarray(rows)

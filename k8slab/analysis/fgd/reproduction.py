@@ -35,6 +35,7 @@ _CURVE_LABELS: Final = {
     "frag_amount": "fragmented share of capacity",
     "frag_ratio": "fragmented share of idle",
 }
+# The highest load in the figures, as the arrived GPU demand in percent of the capacity.
 _LAST_LOAD: Final = 120
 # The bar charts: figure -> (trace name prefix, pod type for the title, x axis label, divisor that converts the number
 # in the trace name to percent).

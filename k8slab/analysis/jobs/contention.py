@@ -20,20 +20,25 @@ _HIGHEST_USUAL_SPEED: Final = 2
 
 def contention_notices(run: RunRecord) -> list[Notice]:
     """Return a notice if a run without a speed model has pods with a run time on a node that lacks CPU."""
-    world, state = run.world, run.world.state
+    world = run.world
+    state = run.world.state
     if world.delivered is not None:  # `OvercommitReporter` knows what such a run's pods got.
         return []
     cpu = state.schema.index(CPU)
     if run.simulation.speed or not (world.usage.exceeds_requests(cpu) or world.policy.may_overfill):
         return []
+    # Each change is a pod that arrives on a node (sign 1) or leaves it (sign -1).
     bindings = run.history.bindings()
     # Group the changes by node (column 1). The stable sort keeps each node's changes in the order of time.
     order = np.argsort(bindings[1], kind="stable")
     at_ns, node, pod, sign = (column[order].astype(np.int64) for column in bindings)
     first = np.searchsorted(node, node)  # for each change, the position of its node's first change
-    # Running sums within each node give its CPU usage and its number of pods with a run time after each change.
+
+    # After each change: the node's CPU usage, and its number of pods with a finite run time. Each is a running sum
+    # over all changes, minus the sum before the node's first change.
     changes = sign * world.usage.full(pod, cpu), sign * (world.kubelets.lifetime(pod) < NEVER)
     used, finite = (total[1:] - total[first] for total in (np.append(0, np.cumsum(change)) for change in changes))
+
     # These values hold until the node's next change, or until the end of the run.
     has_next = np.append(np.diff(node) == 0, False)[: len(node)]
     next_ns = np.where(has_next, np.roll(at_ns, -1), run.until_ns)
@@ -72,7 +77,9 @@ def slowdown_notices(run: RunRecord) -> list[Notice]:
     progress = run.world.parts.progress
     if progress is None or progress.top_speed <= _HIGHEST_USUAL_SPEED or not run.simulation.speed:
         return []
-    outcomes, jobs = run.frames.job_outcomes, run.frames.jobs
+    outcomes = run.frames.job_outcomes
+    jobs = run.frames.jobs
+    # Only elastic jobs have a nominal size.
     is_fixed = outcomes.table.nominal[outcomes.submitted] == 0
     running_s = jobs["jct_s"] - jobs["total_wait_s"] - jobs["overhead_s"]
     count = int((is_fixed & (jobs["duration_s"] > _HIGHEST_USUAL_SPEED * running_s + 1e-6)).sum())

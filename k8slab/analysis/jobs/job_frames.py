@@ -115,12 +115,14 @@ def jobs_frame(outcomes: JobOutcomes) -> pd.DataFrame:
     frame |= {"preemptions": totals["preemptions"], "resizes": totals["resizes"]}
     for column, name in (("total_wait_s", "wait_ns"), ("overhead_s", "overhead_ns"), ("lost_work_s", "lost_ns")):
         frame[column] = _seconds(totals[name])
+    # If the run tracks the progress of jobs, its lost work and requeues replace the values derived from the pods.
     if outcomes.world.parts.progress is not None:
         frame["lost_cpu_s"] = frame["lost_work_s"] * table.total[jobs, state.schema.index(CPU)] / 1000
         frame["lost_gpu_s"] = frame["lost_work_s"] * (table.total[jobs] @ milli_units(table.resources)) / MILLI_PER_GPU
         frame["requeues"] = outcomes.world.parts.progress.requeues[jobs]
     frame["finish_time_fairness"] = jct_s / _fair_share_time_s(outcomes, duration_s)
     if len(jobs):
+        # Without deadlines, the table has no such column.
         with suppress(UnknownName):
             frame["deadline_s"] = frame["submit_s"] + table.column(DUE_IN_S)[jobs]
     if outcomes.world.parts.dependencies is not None:
@@ -142,20 +144,26 @@ def _fair_share_time_s(outcomes: JobOutcomes, duration_s: Floats) -> Floats:
     start_ns = table.submit_ns[jobs]
     end_ns = np.minimum(outcomes.end_ns[jobs], history.until_ns)
     competes = np.isin(outcomes.status[jobs], [COMPLETED, RUNNING, WAITING, FAILED])
+
+    # `at_ns` has the starts of all jobs, followed by their ends. `order` sorts these events by time.
     at_ns = np.concatenate([start_ns, end_ns])
     order = np.argsort(at_ns, kind="stable")
-    # `area` is the integral of the number of competing jobs, up to each job's start and then up to each job's end.
+    # `present` is the number of competing jobs after each sorted event. `area` is its integral up to each event, in the
+    # order of `at_ns`. So the difference between the two halves of `area` is the integral over each job's lifetime.
     area = np.zeros(len(at_ns))
     present = np.concatenate([competes, -1.0 * competes])[order].cumsum()
     area[order[1:]] = (present[:-1] * np.diff(at_ns[order])).cumsum()
     mean_jobs = (area[len(jobs) :] - area[: len(jobs)]) / np.maximum(end_ns - start_ns, 1)
+
     share = np.zeros(len(jobs))  # each job's largest fraction of any resource
     for resource, name in enumerate(table.resources):
         if name != PODS and (requests := table.total[jobs, resource]).any():
             usable = history.usable(resource)
             varies = usable.at_ns.any()
+            # The mean capacity between each job's start and end. If all changes are at time 0, their sum is enough.
             capacity = usable.means(at_ns.reshape(2, -1).T)[:, 0] if varies else usable.change.sum()
             share = np.maximum(share, requests / np.maximum(capacity, 1))
+    # A job that needs more than 1 / N of the cluster runs slower on that part, by the ratio of the two.
     slowdown = np.maximum(mean_jobs * share, 1)
     return np.where(duration_s > 0, duration_s * slowdown, np.nan)
 

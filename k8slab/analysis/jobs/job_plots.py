@@ -49,6 +49,7 @@ def cdf(frames: Mapping[str, pd.DataFrame], metric: str = "jct", warmup_ns: int 
     for position, (queue, frame) in enumerate(frames.items(), start=len(ax.lines)):
         # A job that never started has a total wait so far, but the metrics leave it out.
         values = np.sort(frame.loc[frame["start_s"].notna(), column].dropna().to_numpy())
+        # Thin the values to about _MAX_POINTS, and add the largest value and the right end of the axis.
         points = np.unique(np.concatenate([values[:: len(values) // _MAX_POINTS + 1], values[-1:], [right]]))
         percent = 100 * np.searchsorted(values, points, side="right") / len(frame)
         ax.step(
@@ -112,9 +113,11 @@ def gantt(
     color_of = {tenant: style.color(position) for position, tenant in enumerate(tenants)}
     colors = [color_of.get(tenant, style.theme().ink) for tenant in jobs["tenant"]]
     parts = _segments(run, first, len(jobs))
+    # For each interval in which a job ran: the job's row in the chart, and its size relative to the job's largest.
     row = parts["job_row"].to_numpy() - first
     ended_by = parts["ended_by"].to_numpy()
-    start, end = parts["start_s"].to_numpy() * scale, parts["end_s"].to_numpy() * scale
+    start = parts["start_s"].to_numpy() * scale
+    end = parts["end_s"].to_numpy() * scale
     size = (parts["pods"] / parts.groupby("job_row")["pods"].transform("max")).to_numpy()
     # Draw each job's whole life as waiting, erase the running parts, and draw them with a width that shows their size.
     ax.hlines(rows, submit_s * scale, end_s * scale, colors=waiting_color, linewidth=width)
@@ -131,6 +134,7 @@ def gantt(
     shown = {name: color for name, color in entries.items() if color in (waiting_color, *colors)}
     bars = [Line2D([], [], color=color, linewidth=5, label=name) for name, color in shown.items()]
     style.legend(ax, handles=[*bars, *marks])
+    # The most job labels on the y axis. A panel of a larger figure has space for fewer.
     if style.panel_inches(ax):
         labels = 6
     elif len(jobs) <= _MAX_JOB_LABELS:

@@ -52,7 +52,8 @@ def order_notices(world: World) -> list[Notice]:
     scheduler = world.scheduler
     if not isinstance(scheduler, JobScheduler) or scheduler.parts.queue.order is KUBERNETES.order:
         return []
-    queue, table = scheduler.parts.queue, scheduler.parts.table
+    queue = scheduler.parts.queue
+    table = scheduler.parts.table
     if table.count < 2:
         return []
     inputs = scheduler.order_inputs(world.clock.now())
@@ -89,6 +90,7 @@ def _absent_request_texts(queue: str, attributes: set[str], table: JobTable) -> 
         "cpu": CPU in requested,
         "memory_bytes": MEMORY in requested,
     }
+    # Both dicts map the word for a resource to the job attribute that reads it.
     present = {_REQUESTS[attribute]: attribute for attribute, is_requested in by_attribute.items() if is_requested}
     absent = {_REQUESTS[name]: name for name in sorted(attributes & _REQUESTS.keys()) if _REQUESTS[name] not in present}
     others = [f"{word} (job.{attribute})" for word, attribute in present.items()]

@@ -1,4 +1,8 @@
-"""What happened to each job of a run, derived from the journal. Uses only NumPy."""
+"""What happened to each job of a run, derived from the state's journal of changes. Uses only NumPy.
+
+Shapes use J jobs, P pods, R resources, T tenants and B time bins. A segment is an interval in which a job held a
+constant set of pods.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +40,7 @@ _BOUND, _UNBOUND, _RESTARTED, _FINISHED, _REMOVED = (
 )
 SEGMENT_ENDS: Final = ("completion", "stop", "resize", "running")
 _NAMES_LISTED: Final = 5
+# By status, the code and the message of its notice. A message takes the number of jobs and their names.
 _UNSTARTED: Final = {
     TOO_LARGE: ("too-large", "The cluster is too small for {0}, which did not block the queue: {1}."),
     INCOMPLETE_GANG: ("incomplete-gang", "Fewer pods than the minimum count arrived for {0}: {1}."),
@@ -99,7 +104,8 @@ class JobOutcomes:
     @cached_property
     def status(self) -> Ints:
         """int64[J]: an index into STATUSES."""
-        state, table = self.world.state, self.table
+        state = self.world.state
+        table = self.table
         arrived = table.per_job(np.add, (self.history.arrived_ns < NEVER).astype(np.int64))
         is_held = np.zeros(state.pod_count, dtype=np.bool_)
         is_held[self._held_rows] = True
@@ -130,6 +136,7 @@ class JobOutcomes:
 
     @property
     def _held_rows(self) -> Ints:
+        """The rows of the pods that still wait for the jobs on which they depend."""
         dependencies = self.world.parts.dependencies
         return np.zeros(0, dtype=np.int64) if dependencies is None else dependencies.held_rows
 
@@ -153,6 +160,7 @@ class JobOutcomes:
         if not state.pod_count:
             return np.zeros(0)
         event_type, pod, node, time_ns = state.record(0)
+        # A cut is an entry at which a bound pod loses its node or fails, or at which its container restarts.
         is_cut = (
             (event_type == _UNBOUND)
             | (event_type == _REMOVED)
@@ -161,12 +169,14 @@ class JobOutcomes:
         is_cut = (is_cut & (node >= 0)) | (event_type == _RESTARTED)
         if not is_cut.any():
             return np.zeros(state.pod_count)
-        # Within one pod's entries, each cut directly follows the start that it ends.
+        # Take the bindings and the cuts of the pods that have a cut, grouped by pod in time order. Each cut then
+        # directly follows the entry that began its run, which is a binding or an earlier restart.
         entries = np.flatnonzero((is_cut | (event_type == _BOUND)) & np.isin(pod, pod[is_cut]))
         entries = entries[np.argsort(pod[entries], kind="stable")]
         (cuts,) = is_cut[entries].nonzero()
         starts = entries[cuts - 1]
         ends = entries[cuts]
+        # The value of a restart is the time at which the container runs again, after any backoff.
         value = state.journal.columns(copy=False)["value"]
         began_ns = np.where(event_type[starts] == _RESTARTED, value[starts], time_ns[starts])
         lost_s = np.maximum(time_ns[ends] - began_ns, 0) / SECOND_NS
@@ -176,31 +186,41 @@ class JobOutcomes:
     def segments(self) -> Segments:
         """When each job ran, and with how many pods."""
         state = self.world.state
+        # Each entry is a pod that arrives on a node (sign 1) or leaves it (sign -1).
         at_ns, _, pod, sign = self.history.bindings()
         job = self.table.jobs_of(pod.astype(np.int64))
         # Group the entries by job. Pods without a job sort first and are dropped.
         order = np.argsort(job, kind="stable")[np.count_nonzero(job < 0) :]
         job, at_ns, pod, sign = job[order], at_ns[order], pod[order], sign[order]
-        # The last entry of each job and time step, and the job's size after it.
+
+        # A step is all entries of one job at one time. `last` is the last entry of each step, and `first` is the first
+        # entry of the step's job.
         last = np.flatnonzero(np.append((np.diff(job) != 0) | (np.diff(at_ns) != 0), True)[: len(job)])
         changes = sign, sign * (state.pod_request @ milli_units(state.schema.names))[pod]
         first = np.searchsorted(job, job[last])
+        # The job's pods and milli-GPUs after each step are the sums of the changes from `first` to `last`.
         sums = (np.append(0, np.cumsum(change)) for change in changes)
         pods, gpus = (total[last + 1] - total[first] for total in sums)
+
         # A segment starts at each step that leaves the job with pods, and ends at the job's next step, if any.
+        # `starts` and `ends` are indices of steps. A segment is open if its job has no later step.
         (starts,) = pods.nonzero()
         ends = np.minimum(starts + 1, len(last) - 1)
         job, at_ns = job[last], at_ns[last]
         is_open = (ends == starts) | (job[ends] != job[starts])
         completes = (pods[ends] == 0) & (self.status[job[ends]] == COMPLETED) & (self.end_ns[job[ends]] == at_ns[ends])
-        # The numbers are indices into SEGMENT_ENDS: running, completion, stop, and otherwise resize.
+        # The numbers are indices into SEGMENT_ENDS: running, completion, stop, and otherwise resize. A job that has as
+        # many pods after the step as before has lost pods and got others at once, which counts as a stop.
         ended_by = np.select([is_open, completes, (pods[ends] == 0) | (pods[ends] == pods[starts])], [3, 0, 1], 2)
         end_ns = np.where(is_open, self.history.until_ns, at_ns[ends])
         return Segments(job[starts], at_ns[starts], end_ns, pods[starts], gpus[starts], ended_by)
 
     @cached_property
     def totals(self) -> dict[str, Ints]:
-        """The counts and times, int64[J], of `JobProgress`, also for a run without one."""
+        """By name, a total of each job, int64[J]: "resizes", "overhead_ns", "preemptions", "lost_ns" and "wait_ns".
+
+        They come from `JobProgress` if the run has one, and otherwise from the journal.
+        """
         table = self.table
         progress = self.world.parts.progress
         until_ns = self.history.until_ns
@@ -220,6 +240,8 @@ class JobOutcomes:
             for job in progress.running:
                 totals["overhead_ns"][job] += progress.overhead_until(job, until_ns)
         totals["preemptions"] += np.bincount(jobs, minlength=table.count)
+
+        # The wait is the job's lifetime without the time in which it ran.
         totals["wait_ns"] = np.minimum(self.end_ns, until_ns) - table.submit_ns[: table.count]
         if self._run_without_gaps:
             totals["wait_ns"] = np.minimum(totals["wait_ns"], self.start_ns - table.submit_ns[: table.count])
@@ -238,13 +260,16 @@ class JobOutcomes:
 
     def tenant_usage(self, edges_ns: Ints) -> Floats:
         """Return float64[T, B, R]: the mean requests of each tenant's pods on ready nodes in each bin."""
-        state, table = self.world.state, self.table
+        state = self.world.state
+        table = self.table
         event_type, pod, node, time_ns = state.record(0)
+        # The entries at which a pod of a job arrives on a node or leaves it, before the end of the last bin.
         (entries,) = (np.isin(event_type, [_BOUND, _UNBOUND, _FINISHED, _REMOVED]) & (node >= 0)).nonzero()
         entries = entries[(table.jobs_of(pod[entries]) >= 0) & (time_ns[entries] < edges_ns[-1])]
         at_ns = np.maximum(time_ns[entries], edges_ns[0])
         bins = len(edges_ns) - 1
         tenants = len(table.tenants)
+        # For each entry: its bin, its index in a flattened [T, B] table, and the part of the bin that lies before it.
         position = np.searchsorted(edges_ns, at_ns, side="right") - 1
         cell = table.tenant[table.job_of[pod[entries]]] * bins + position
         fraction_before = (at_ns - edges_ns[position]) / np.diff(edges_ns)[position]
@@ -256,6 +281,7 @@ class JobOutcomes:
             level = np.bincount(cell, change, tenants * bins).reshape(tenants, bins).cumsum(axis=1)
             absent = np.bincount(cell, change * fraction_before, tenants * bins).reshape(tenants, bins)
             usage[:, :, resource] = np.maximum(level - absent, 0.0)
+
         # Excluding outages is slower, so it is done only for the tenants that had a pod on a node with an outage.
         tenant = table.tenant[table.job_of[pod[entries]]]
         node = node[entries]

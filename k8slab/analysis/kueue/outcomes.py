@@ -1,4 +1,8 @@
-"""What Kueue did with each job of a run, as frames, notices and explanations."""
+"""What Kueue did with each job of a run, as frames, notices and explanations.
+
+Kueue's log gives the times at which each job was pending, admitted or finished. The bindings of the job's pods divide
+an admitted time into running, and "no room": the job has quota, but none of its pods is on a node.
+"""
 
 from __future__ import annotations
 
@@ -75,6 +79,7 @@ class _Placements:
     def intervals(self, admission: Event, end_ns: int) -> list[_Interval]:
         """Return the states of the job from an admission to its next event. The first is NO_ROOM, but may be empty."""
         position = bisect_left(self.bound_ns, admission.time_ns)
+        # No pod was bound during this admission.
         if position == len(self.bound_ns) or self.bound_ns[position] > end_ns:
             return [_Interval(admission.time_ns, end_ns, _State.NO_ROOM, admission)]
         start_ns = self.bound_ns[position]
@@ -108,6 +113,7 @@ class KueueOutcomes:
         self._input_notices = controller.notices
         self._arrivals = {job: at_ns for job, at_ns in controller.arrival_ns.items() if at_ns <= run.until_ns}
         self._jobs = run.frames.job_outcomes
+        # The results of `_intervals`, by job.
         self._known_intervals: dict[int, list[_Interval]] = {}
 
     @cached_property
@@ -205,6 +211,7 @@ class KueueOutcomes:
 
     def usage(self) -> pd.DataFrame:
         """Return the usage of each quota at the start, after each change, and at the end."""
+        # (ClusterQueue, slot) -> time -> change of usage. A slot is a queue's number for a flavor and a resource.
         changes: dict[tuple[str, int], Counter[int]] = defaultdict(Counter)
         for event in self._log:
             sign = 1 if event.kind is EventKind.ADMIT else -1

@@ -137,6 +137,7 @@ def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> 
     """Plot each quota of the frame `kueue_usage` in a row, with its own and its borrowed usage."""
     from k8slab.analysis import style
 
+    # A lane is the rows of one quota. Lane k is drawn upward from the height -k, so the first lane is at the top.
     lanes = [lane for _, lane in usage.groupby(["cluster_queue", "flavor", "resource"], sort=False)]
     shown = ([lane for lane in lanes if lane["usage"].any()] or lanes)[:_MAX_LANES]
     ax = style.new_axes(ax, 10.0, _height(usage))
@@ -151,6 +152,7 @@ def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> 
         scale = _LANE_HEIGHT / max(nominal, peak, 1)
         total = _bin_means(lane, "usage", edges_s) * scale
         borrowed = _bin_means(lane, "borrowed", edges_s) * scale
+        # The height of the upper edge of the usage within the nominal quota. The borrowed usage is stacked on it.
         own = total - borrowed - row
         handles = [
             ax.stairs(own, edges, baseline=-row, fill=True, color=style.ACCENT, label="within nominal quota"),
@@ -180,6 +182,7 @@ def _plot_usage(usage: pd.DataFrame, ax: Axes | None = None, name: str = "") -> 
 def _bin_means(lane: pd.DataFrame, column: str, edges_s: Floats) -> Floats:
     """Return the mean of a step function between each two edges."""
     times_s = lane["time_s"].to_numpy()
+    # The integral up to each step. It is linear between steps, so interpolation gives its exact value at the edges.
     areas = np.cumsum(np.diff(times_s, prepend=0.0) * lane[column].shift(fill_value=0).to_numpy())
     return np.asarray(np.diff(np.interp(edges_s, times_s, areas)) / np.diff(edges_s))
 

@@ -116,7 +116,9 @@ class Elasticity(Reporter):
         middles_ns = edges_ns[:-1] + np.diff(edges_ns) // 2
         # Division that rounds up.
         demand = -(-load.at(middles_ns) // capacity_milli)
+        # The supply is that of the last change before each middle, and 0 before the first change.
         supply = np.append(0, changes["serving"])[supply_ns.searchsorted(middles_ns, side="right")]
+        # Merge the consecutive intervals in which neither curve changes.
         is_new = np.append(True, (np.diff(demand) != 0) | (np.diff(supply) != 0))
         edges_s = np.append(edges_ns[:-1][is_new], run.until_ns) / SECOND_NS
         columns = {"start_s": edges_s[:-1], "end_s": edges_s[1:], "demand": demand[is_new], "supply": supply[is_new]}
@@ -193,6 +195,9 @@ def _demand_times(load: Load | RecordedLoad, capacity_milli: int, until_ns: int)
     """Return all times at which the demand can change, in any order. Some are outside the run."""
     if not isinstance(load, Load):
         return load.times_ns
+
+    # The load is mean + amplitude * cos(2 pi (time - peak) / period). The demand changes whenever the load crosses a
+    # multiple of the capacity, which it does at the same offset before and after each peak.
     mean_milli = cpu_milli(load.cpu)
     amplitude_milli = mean_milli * load.swing
     if not amplitude_milli:

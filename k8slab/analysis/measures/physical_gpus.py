@@ -97,7 +97,10 @@ def physical_gpus(run: RunRecord) -> PhysicalGpus:
 
 
 def _of_node(units: dict[str, float], labels: Mapping[str, str]) -> tuple[dict[str, float], bool]:
-    """Return the physical GPUs behind each advertised resource, and whether their sum is an estimate."""
+    """Return the physical GPUs behind each advertised resource, and whether their sum is an estimate.
+
+    units : by resource, the number of units that the node advertises
+    """
     gpus = {resource: amount / _units_per_gpu(resource, labels) for resource, amount in units.items()}
     # With the MIG strategy "single", the label counts MIG devices.
     count = None if _profile(_NVIDIA_GPU, labels) else _positive(labels.get(_COUNT))

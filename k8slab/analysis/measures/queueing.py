@@ -41,7 +41,8 @@ class Queues(NamedTuple):
         """
         workers = np.ceil(cores.round(6))
         utilization = np.minimum(load / cores, 1)
-        # Erlang's B formula for one worker less: the probability that exactly these are busy, given that no more are.
+        # `blocking` is Erlang's B formula for one worker less: the probability that exactly that many workers are busy,
+        # given that no more are. `waiting` follows from it, and is Erlang's C formula.
         offered = utilization * cores
         poisson = np.exp(special.xlogy(workers - 1, offered) - offered - special.gammaln(workers))
         blocking = poisson / special.gammaincc(workers, offered)
@@ -59,8 +60,10 @@ class Queues(NamedTuple):
     def share_above(self, time_s: Floats | float) -> Floats:
         """Return the probability that a response takes longer than a time."""
         rest_s = np.maximum(time_s - self.delay_s, 0)
-        served, waited = rest_s / self.busy_service_s, rest_s / self.wait_s
-        # With exprel, the tail of the sum of two exponentials stays exact when their means are equal.
+        # The remaining time in units of the two means. A request that waits takes the sum of two exponential times.
+        served = rest_s / self.busy_service_s
+        waited = rest_s / self.wait_s
+        # With exprel, the tail of that sum stays exact when the two means are equal.
         added = served * np.exp(-np.minimum(served, waited)) * special.exprel(-np.abs(served - waited))
         after_wait = np.exp(-served) + added
         return np.asarray(self.waiting * after_wait + (1 - self.waiting) * np.exp(-rest_s / self.service_s))
@@ -91,6 +94,7 @@ class TabulatedQueues(NamedTuple):
     def share_above(self, time_s: Floats | float) -> Floats:
         """Return the probability that a response takes longer than a time."""
         rest = np.clip((time_s - self.delay_s) / self.unit_s, self.times[0], self.times[-2])
+        # The times are a geometric series, so a logarithm gives the fractional column. Interpolate between two columns.
         position = np.log(rest / self.times[0]) / np.log(self.times[1] / self.times[0])
         column = position.astype(np.int64)
         before = self.table[self.curve, column]
@@ -108,7 +112,9 @@ class Part(NamedTuple):
 class Mixture(NamedTuple):
     """The requests of G groups of queues. All results are float64[G].
 
-    failed : float64[G]  further requests, which take `timeout_s`
+    parts     : the queues
+    failed    : float64[G]  further requests, which get no response
+    timeout_s : the time that is counted for a failed request
     """
 
     parts: list[Part]
@@ -131,7 +137,9 @@ class Mixture(NamedTuple):
     def quantiles_s(self, level: float) -> Floats:
         """Return a quantile of the response times, or NaN for a group without requests."""
         counts = self.counts()
-        low, high = np.full(len(counts), _SHORTEST_S), np.full(len(counts), _LONGEST_S)
+        # Bisect on a logarithmic scale, for all groups at once.
+        low = np.full(len(counts), _SHORTEST_S)
+        high = np.full(len(counts), _LONGEST_S)
         for _ in range(_BISECTIONS):
             middle = np.sqrt(low * high)
             is_short = self.slower_than(middle) > (1 - level) * counts

@@ -1,7 +1,20 @@
 """The queue of each replica in each time bin: by a formula where there is one, and otherwise from sampled queues.
 
-Only a grid of settings is sampled, so the time that this takes hardly grows with the length of a run. A replica is a
-mixture of the two settings next to its utilization. Its other amounts are rounded to the grid.
+A setting is the parameters of one queue; see `sampled_queues.Setting`. Only a grid of settings is sampled, so the time
+that this takes hardly grows with the length of a run. A replica is a mixture of the two settings next to its
+utilization. Its other amounts are rounded to the grid. A result is unchecked if it lies outside the range in which the
+model has been compared with a simulation of single requests.
+
+The frame `replicas` comes from `ResponseTime._replicas`. It has a row per replica and time bin, with these columns:
+
+    load        : the cores that the replica's requests need
+    cores       : the cores that the replica can get on average
+    burst_cores : the cores that it can use until its CPU quota is spent. This exceeds `cores` only under a quota
+    siblings    : the replicas of the workload on its node, including itself
+    node_cores  : the cores that the siblings can get together
+    serving     : the serving replicas of the whole workload
+    serving_s   : the time for which it served in the bin
+    demand_s, capacity_s : the CPU time that it needed, and that it could get, in that time
 """
 
 from __future__ import annotations
@@ -95,7 +108,8 @@ class ReplicaQueues(NamedTuple):
 def distinct_replicas(replicas: pd.DataFrame) -> pd.DataFrame:
     """Add the backlog to the rows of each replica and bin, and combine equal rows. `size` counts them."""
     pod = replicas["pod_row"]
-    # This is Lindley's recursion for the CPU time that waits at the end of each bin.
+    # This is Lindley's recursion for the CPU time that waits at the end of each bin: the running sum of the excess
+    # demand, minus the lowest negative value of that sum so far. Excesses of -1, 3, -1 give backlogs of 0, 3, 2.
     excess_s = (replicas["demand_s"] - replicas["capacity_s"]).groupby(pod).cumsum()
     at_end_s = excess_s - excess_s.groupby(pod).cummin().clip(upper=0)
     rows = replicas.assign(backlog_s=at_end_s.groupby(pod).shift(fill_value=0)).drop(columns=["pod_row", "node"])
@@ -127,6 +141,7 @@ def _by_formula(replicas: pd.DataFrame, cpu_time_s: float) -> pd.DataFrame:
     node_wait_s = np.maximum(together.mean_s() - alone.mean_s(), 0)
     queues = pd.DataFrame(np.where(node_wait_s > 0, together, alone).T, columns=Queues._fields)
     utilization = replicas["demand_s"] / replicas["capacity_s"]
+    # The factor allows for rounding errors.
     competes = (siblings > 1) & (node_cores < 0.999 * siblings * cores)
     # The relaxation time of an M/M/1 queue is its service time divided by `settling`.
     settling = (1 - np.sqrt(load / cores)) ** 2
@@ -159,17 +174,23 @@ def _by_sampling(
     # Above a utilization of 1, random fluctuations add about as much to the backlog as they cause below it.
     slack = (1 - replicas["load"] / replicas["cores"]).abs().clip(MIN_SLACK, 1 - grid[0]).to_numpy()
     # Response times are nearly linear in the inverse of the slack, and beyond the grid nearly proportional to it.
+    # `position` is a fractional index into the grid, and `beyond_grid` scales the times above its last utilization.
     position = np.interp(1 / slack, 1 / (1 - grid), np.arange(len(grid))).round(6)
     beyond_grid = np.maximum((1 - grid[-1]) / slack, 1)
     lower = np.floor(position).astype(np.int64)
     upper = np.ceil(position).astype(np.int64)
+
+    # Sample the lower neighbors of all replicas, followed by the upper ones. `curves` has the sample of each.
     shapes, slowdown = _shapes(replicas, server, is_rough=is_rough)
     neighbors = pd.concat([shapes.assign(utilization=grid[lower]), shapes.assign(utilization=grid[upper])])
     curves, samples = _sample_distinct(neighbors, server, is_rough=is_rough)
+    # By sample: the mean, the p95 and the p99.
     statistics = np.array([sample.statistics for sample in samples])
     below, above = curves.reshape(2, -1)
     jumps = (statistics[above] > _MAX_JUMP * statistics[below]).any(axis=1)
     unit_s = server.cpu_time_s * slowdown * beyond_grid
+
+    # Divide each replica's requests between its two neighbors, by its distance from each.
     parts = []
     for curve, weight in ((below, 1 - position + lower), (above, position - lower)):
         mean = statistics[curve, 0]

@@ -38,11 +38,13 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.simulation import Load, RecordedLoad
 
+# The least CPU that a replica is taken to get, so that no formula divides by zero.
 _MIN_CORES: Final = 1e-3
 # Above this, most of the CPU time belongs to requests that are too rare to be sampled.
 _MAX_SIGMA: Final = 3
 # A limit that is within this factor of the node's free cores hardly throttles.
 _MIN_BURST: Final = 1.01
+# The suffixes of the metrics that `__k8slab_later_metrics__` returns.
 _LATER_METRICS: Final = ("throttled_periods_percent", "p99_low", "p99_high")
 
 
@@ -152,6 +154,8 @@ class ResponseTime(SteppedReporter):
         sums = replicas[["serving_s", "demand_s", "capacity_s"]].groupby(replicas["bin"]).sum().reindex(by_bin.index)
         by_bin.insert(2, "replicas", sums["serving_s"].fillna(0) / np.diff(edges_s))
         by_bin.insert(3, "utilization_percent", 100 * sums["demand_s"] / sums["capacity_s"])
+
+        # The totals treat all bins after the warm-up as one bin.
         all_failed = failed[is_counted].sum(keepdims=True)
         total = self._statistics(_in_one_bin(queues, is_counted), all_failed)
         p99s_ms = [total["p99_ms"].item()]
@@ -170,7 +174,7 @@ class ResponseTime(SteppedReporter):
         return times | shares | throttled | extremes
 
     def __k8slab_later_metrics__(self) -> list[str]:
-        """Return the metrics that yield to other reporters' metrics, which may have used the same names first."""
+        """Return the metrics that were added in later releases. A user's metric of the same name takes precedence."""
         return [f"{self.name}_{name}" for name in _LATER_METRICS]
 
     def __k8slab_answer__(self, run: RunRecord) -> str:
@@ -263,15 +267,20 @@ class ResponseTime(SteppedReporter):
         """Return one row per serving replica and bin, in order of time, with amounts in cores.
 
         `cores` is what the replica can get alone, and `node_cores` what the `siblings` on its node can get together.
-        `burst_cores` is what it can use until its quota is spent, and `serving` is the number of replicas.
+        The siblings are the workload's replicas on the node, including this replica. The module `replica_queues`
+        describes all columns.
         """
         pods = run.pod_usage(self.step, workload).query("serving_s > 0")
         nodes = run.node_usage(self.step)
+        # The cores of each node that no pod uses.
         nodes["spare"] = nodes["cpu_milli"] / 1000 * (1 - nodes["cpu_used_percent"] / 100)
         pods = pods.merge(nodes[["node", "start_s", "spare"]], how="left").sort_values("start_s", ignore_index=True)
+
+        # The replica's demand falls into the time in which it serves. `fmin` ignores the NaN of a pod without a quota.
         load = pods["cpu_demand_milli"] / 1000 * pods["running_s"] / pods["serving_s"]
         quota_milli = pods["pod_row"].map(container_quotas(run, workload))
         available = np.maximum(np.fmin(pods["cpu_available_milli"], quota_milli) / 1000, _MIN_CORES)
+
         others_s = pods.groupby(["node", "start_s"])["serving_s"].transform("sum") - pods["serving_s"]
         siblings = 1 + others_s / (pods["end_s"] - pods["start_s"])
         # Siblings can always get what they use, plus what one of them could add. On a full node, they still get
@@ -279,11 +288,15 @@ class ResponseTime(SteppedReporter):
         node_cores = np.maximum(
             available + (siblings - 1) * np.minimum(load, available), siblings * pods["cpu_requested_milli"] / 1000
         )
+        # On a node with spare cores, they can get at least their loads and all spare cores.
         node_cores = np.fmax(node_cores, (siblings * load + pods["spare"]).where(pods["spare"] > 0))
+
+        # A replica cannot use more cores than it has threads. Under a limit, it bursts on the node's free cores.
         cores = np.minimum(available, self.threads or np.inf)
         free = np.minimum(pods["spare"] + pods["cpu_used_milli"] / 1000, self.threads or np.inf)
         has_limit = pods["pod_row"].isin(pods_with_cpu_limit(run)) | quota_milli.notna()
         can_burst = has_limit & (free > _MIN_BURST * cores)
+
         serving = pods.groupby("start_s")["serving_s"].transform("sum") / (pods["end_s"] - pods["start_s"])
         replicas = pods[["pod_row", "node", "serving_s"]].assign(
             bin=edges_s.searchsorted(pods["start_s"]),
@@ -303,6 +316,7 @@ class ResponseTime(SteppedReporter):
         changes = changes[changes["workload"] == workload]
         # The share of requests that are lost: all of them before the first change, and while no replica is ready.
         lost_share = np.append(1, (1 - changes["serving"] / changes["ready"]).fillna(1))
+        # Cut the run at every bin edge and every change, and add up the lost CPU time of the pieces by bin.
         times_s = np.union1d(edges_s, changes["time_s"])
         middles_s = (times_s[:-1] + times_s[1:]) / 2
         cores = self._load(run).at((middles_s * SECOND_NS).astype(np.int64)) / 1000

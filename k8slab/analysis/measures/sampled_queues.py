@@ -98,6 +98,7 @@ class Sample(NamedTuple):
     throttled: float
 
 
+# The cache of `sample_queues`, which is emptied when it exceeds _KEPT_RESULTS.
 _kept: dict[Setting, Sample] = {}
 
 
@@ -122,6 +123,7 @@ def _sample_batch(settings: list[Setting]) -> list[Sample]:
     copies = _Copies(settings)
     # Each request takes two steps: its arrival and its completion.
     steps = 2 * settings[0].length
+    # The first half of the steps is the warm-up, after which the counters of periods start anew.
     for _ in range(steps):
         copies.step()
     copies.active[:] = 0
@@ -163,12 +165,17 @@ def _statistics(ascending: Floats) -> Floats:
 
 
 def _draw_requests(setting: Setting) -> tuple[Floats, Floats]:
-    """Return the arrival times and the work of a cycle of requests, followed by as much of it as a copy can reach."""
+    """Return the arrival times and the work of the requests that all copies of a setting share.
+
+    Each copy starts at another place in one cycle of requests. The start of the cycle is repeated at the end, so that
+    the last copy does not run out of requests.
+    """
     count = setting.copies * setting.length
     random = np.random.default_rng(_SEED)
     # Evenly spaced quantiles have the right number of rare, expensive requests, which independent draws would not.
     levels = (random.permutation(count) + 0.5) / count
     work = -np.log(levels) if setting.sigma is None else np.exp(setting.sigma * special.ndtri(levels))
+    # The gap between every n-th event of a Poisson process has a gamma distribution.
     gaps = random.standard_gamma(setting.rotation, count)
     work *= setting.work / work.mean()
     gaps *= setting.work / setting.load / gaps.mean()
@@ -181,6 +188,18 @@ class _Copies:
 
     The running requests of a copy share its CPU equally. So one counter, `progress`, measures the work that each has
     received, and a request is complete when the counter reaches its entry in `complete_at`.
+
+    arrival, work : the arrival time and the work of every request of all settings, one setting after the other
+    next_arrival  : the index in those two arrays of the copy's next request to arrive
+    next_start    : the same for its next request to get a thread. The requests between the two indices wait
+    now           : the copy's clock. A period ends at every whole number
+    quota_left    : what remains of the quota in the current period
+    running       : the number of requests that have a thread
+    active        : the number of periods in which the copy had work
+    throttled     : the number of periods in which its quota ran out
+    complete_at   : [n, threads]  infinite for a free thread
+    arrived       : [n, threads]  the arrival time of each running request
+    first_thread  : the flat index of the copy's first entry in the two-dimensional arrays
     """
 
     def __init__(self, settings: list[Setting]) -> None:
@@ -212,16 +231,21 @@ class _Copies:
 
     def step(self) -> Floats:
         """Advance each copy to its next event. Return the response time of a completion, and NaN for an arrival."""
+        # Find the request that completes first, and when it does. Until then, each running request gets as much work.
         thread = self.first_thread + self.complete_at.argmin(axis=1)
         is_busy = self.running > 0
         sharing = np.maximum(self.running, 1)
         speed = np.minimum(sharing, self.cores)
         needed = np.where(is_busy, self.complete_at.take(thread) - self.progress, 0) * sharing
         completion = self._time_after(needed, speed)
+
+        # Advance to that completion or to the next arrival, whichever is earlier.
         arrival = self.arrival.take(self.next_arrival)
         completes = is_busy & (completion <= arrival)
         self.progress += self._run_until(np.where(completes, completion, arrival), speed * is_busy) / sharing
         response = np.where(completes, self.now - self.arrived.take(thread), np.nan)
+
+        # Free the thread of a completed request, or count the arrival. Either event can let one waiting request start.
         self.complete_at.put(thread[completes], np.inf)
         self.running -= completes
         self.next_arrival += ~completes
@@ -231,11 +255,13 @@ class _Copies:
     def _time_after(self, work: Floats, speed: Floats) -> Floats:
         """Return when an amount of work is done, at a speed in cores for as long as each period's quota lasts."""
         refill = np.floor(self.now) + 1
+        # The work that is left for later periods. It takes some whole periods, and a part of one more.
         later = work - np.minimum(self.quota_left, speed * (refill - self.now))
         per_period = np.minimum(self.quota, speed)
         # The margin keeps a rounding error from making work that just fits a quota wait for the next one.
         whole_periods = np.ceil(later / per_period - 1e-7) - 1
         after_refill = refill + whole_periods + (later - whole_periods * per_period) / speed
+        # A negative number of whole periods means that the work ends within the current period.
         return np.asarray(np.where(whole_periods < 0, self.now + work / speed, after_refill))
 
     def _run_until(self, end: Floats, speed: Floats) -> Floats:
@@ -244,6 +270,8 @@ class _Copies:
         last_period = np.floor(end)
         is_refilled = last_period > period
         whole_periods = np.maximum(last_period - period - 1, 0)
+        # The work has three parts: `first` in the current period, the whole periods between, and `last` in the period
+        # that contains `end`. The quota limits each part.
         wanted = speed * (np.minimum(end, period + 1) - self.now)
         first = np.minimum(wanted, self.quota_left)
         last = np.minimum(speed * (end - last_period), self.quota) * is_refilled
@@ -256,6 +284,7 @@ class _Copies:
 
     def _start(self, starts: Mask) -> None:
         """Give the oldest waiting request of some copies a free thread."""
+        # A free thread has an infinite entry, so `argmax` finds one.
         thread = (self.first_thread + self.complete_at.argmax(axis=1))[starts]
         request = self.next_start[starts]
         self.complete_at.put(thread, self.progress[starts] + self.work.take(request))

@@ -186,4 +186,5 @@ def _seconds_both_serve(availability: pd.DataFrame, source: str, destination: st
     for steps in changes:
         # No pod serves before a workload's first change.
         seconds *= np.append(0, steps["serving"])[steps["time_s"].searchsorted(times_s[:-1], side="right")] > 0
+    # Add up the pieces of each bin. Every edge is among the times, so `searchsorted` finds each bin's first piece.
     return np.add.reduceat(seconds, times_s.searchsorted(edges_s[:-1]))

@@ -63,7 +63,9 @@ def _provisioning(result: Backtest, reporter: str) -> str:
 def _drawback(result: Backtest, metric: str, meaning: str) -> str:
     """Give a percentage for the cheapest variant, unless it is 0, and for the variant with the lowest percentage."""
     means = result.trials.ranked_means([result.cost_metric, metric])
-    cost, percent = means[result.cost_metric], means[metric]
+    cost = means[result.cost_metric]
+    percent = means[metric]
+    # Among the variants with the lowest cost, those with the lowest percentage.
     cheapest = _lowest(percent[_lowest(cost)])
     if not cheapest or not percent[cheapest[0]]:
         return _left_out(result, metric)
@@ -114,8 +116,10 @@ def _requests_and_wait(result: Backtest) -> str:
 def _cost_and_wait(result: Backtest) -> str:
     """Name the cheapest variants, and compare them with the variants that have the shortest pending time."""
     means = result.trials.ranked_means(["cost", "pending_p95", "pods_never_placed"])
-    cost, waits = means["cost"], means["pending_p95"]
-    cheapest, fastest = _lowest(cost), _lowest(waits)
+    cost = means["cost"]
+    waits = means["pending_p95"]
+    cheapest = _lowest(cost)
+    fastest = _lowest(waits)
     seeds = counted(result.frame["seed"].nunique(), "seed")
     text = f"Over {format_duration(result.until_ns)} and {seeds}, "
     if not cheapest:
@@ -133,10 +137,13 @@ def _cost_and_wait(result: Backtest) -> str:
         best = best or cheapest
         text += f"; the 95th percentile pending time is shortest with {joined(others)}."
     elif set(cheapest) <= set(fastest):
+        # All of the cheapest variants are also among the fastest.
         text += "; no other has a shorter 95th percentile pending time."
     elif best[0] in fastest:
+        # Some of the cheapest variants are among the fastest.
         text += f"; the 95th percentile pending time is shortest with {joined(best)}."
     else:
+        # A shorter pending time costs more, so give both figures.
         text += (
             f"; the 95th percentile pending time is {waits[best[0]]:,.0f} s with "
             f"{'it' if len(cheapest) == 1 else joined(best)}, and {waits[fastest[0]]:,.0f} s with "
@@ -150,7 +157,8 @@ def _cost_and_wait(result: Backtest) -> str:
 
 
 def _seed_note(result: Backtest) -> str:
-    seeds, needed = result.frame["seed"].nunique(), result.seeds_needed
+    seeds = result.frame["seed"].nunique()
+    needed = result.seeds_needed
     if seeds < needed:
         return f" Too few seeds: a significant difference needs at least {needed}."
     if len(result.names) > 1 and result.trials.seed_independent.all():

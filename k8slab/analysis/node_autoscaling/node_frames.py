@@ -1,4 +1,7 @@
-"""Frames and metrics of autoscaled nodes: their lifetimes, their cost and the sizes of their groups."""
+"""Frames and metrics of autoscaled nodes: their lifetimes, their cost and the sizes of their groups.
+
+A lease is the cloud's record of one node, from its launch to its removal. B is the number of time bins.
+"""
 
 from __future__ import annotations
 
@@ -172,13 +175,14 @@ def node_groups_frame(world: World, history: History, bins: int = BINS) -> pd.Da
 def _mean_count(start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the mean number of open intervals [start, end) in each bin."""
     lengths = np.diff(edges).astype(np.float64)
+    # An interval is the time after its start, minus the time after its end.
     open_ns = _time_after(start, edges) - _time_after(np.maximum(end, start), edges)
     return open_ns / np.where(lengths > 0, lengths, 1.0)
 
 
 def _mean_cost(steps: PriceSteps, start: Ints, end: Ints, edges: Ints) -> npt.NDArray[np.float64]:
     """Return float64[B], the mean hourly cost of the leases [start, end) in each bin."""
-    # With the cumulative cost of one node as the clock, the time of the leases in a bin is their cost.
+    # Replace each time with the cost of one node up to that time. The length of a lease in a bin is then its cost.
     starts, ends, limits = (steps.cost_until(np.minimum(times, edges[-1])) for times in (start, end, edges))
     return (_time_after(starts, limits) - _time_after(ends, limits)) * _HOUR_NS / np.maximum(np.diff(edges), 1)
 
@@ -186,7 +190,8 @@ def _mean_cost(steps: PriceSteps, start: Ints, end: Ints, edges: Ints) -> npt.ND
 def _time_after(start_ns: Ints | Floats, edges: Ints | Floats) -> npt.NDArray[np.float64]:
     """Return float64[B], the time in each bin after each start time, summed over the start times."""
     sorted_ns = np.sort(start_ns)
-    # The integral up to t is the sum of t - start over all start times before t.
+    # The total time up to an edge is the sum of edge - start over the earlier starts, which is their count times the
+    # edge, minus their sum. The differences between the edges give the bins.
     count = np.searchsorted(sorted_ns, edges)
     sums = np.concatenate([[0.0], np.cumsum(sorted_ns.astype(np.float64))])[count]
     return np.asarray(np.diff(count * edges.astype(np.float64) - sums))

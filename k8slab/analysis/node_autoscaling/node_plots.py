@@ -52,6 +52,7 @@ def _group_series(frame: pd.DataFrame, bins: int) -> list[tuple[str, npt.NDArray
     names = list(dict.fromkeys(frame["group"]))
     joined, provisioning = (frame[column].to_numpy().reshape(len(names), bins) for column in ("nodes", "upcoming"))
     size = (joined + provisioning).sum(axis=1)
+    # Both lists hold indices of groups. The largest groups are kept, in their original order.
     used = [k for k in range(len(names)) if size[k] > 0] or [0]
     kept = used if len(used) <= _MAX_COLORS else sorted(sorted(used, key=lambda k: -size[k])[:_MAX_COLORS])
     series = [(names[k], joined[k], provisioning[k]) for k in kept]

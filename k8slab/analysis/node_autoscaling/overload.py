@@ -35,11 +35,13 @@ def overload_percent(world: World) -> float | None:
 
     Covers the workloads that have a load, unless their pods request no CPU. Returns None if there are none.
     """
-    state, loads = world.state, world.usage.loads_by_owner
+    state = world.state
+    loads = world.usage.loads_by_owner
     if not loads:
         return None
     cpu = state.schema.index(CPU)
     owners = state.pod_owner
+    # The workloads that have pods, none of which requests CPU.
     best_effort = set(owners.tolist()) - set(owners[state.pod_request[:, cpu] > 0].tolist())
     loads = {owner: load for owner, load in loads.items() if owner not in best_effort}
     if not loads:
@@ -70,6 +72,7 @@ def _serving_requests(world: World, cpu: int) -> pd.DataFrame:
 
 def _sum_at(intervals: pd.DataFrame, at_ns: Ints) -> Ints:
     """Return, for each time, the sum of the amounts of the intervals that contain it."""
+    # Add each amount at the first time in its interval, and subtract it at the first time after the interval.
     changes = np.zeros(len(at_ns) + 1, dtype=np.int64)
     amounts = intervals["cpu_milli"].to_numpy()
     np.add.at(changes, np.searchsorted(at_ns, intervals["start_ns"].to_numpy()), amounts)

@@ -71,6 +71,7 @@ def interruptions(faults: pd.DataFrame) -> pd.DataFrame:
 
 def _losses(run: RunRecord) -> Metrics:
     nodes = interruptions(run.frames.faults)
+    # A stay is the time that a pod spends on one node. Keep the stays on the interrupted nodes.
     stays = run.frames._built_in("pod_intervals").join(nodes, on="node", how="inner")
     stays = stays[~node_bound_pods(run.world, stays["pod_row"].to_numpy())]
     # A killed pod was still on its node at the termination.
@@ -94,6 +95,8 @@ def _lost_work_s(run: RunRecord, stays: pd.DataFrame) -> float:
         # Without a record of progress, all the time that a job ran on the node is lost.
         ran_s = (stays[["end_s", "terminated_s"]].min(axis="columns") - stays["start_s"]).clip(lower=0)
         return float(ran_s.groupby([stays["job"], stays["start_s"]]).max().sum())
+    # Keep the losses of work between a warning and the end of the stay. Each matches every pod of its gang, so
+    # duplicates are dropped.
     losses = pd.DataFrame(progress.losses, columns=Loss._fields, dtype=np.int64).merge(stays, on="job")
     losses = losses[(losses["at_ns"] / SECOND_NS).between(losses["warned_s"], losses["end_s"])]
     return float(losses[list(Loss._fields)].drop_duplicates()["lost_ns"].sum() / SECOND_NS)

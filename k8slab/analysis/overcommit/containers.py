@@ -1,4 +1,9 @@
-"""When the containers of a run ran, and their requests, limits and demand as step functions."""
+"""When the containers of a run ran, and their requests, limits and demand as step functions.
+
+A "container" here is one uninterrupted run of a whole pod on a node: a restart or a new binding begins another. It is
+identified by an index into the arrays of `Containers`. The real containers inside a pod matter only for their own
+limits. Demand is what a pod wants to use, and a pod serves while it is ready and not terminating.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +50,7 @@ class Steps(NamedTuple):
 
     def ends_ns(self, container_end_ns: Ints) -> Ints:
         """Return int64[K]: when each step ends."""
+        # A step ends when the next begins, unless it is the last step of its container.
         is_last = np.diff(self.container, append=-1) != 0
         return np.where(is_last, container_end_ns[self.container], np.roll(self.at_ns, -1))
 
@@ -82,6 +88,7 @@ def latest_before(keys: Ints, times_ns: Ints, key: Ints, at_ns: Ints) -> Ints:
     order = np.lexsort((np.append(times_ns, at_ns), np.append(keys, key)))
     is_entry = order < len(keys)
     found = np.empty(len(key), dtype=np.int64)
+    # Positions from `len(keys)` on are the queries, so the subtraction gives each query's own index.
     found[order[~is_entry] - len(keys)] = np.cumsum(is_entry)[~is_entry] - 1
     return found
 
@@ -92,6 +99,7 @@ def container_runs(world: World) -> PodIntervals:
     rows = np.flatnonzero(np.isin(journal["verb"], (BOUND_EVENT, RESTARTED_EVENT, *_RELEASES)))
     rows = rows[journal["pod_row"][rows].argsort(kind="stable")]
     pod, event, time_ns = (journal[name][rows] for name in ("pod_row", "verb", "time_ns"))
+    # For each entry, the position of the latest binding up to it, which has the pod's node.
     last_binding = np.maximum.accumulate(np.where(event == BOUND_EVENT, np.arange(len(rows)), 0))
     # The value of a restart entry is the time at which the container runs again.
     start_ns = np.where(event == RESTARTED_EVENT, journal["value"][rows], time_ns)
@@ -116,6 +124,8 @@ class Containers:
 
     edges_ns : the times, besides its own steps, at which a load that follows a cosine is evaluated again
 
+    The attributes `pod`, `node`, `start_ns` and `end_ns` are int64[C], sorted by pod and time.
+
     The methods take `chosen`, ascending indices into the runs, and return the steps of these runs.
     """
 
@@ -123,14 +133,17 @@ class Containers:
         self._world = run.world
         self._edges_ns = np.zeros(1, dtype=np.int64) if edges_ns is None else edges_ns
         self.pod, self.node, self.start_ns, self.end_ns = container_runs(run.world)
+        # The real containers inside the pods. They are known only if the run enforces limits.
         self._parts = None if run.world.delivered is None else run.world.delivered.containers
         self._limits = {name: PodLimits(run.world, run.simulation, name, self._parts) for name in (CPU, MEMORY)}
+        # By resource, bool[C]: whether a real container may exceed its own limit. `limits` fills this on first use.
         self._may_exceed: dict[str, Mask] = {}
 
     def by_whole_nodes(self, chosen_nodes: Mask, batch_size: int = 2000) -> list[Ints]:
         """Split the containers on some nodes, bool[N], into batches of whole nodes, to bound the memory of steps."""
         on_chosen = np.flatnonzero(chosen_nodes[self.node])
         counts = np.bincount(self.node[on_chosen], minlength=len(chosen_nodes))
+        # The running count of containers gives each node a batch number, and each container gets that of its node.
         batch = (np.cumsum(counts) // batch_size)[self.node[on_chosen]]
         order = batch.argsort(kind="stable")
         return np.split(on_chosen[order], np.flatnonzero(np.diff(batch[order])) + 1) if len(order) else []
@@ -153,7 +166,10 @@ class Containers:
                 Steps(resizes.pod_rows, resizes.at_ns, resizes.growth[column].astype(np.float64)),
             ]
         )
+        # The request of each pod over time. In these steps, the field `container` holds pod rows.
         by_pod = changes._replace(amount=sums_by_group(changes.container, changes.amount))
+
+        # A container has a step at its start, and one at each resize while it runs.
         resized = self._running_at(resizes.pod_rows, resizes.at_ns)
         is_chosen = np.isin(resized, chosen)
         container = np.append(chosen, resized[is_chosen])
@@ -163,7 +179,8 @@ class Containers:
     def limits(self, chosen: Ints, resource: str) -> Steps:
         """Return the limits of CPU or memory, which are infinite if there are none.
 
-        While one container of a pod is held to its own limit, the pod's limit is what all of them may use together.
+        A real container inside a pod can reach its own limit before the pod does. The limit is then lowered to what the
+        pod's containers can use together.
         """
         requests = self.requests(chosen, resource)
         limits = requests._replace(amount=self._limits[resource].of(self.pod[requests.container], requests.amount))
@@ -171,6 +188,7 @@ class Containers:
             return limits
         if resource not in self._may_exceed:
             self._may_exceed[resource] = self.peak_demand(resource) > self._parts.safe_demand(self.pod, resource)
+        # Compute those lower limits only where they can occur, and keep the pod's limit for the others.
         held = chosen[self._may_exceed[resource][chosen]]
         is_other = ~np.isin(limits.container, held)
         parts = [Steps(limits.container[is_other], limits.at_ns[is_other], limits.amount[is_other])]
@@ -181,13 +199,17 @@ class Containers:
     def _held_limits(self, chosen: Ints, resource: str, pod_limits: Steps) -> Steps:
         """Return the limits of pods in which a single container may exceed its own limit."""
         assert self._parts is not None
-        demand, requests = self.demand(chosen, resource), self.requests(chosen, resource)
+        demand = self.demand(chosen, resource)
+        requests = self.requests(chosen, resource)
+        # The limit can change whenever the demand or the request does.
         container, at_ns, _ = merged([demand, requests])
         wanted = demand.at(container, at_ns)
         requested = requests.at(container, at_ns).astype(np.int64)
         moments = Moments(self.pod[container], at_ns, self.start_ns[container], requested)
+        # The demand above the real containers' own limits, which the pod cannot use.
         excess = self._parts.excess(moments, resource, wanted).sum(axis=1)
         limits = np.minimum(pod_limits.at(container, at_ns), np.where(excess > 0, wanted - excess, np.inf))
+        # Keep the first step of each container, and the steps that change the limit.
         changes = (np.diff(container, prepend=-1) != 0) | (limits != np.roll(limits, 1))
         return Steps(container[changes], at_ns[changes], limits[changes])
 
@@ -196,6 +218,8 @@ class Containers:
         container, start_ns, end_ns = self._serving
         is_chosen = np.isin(container, chosen)
         ends_early = is_chosen & (end_ns < self.end_ns[container])
+        # A step to 0 at each container's start and at each end of serving, and a step to 1 at each start of serving.
+        # The steps to 1 come last, so that they win at equal times.
         return merged(
             [
                 Steps(chosen, self.start_ns[chosen], np.zeros(len(chosen))),
@@ -221,6 +245,7 @@ class Containers:
         for owner in self._world.usage.loads_by_owner if resource == CPU else ():
             share = self._load_shares[owner]
             of_owner = np.flatnonzero(owners == owner)
+            # The steps of the load from `first` up to `stop` overlap each container's run.
             first = share.at_ns.searchsorted(self.start_ns[of_owner], side="right") - 1
             stop = share.at_ns.searchsorted(self.end_ns[of_owner])
             peak[of_owner] = [
@@ -244,9 +269,11 @@ class Containers:
         """Return the CPU demand of a workload's containers: their share of its load while they serve, and else 0."""
         share = self._load_shares[owner]
         serving = self.serving(chosen)
+        # The steps of the load from `first` up to `stop` overlap each step of serving.
         first = share.at_ns.searchsorted(serving.at_ns, side="right") - 1
         stop = share.at_ns.searchsorted(serving.ends_ns(self.end_ns))
-        # A step of serving becomes the steps of the load in that time.
+        # A step in which the container serves is replaced with those steps of the load. Any other step stays one step.
+        # For each resulting step, `step` is its step of serving, and `sample` is its step of the load.
         counts = np.where(serving.amount > 0, np.maximum(stop - first, 1), 1)
         step = np.repeat(np.arange(len(counts)), counts)
         sample = first[step] + positions_in_groups(counts)
@@ -287,8 +314,10 @@ class Containers:
         owners = self._world.state.pod_owner[ready.pod_rows]
         shares = {}
         for owner, load in self._world.usage.loads_by_owner.items():
-            starts_ns, ends_ns = np.sort(ready.start_ns[owners == owner]), np.sort(ready.end_ns[owners == owner])
+            starts_ns = np.sort(ready.start_ns[owners == owner])
+            ends_ns = np.sort(ready.end_ns[owners == owner])
             at_ns = np.unique(np.concatenate([[0], starts_ns, ends_ns, self._load_changes(load, until_ns)]))
+            # The ready pods at each time are those that have started, minus those that have ended.
             replicas = starts_ns.searchsorted(at_ns, side="right") - ends_ns.searchsorted(at_ns, side="right")
             middle_ns = at_ns + np.diff(at_ns, append=at_ns[-1]) // 2
             shares[owner] = _LoadShare(at_ns, load.at(middle_ns) / np.maximum(replicas, 1))
@@ -305,11 +334,12 @@ class Containers:
 
 
 def positions_in_groups(counts: Ints) -> Ints:
-    """Return 0 to count - 1 for each count, concatenated."""
+    """Return 0 to count - 1 for each count, concatenated. The counts [2, 3] give [0, 1, 0, 1, 2]."""
     return np.asarray(np.arange(counts.sum()) - np.repeat(np.cumsum(counts) - counts, counts))
 
 
 def sums_by_group(group: Ints, values: Floats) -> Floats:
     """Return the running sums of the values, starting again in each group. `group` is sorted."""
     sums = np.cumsum(values)
+    # Subtract the sum of all values before the first of each group.
     return np.asarray(sums - (sums - values)[group.searchsorted(group)])

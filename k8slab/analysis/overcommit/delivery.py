@@ -1,4 +1,8 @@
-"""The CPU and memory that the pods on each node got, and where they wanted more than there was."""
+"""The CPU and memory that the pods on each node got, and where they wanted more than there was.
+
+A container is one uninterrupted run of a pod; see `Containers`. Shapes use C containers, P pods, N nodes and B time
+bins. "Hosts" are the H nodes of one batch of containers.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ if TYPE_CHECKING:
 
 # Shares of a load are fractional, so their sum has rounding errors. Capacities are integers.
 _ROUNDING: Final = 0.5
+# The containers per batch in a search that stops at its first result.
 _SMALL_BATCH: Final = 200
 
 
@@ -51,10 +56,12 @@ class Delivery:
 
     @cached_property
     def _peaks(self) -> Floats:
+        """float64[C]: an upper bound on the demand of each container."""
         return self._containers.peak_demand(self._resource)
 
     @cached_property
     def _lowest_limits(self) -> Floats:
+        """float64[C]: the lowest limit that each container had, or infinity."""
         lowest = np.full(len(self._all), np.inf)
         limits = self._containers.limits(self._all, self._resource)
         np.minimum.at(lowest, limits.container, limits.amount)
@@ -79,12 +86,14 @@ class Delivery:
         pod = self._containers.pod
         nodes = self._contended.copy()
         loaded = list(self._run.world.usage.loads_by_owner) if self._resource == CPU else []
+        # A pod also uses less than its demand during a restart, and takes no share of a load while it is not serving.
         has_gaps = (self._run.history.restarts[pod] > 0) | np.isin(self._state.pod_owner[pod], loaded)
         nodes[self._containers.node[has_gaps]] = True
         return nodes
 
     def _highest_sums(self, steps: Steps) -> Floats:
         """Return float64[N]: the highest sum of the steps on each node."""
+        # Each step adds its amount to its node when it begins, and subtracts it when it ends.
         node = np.tile(self._containers.node[steps.container], 2)
         at_ns = np.append(steps.at_ns, steps.ends_ns(self._containers.end_ns))
         order = np.lexsort((at_ns, node))
@@ -131,19 +140,27 @@ class Delivery:
         return total
 
     def _integrals(self, chosen: Ints, hosts: Ints, edges_ns: Ints) -> Floats:
-        """Return float64[H, B] for all containers on some sorted nodes. The edges enclose the run."""
+        """Return float64[H, B]: what the containers on each host got in each bin, in amount * ns.
+
+        `chosen` has all containers of the hosts, which are sorted. The edges enclose the run.
+        """
         from k8slab.kernels.overcommit.cpu_shares import integrate_steps
 
         containers = self._containers
         bins = len(edges_ns) - 1
+        # `used` is a flattened [H, B] table. A container writes to the cell `cell_of_bin_0[container] + bin`.
         cell_of_bin_0 = hosts.searchsorted(containers.node) * bins
         used = np.zeros(len(hosts) * bins)
+
+        # On a contended node, the CPU is shared by requests and capped by limits.
         is_shared = self._contended[containers.node[chosen]] & (self._resource == CPU)
         shared = chosen[is_shared]
         if len(shared):
             demand = containers.demand(shared, CPU)
             available = np.zeros(len(used))
             add_cpu_shares(containers, shared, demand, self._capacity, edges_ns, cell_of_bin_0, used, available)
+
+        # All other containers get their demand, with memory capped by its limit.
         alone = chosen[~is_shared]
         if len(alone):
             steps = containers.demand(alone, self._resource)

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
 def pod_usage_frame(run: RunRecord, step_ns: int, workload: str | None) -> pd.DataFrame:
     """Return one row per pod, node and time bin. See `RunRecord.pod_usage`."""
-    state, workloads = run.world.state, run.world.workloads
+    state = run.world.state
+    workloads = run.world.workloads
     if workload is not None and workload not in workloads.names:
         raise UnknownName("workload", workload, workloads.names)
     edges_ns = step_edges_ns(run.until_ns, step_ns)
@@ -46,7 +47,14 @@ def _column(resource: str, measure: str) -> str:
 class _Cells:
     """Integrals over time, in amount * ns, with one cell per container and bin.
 
-    Only the shown containers have cells of their own. The others write to spare cells at the end.
+    A container is one uninterrupted run of a pod; see `Containers`. It is shown if its workload was requested.
+    A shown container has a cell for each bin in which it ran. The others still compete for CPU, but write to spare
+    cells at the end, which are discarded. Call `add` for each of `batches` before reading the results.
+
+    container, time_bin : the container and the bin of each cell, without the spare cells
+    batches             : the containers on the nodes that have a shown container, in batches of whole nodes
+    totals              : by column of the frame, the integral in each cell
+    serving_from_s      : the first time in each cell at which the container served, or NaN
     """
 
     def __init__(self, run: RunRecord, containers: Containers, edges_ns: Ints, is_shown: Mask) -> None:
@@ -111,6 +119,7 @@ class _Cells:
         serves = serving.amount > 0
         start_ns = serving.at_ns[serves]
         end_ns = serving.ends_ns(self.containers.end_ns)[serves]
+        # Repeat each step of serving once for every bin that it overlaps.
         first_bin = self.edges_ns.searchsorted(start_ns, side="right") - 1
         counts = self.edges_ns.searchsorted(end_ns) - first_bin
         step = np.repeat(np.arange(len(counts)), counts)
@@ -132,6 +141,8 @@ def add_cpu_shares(
     """Call `integrate_shares` for all containers on some nodes. `capacity` is [N], and `cell_of_bin_0` is [C]."""
     from k8slab.kernels.overcommit import cpu_shares
 
+    # Merge the five kinds of steps into one list of events, sorted by node and time. The kernel numbers the containers
+    # by their positions in `chosen`.
     no_value = np.zeros(len(chosen))
     by_kind = {
         cpu_shares.START: Steps(chosen, containers.start_ns[chosen], no_value),
@@ -157,7 +168,8 @@ def _frame(run: RunRecord, cells: _Cells) -> pd.DataFrame:
     table = pd.DataFrame(keys | totals).assign(serving_from_s=cells.serving_from_s[: len(cells.container)])
     groups = table.groupby(list(keys), sort=False)
     sums = groups.sum().reset_index()
-    pod, time_bin = sums["pod"].to_numpy(), sums["bin"].to_numpy()
+    pod = sums["pod"].to_numpy()
+    time_bin = sums["bin"].to_numpy()
     # `frames.pods` has only the pods that arrived, so its rows differ from the rows of the state.
     pod_row = (np.cumsum(run.history.arrived_ns < NEVER) - 1)[pod]
     pods = run.frames.pods
@@ -166,6 +178,7 @@ def _frame(run: RunRecord, cells: _Cells) -> pd.DataFrame:
     frame["pod_row"] = pod_row
     frame["start_s"] = cells.edges_ns[time_bin] / SECOND_NS
     frame["end_s"] = cells.edges_ns[time_bin + 1] / SECOND_NS
+    # Before the division, the column "running_s" holds nanoseconds.
     running_ns: Floats = sums["running_s"].to_numpy()
     for name in totals:
         frame[name] = sums[name].to_numpy() / (SECOND_NS if name in ("running_s", "serving_s") else running_ns)

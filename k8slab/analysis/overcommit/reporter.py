@@ -77,7 +77,8 @@ def _names(names: list[str]) -> str:
 
 def _failure_notices(run: RunRecord) -> list[Notice]:
     """Return a notice if pods failed for good, so that their work is missing from the results."""
-    memory, state = run.world.memory, run.world.state
+    memory = run.world.memory
+    state = run.world.state
     if memory is None:
         return []
     stopped = np.array(sorted({*memory.kills, *memory.evictions}), dtype=np.int64)
@@ -132,7 +133,8 @@ def _unenforced_memory_notices(run: RunRecord) -> list[Notice]:
     has_oom_fault = any(isinstance(fault, OomKills) and fault.enabled for fault in run.simulation.faults)
     if has_oom_fault or not _may_be_overcommitted(run, MEMORY):
         return []
-    delivery, notices = run.deliveries[MEMORY], []
+    delivery = run.deliveries[MEMORY]
+    notices = []
     if pod := delivery.pod_excess():
         demand, limit = (format_amount(MEMORY, round(amount)) for amount in (pod.demand, pod.bound))
         message = (

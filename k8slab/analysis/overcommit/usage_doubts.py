@@ -51,7 +51,7 @@ def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
     # A table without dates may be an experiment with more demand than fits.
     is_measured = record.usage._is_dated
     rows = np.flatnonzero(series.of_pods >= 0)
-    # The new pods of a workload all have the same series.
+    # The new pods of a workload all have the same series, so keep one pod of each series.
     rows = rows[np.unique(series.of_pods[rows], return_index=True)[1]]
     notices = []
     for column, track in series.resources.items():
@@ -59,6 +59,7 @@ def doubtful_usage_notices(run: RunRecord) -> list[Notice]:
         peaks = series.peaks(rows, column)
         label = _LABELS.get(name, "GPU")
         is_device = is_gpu(name)
+        # First compare with the capacity. Only if that finds nothing, compare with the limits in the dump.
         found = _above_capacity(world, rows, peaks, column) if is_measured or is_device else []
         if found:
             worst = max(found, key=lambda excess: excess.peak / excess.bound)
@@ -110,6 +111,7 @@ def _above_limits(world: World, series: PodSeries, rows: Ints, peaks: Floats, re
             # A vertical autoscaler may have changed the pod's limit since the dump.
             pod_limit = pod.limits[axis] or sum(limits.get(container.name, np.inf) for container in pod.running)
         candidates = []
+        # The series of the containers are read only if the pod's peak exceeds the lowest of their limits.
         if peak > margin * min(limits.values(), default=np.inf):
             containers = series.containers(row, column)
             for name, values in zip(containers.names, containers.values, strict=True):

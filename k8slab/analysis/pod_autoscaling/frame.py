@@ -41,6 +41,7 @@ def recommendations_frame(run: RunRecord, controller: VerticalAutoscalerLoop) ->
     """Return one row per entry in the controller's log of recommendations."""
     rows = controller.log.rows()
     scalers = [item for item in run.simulation.autoscalers if isinstance(item, VerticalAutoscaler)]
+    # Each row has the number of its workload, and the position of its container within that workload.
     listed = zip(rows.workload.tolist(), rows.position.tolist(), strict=True)
     frame: dict[str, Any] = {
         "time_ns": rows.at_ns.astype(np.int64),
@@ -48,6 +49,7 @@ def recommendations_frame(run: RunRecord, controller: VerticalAutoscalerLoop) ->
         "workload": texts(item.name for item in controller.sized)[rows.workload],
         "container": texts(controller.containers[number].names[position] for number, position in listed),
     }
+    # `rows.amounts` is indexed by row, estimate and resource.
     for axis, column in enumerate(COLUMNS.values()):
         frame |= {f"{kind}_{column}": rows.amounts[:, index, axis] for index, kind in enumerate(ESTIMATES)}
     return pd.DataFrame(frame)

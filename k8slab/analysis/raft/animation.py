@@ -172,6 +172,7 @@ class _Playback:
 def _member_svg(playback: _Playback, run: LabRun, name: str, x: float, y: float) -> str:
     changes = [change for change in run.record.roles if change.member == name and change.at_ns < playback.until_ns]
     before = [change for change in changes if change.at_ns <= playback.from_ns]
+    # The role at the start of the interval, followed by the changes within it.
     shown = [*before[-1:], *(change for change in changes if change.at_ns > playback.from_ns)]
     times = ["0", *(playback.key_time(change.at_ns) for change in shown[1:])]
     fills = [_ROLE_COLORS[change.role] for change in shown]
@@ -196,7 +197,8 @@ def _message_svg(
 ) -> str:
     """Return the SVG of a moving message. `reach` is the fraction of the path that it travels."""
     category = next((name for name in ("pre_vote", "vote", "append", "heartbeat") if kind.startswith(name)), "")
-    start, end = playback.key_time(sent), playback.key_time(arrival_ns)
+    start = playback.key_time(sent)
+    end = playback.key_time(arrival_ns)
     if float(end) <= float(start):
         # A delay that rounds to no playback time gets a short duration, so that the message is shown.
         end = f"{min(1.0, float(start) + 0.0005):.5f}"
@@ -214,7 +216,8 @@ def _message_svg(
 
 
 def _progress_svg(playback: _Playback) -> str:
-    low, high = f"{playback.from_ns / _MS:,.0f} ms", f"{playback.until_ns / _MS:,.0f} ms"
+    low = f"{playback.from_ns / _MS:,.0f} ms"
+    high = f"{playback.until_ns / _MS:,.0f} ms"
     width = _SIZE - 40
     y = _SIZE - 14
     move = playback.animate_tag("width", ["0", str(width)], ["0", "1"])

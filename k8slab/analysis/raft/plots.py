@@ -357,7 +357,9 @@ def _draw_messages(ax: Axes, sent: Sequence[Any], lanes: Mapping[str, float]) ->
     delays_ns = [message.arrived_ns - message.sent_ns for message in sent if message.arrived_ns >= 0]
     median_delay_ns = float(np.median(delays_ns)) if delays_ns else 1.0
     for message in sent:
-        start, stop = lanes[message.source], lanes[message.target]
+        start = lanes[message.source]
+        stop = lanes[message.target]
+        # A line runs between the facing edges of the two bars.
         edge = _BAR_HEIGHT / 2 if stop > start else -_BAR_HEIGHT / 2
         begin = (message.sent_ns / _MS, start + edge)
         if message.arrived_ns < 0:

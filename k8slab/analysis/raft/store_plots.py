@@ -43,8 +43,10 @@ def store(run: RunRecord, ax: Axes | None = None) -> Axes:
     """
     if run.simulation.store is None:
         raise InputError("nothing to plot: the run has no store; pass store=Store() to Simulation")
-    commits, spans = run.frames["commits"], run.frames["leaderless"]
+    commits = run.frames["commits"]
+    spans = run.frames["leaderless"]
     edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    # The factor from nanoseconds to the unit of the time axis.
     unit = edges[-1] / run.until_ns
     ax = style.new_axes(ax, 9.0, 4.2)
     handles: list[Any] = []
@@ -73,13 +75,15 @@ def store(run: RunRecord, ax: Axes | None = None) -> Axes:
             if isinstance(handle, Line2D):
                 handle.set_markersize(4.0)
     if len(commits):
-        low, high = commits["latency_ms"].min(), commits["latency_ms"].max()
+        low = commits["latency_ms"].min()
+        high = commits["latency_ms"].max()
         # Round the limits to powers of ten, so that the ticks fall on them.
         ax.set(yscale="log", ylim=(10.0 ** np.floor(np.log10(low)), 10.0 ** (np.floor(np.log10(high)) + 1)))
         style.thousands(ax.yaxis)
         ax.yaxis.set_minor_formatter(NullFormatter())
     ax.set_xlim(0, edges[-1])
-    store, noun = run.simulation.store, "interval" if len(spans) == 1 else "intervals"
+    store = run.simulation.store
+    noun = "interval" if len(spans) == 1 else "intervals"
     note = f"{store.members} members; {len(spans):,} {noun} without a leader. {run_caption(run)}"
     return style.finish(ax, "Store commit latency", f"Simulated time ({scale})", "Commit latency (ms)", note=note)
 

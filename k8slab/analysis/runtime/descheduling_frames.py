@@ -67,7 +67,9 @@ def _replacements(world: World, pods: Ints, times_ns: Ints) -> tuple[Ints, Ints]
         return replacements, targets
     record = world.state.record(0)
     owners = world.state.pod_owner
-    # Positions in the journal order the events of one instant, such as the first pods and an eviction at time 0.
+    # Use positions in the journal instead of times, because they also order the events of one instant.
+    # `created` has the pod creations by workload, `bound` the bindings by pod, and `ended` the first entry that ends a
+    # pod's stay on its node, by pod and time.
     created: dict[int, list[int]] = defaultdict(list)
     bound: dict[int, list[int]] = defaultdict(list)
     ended: dict[tuple[int, int], int] = {}
@@ -79,10 +81,12 @@ def _replacements(world: World, pods: Ints, times_ns: Ints) -> tuple[Ints, Ints]
             bound[pod].append(position)
         else:
             ended.setdefault((pod, int(record.at_ns[position])), position)
+
     for index, (pod, time_ns) in enumerate(zip(pods.tolist(), times_ns.tolist(), strict=True)):
         evicted_at = ended[pod, time_ns]
         replacement = pod
         if owners[pod] >= 0:
+            # Take the workload's first pod after the eviction. Removing it keeps it from replacing a second pod.
             unclaimed = created[int(owners[pod])]
             first = bisect(unclaimed, evicted_at)
             replacement = int(record.pod[unclaimed.pop(first)]) if first < len(unclaimed) else -1

@@ -60,7 +60,8 @@ class _Event(NamedTuple):
 
 def failed_work(run: RunRecord) -> FailedWork:
     """Count the failed jobs and pods of a new run."""
-    state, workloads = run.world.state, run.world.workloads
+    state = run.world.state
+    workloads = run.world.workloads
     jobs = len(workloads.jobs.failing())
     all_jobs = sum(workloads.spec(owner).kind == "Job" for owner in range(len(workloads.names)))
     pods = 0
@@ -90,6 +91,7 @@ def headline(run: RunRecord) -> str:
         f"{counted(int(value['pods_arrived']), 'pod')} arrived {period}; "
         f"{running} {'was' if running == '1' else 'were'} running on average."
     )
+    # The optional sentences are dropped from the end, apart from the first `required` of them.
     optional = [arrivals, _waits(value, has_events=bool(events)), _utilization(value)]
     # The user asked for what a reporter measures, so its sentences are the last to be left out.
     position = 1 if run.interrupted else 0

@@ -44,7 +44,8 @@ class HealthReporter(Reporter):
 
         if not len(run.frames.detections) and not run.frames.health["pod"].isna().any():
             return []
-        plots, scores = {"Node failures over time": partial(failures, run)}, run.frames.detectors
+        plots = {"Node failures over time": partial(failures, run)}
+        scores = run.frames.detectors
         if len(scores) and scores["outages"].iloc[0]:
             plots["Failure detection delay"] = partial(detectors, run)
         return [Section("Failures", "Node outages, and how long the control plane took to detect them.", plots)]
@@ -92,6 +93,7 @@ def availability_frame(world: World) -> pd.DataFrame:
         frame["time_s"].append(at / SECOND_NS)
         frame["workload"].append(np.full(len(at), name, dtype=object))
         for column, steps in zip(("ready", "serving"), counts, strict=True):
+            # The count after the last step up to each time, which is 0 before the first step.
             step_index = np.searchsorted(steps.at_ns, at, side="right")
             frame[column].append(np.append(0, steps.value)[step_index])
     empty = {"time_s": np.float64, "workload": object, "ready": np.int64, "serving": np.int64}
@@ -109,7 +111,8 @@ def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
     initial_replicas = {part.name: part.replicas for part in parts if isinstance(part, Deployment | StatefulSet)}
     if not initial_replicas:
         return None
-    until_ns, scaling = world.clock.now(), world.sink.columns("scaling")
+    until_ns = world.clock.now()
+    scaling = world.sink.columns("scaling")
     serving = serving_intervals(world, ready_intervals(world))
     missing_pod_ns = desired_pod_ns = 0
     scaling_rows = defaultdict(list)
@@ -122,6 +125,7 @@ def unavailable_percent(parts: Sequence[Part], world: World) -> float | None:
         desired_steps = CountSeries(
             np.append(0, scaling["time_ns"][selected]), np.append(initial_replicas[name], scaling["desired"][selected])
         )
+        # Both counts are constant from each of these times to the next.
         at = np.unique(np.concatenate([desired_steps.at_ns, serving_steps.at_ns]))
         durations = np.diff(np.append(at, until_ns))
         replicas = desired_steps.value[np.searchsorted(desired_steps.at_ns, at, side="right") - 1]

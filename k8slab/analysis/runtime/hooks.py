@@ -22,7 +22,16 @@ LATER_HOOKS: Final = {"notices": _RUN, "assumptions": _RUN, "check_inputs": ("si
 
 
 def later_hook(reporter: object, name: str) -> Callable[[Any], Any] | None:
-    """Return the reporter's method for a hook, or None if the reporter uses that name for something else."""
+    """Return the reporter's method for a hook, or None if the reporter uses that name for something else.
+
+    The cases are, in order:
+
+    1. The member is not a method: it is no hook.
+    2. It takes one argument with the usual name or annotation: it is the hook.
+    3. Other code of its class refers to it: it is a helper, and no hook.
+    4. It takes one argument that does not look like a run: it is the hook.
+    5. Otherwise it is no hook, and the user gets a warning.
+    """
     if isinstance(inspect.getattr_static(reporter, name, None), property | cached_property):
         return None
     method = getattr(reporter, name, None)
@@ -85,6 +94,7 @@ def uncover_own_members(subclass: type, base: type) -> None:
         default = vars(base)[name]
         if inspect.getattr_static(subclass, name) is not default:
             continue
+        # A mixin that follows `base` in the method resolution order would be hidden by the default hook.
         later_bases = subclass.__mro__[subclass.__mro__.index(base) + 1 :]
         if members := [vars(other)[name] for other in later_bases if name in vars(other)]:
             setattr(subclass, name, members[0])

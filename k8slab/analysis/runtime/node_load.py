@@ -1,7 +1,7 @@
 """The requests and usage that count against the ready nodes.
 
 A share of the ready nodes leaves out the pods on all other nodes. A pod on a machine that is down uses nothing, even
-before the control plane notices the outage.
+before the control plane notices the outage. B is the number of time bins, and P the number of pods.
 """
 
 from __future__ import annotations
@@ -41,18 +41,28 @@ class NodeChanges(NamedTuple):
         is_affected = np.isin(self.node, node)
         if not is_affected.any():
             return self
-        own = self._take(is_affected)
+
+        # Add an entry without a change at each start and each end of an outage. `toggles` is 1 for a start, -1 for an
+        # end, and 0 for the original changes.
+        affected = self._take(is_affected)
         ends = end_ns < NEVER
-        toggles = np.concatenate([np.zeros_like(own.at_ns), np.ones_like(start_ns), -np.ones_like(end_ns[ends])])
+        toggles = np.concatenate([np.zeros_like(affected.at_ns), np.ones_like(start_ns), -np.ones_like(end_ns[ends])])
         merged = NodeChanges(
-            np.concatenate([own.at_ns, start_ns, end_ns[ends]]),
-            np.concatenate([own.node, node, node[ends]]),
-            np.concatenate([own.change, np.zeros(len(toggles) - len(own.change), dtype=own.change.dtype)]),
+            np.concatenate([affected.at_ns, start_ns, end_ns[ends]]),
+            np.concatenate([affected.node, node, node[ends]]),
+            np.concatenate(
+                [affected.change, np.zeros(len(toggles) - len(affected.change), dtype=affected.change.dtype)]
+            ),
         )
+
+        # Sort by node and time. `first` is the first entry of each entry's node.
         order = np.lexsort((merged.at_ns, merged.node))
         merged = merged._take(order)
         first = merged.node.searchsorted(merged.node)
+        # The value after each entry is the sum of the node's changes, or 0 while any outage is in progress.
         level = _sums_since(merged.change, first) * (_sums_since(toggles[order], first) == 0)
+
+        # Turn the values back into changes, and join them with the changes of the other nodes.
         previous = np.where(first == np.arange(len(first)), 0, np.roll(level, 1))
         columns = zip(self._take(~is_affected), merged._replace(change=level - previous), strict=True)
         result = NodeChanges(*map(np.concatenate, columns))
@@ -93,15 +103,23 @@ def requested(history: History, resource: int) -> StepFunction:
 
 
 def used(run: RunRecord, resource: int, edges: Ints) -> Floats:
-    """Return float64[B], the mean usage per bin on those nodes."""
-    world, outages = run.world, run.history.outages
+    """Return float64[B], the mean usage per bin on the nodes that are ready and not cordoned."""
+    world = run.world
+    outages = run.history.outages
     name = world.state.schema.names[resource]
     if world.delivered is None or name not in (CPU, MEMORY):
         return _demand(world, run.history, resource, edges, outages)
+
+    # On `delivery.nodes`, the pods may have got less than their demand, so `delivery` gives their usage. On all other
+    # nodes, the usage is the demand. To leave the former nodes out of the demand, give them an endless outage in
+    # place of their own outages.
     delivery = run.deliveries[name]
-    (nodes,), others = delivery.nodes.nonzero(), ~delivery.nodes[outages.node]
-    always = nodes, np.zeros_like(nodes), np.full(len(nodes), NEVER)
-    left_out = Outages(*(np.append(column[others], added) for column, added in zip(outages, always, strict=True)))
+    (nodes,) = delivery.nodes.nonzero()
+    is_of_other_node = ~delivery.nodes[outages.node]
+    endless = nodes, np.zeros_like(nodes), np.full(len(nodes), NEVER)
+    left_out = Outages(
+        *(np.append(column[is_of_other_node], added) for column, added in zip(outages, endless, strict=True))
+    )
     delivered = delivery.outside(outages, edges) / np.maximum(np.diff(edges), 1)
     return np.asarray(delivered + _demand(world, run.history, resource, edges, left_out))
 
@@ -124,7 +142,10 @@ def _demand(world: World, history: History, resource: int, edges: Ints, outages:
 
 
 def _shares_of_loads(world: World, history: History, left_out: tuple[Outages, ...], at_ns: Ints) -> Iterator[Floats]:
-    """Yield the part of each load on the nodes that count. Ready pods share it, or else bound ones."""
+    """Yield, for each workload with a load, the fraction of the load at each time that is outside `left_out`.
+
+    A workload's ready pods share its load. While none is ready, its bound pods do.
+    """
     owners = list(world.usage.loads_by_owner)
     outages = Outages(*map(np.concatenate, zip(*left_out, strict=True)))
     if not len(outages.node):
@@ -137,9 +158,10 @@ def _shares_of_loads(world: World, history: History, left_out: tuple[Outages, ..
     signs = np.repeat([1, -1], len(ready.pod_rows))
     readiness = NodeChanges(np.concatenate([ready.start_ns, ready.end_ns]), np.tile(ready.node_rows, 2), signs)
     ready_pods = _by_owner(readiness, np.tile(pod_owner[ready.pod_rows], 2), owners)
-    for own in zip(bound_pods, ready_pods, strict=True):
+    # The ready pods come second, so their fraction overwrites that of the bound pods whenever any pod is ready.
+    for bound_and_ready in zip(bound_pods, ready_pods, strict=True):
         share = np.zeros(len(at_ns))
-        for pods in own:
+        for pods in bound_and_ready:
             is_relevant = np.isin(outages.node, pods.node)
             counted = pods.outside(Outages(*(column[is_relevant] for column in outages)))
             total = pods.total().value_at(at_ns)

@@ -1,4 +1,9 @@
-"""What plots, reports and reporters read of a run: its lazy frames and metrics, notices and manifest."""
+"""What plots, reports and reporters read of a run: its lazy frames and metrics, notices and manifest.
+
+The built-in reporters give the frames and metrics of k8slab. Custom reporters run once, when one of their results may
+be needed, and add to the same mappings. A custom result may not use a name in FIRST_FRAMES or FIRST_METRICS that the
+run has, or a reserved name. If it uses any other built-in name, the built-in result moves to DISPLACED + name.
+"""
 
 from __future__ import annotations
 
@@ -135,11 +140,13 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
         The waits, admissions, preemptions and quota usage under Kueue. Only for runs with `kueue`.
     """
 
+    # `RunRecord.frames` sets the next two attributes after it has created the object.
     job_outcomes: JobOutcomes
     # Adds the frames of custom reporters. Reading a built-in frame does not run them.
     _complete: Callable[[], None] | None = None
 
     def __init__(self, frames: Frames) -> None:
+        # By name, a frame or the function that builds it. `_built` replaces a function with its result.
         self._cache = dict(frames)
 
     @cached_property
@@ -166,7 +173,7 @@ class RunFrames(Mapping[str, "pd.DataFrame"]):
     def __getitem__(self, name: str) -> pd.DataFrame:
         if name == "jobs":
             return self.jobs
-        # A custom reporter may use any other name.
+        # A custom reporter may have taken any name but these, so the custom reporters must run first.
         if name not in FIRST_FRAMES and name not in RESERVED_FRAMES and self._complete is not None:
             self._complete()
         if name not in self._cache and name not in list(self):
@@ -230,6 +237,7 @@ class RunRecord(TextFromAnswer):
         The simulated end time, in nanoseconds. The arguments are stored under their own names.
     """
 
+    # The names that are held by metrics which would give way to a user's metric. See `_give_way`.
     _later_metrics: frozenset[str] = frozenset()
 
     def __init__(
@@ -244,6 +252,7 @@ class RunRecord(TextFromAnswer):
         self._reporters = {
             reporting.reporter_name(position, reporter): reporter for position, reporter in enumerate(copies)
         }
+        # The names of the custom reporters whose results `_run_custom_reporters` has not added yet.
         self._pending = list(self._reporters)
         # The custom reporter of each ("frame" or "metric", name).
         self._owners: dict[tuple[str, str], str] = {}
@@ -409,11 +418,14 @@ class RunRecord(TextFromAnswer):
             self._pending = pending
 
     def _add_results(self, owner: str, reporter: Reporter) -> None:
+        """Add the frames and the metrics of the custom reporter with the name `owner`."""
+
         def build(name: str, frame: Any) -> pd.DataFrame:
             with reporting.blamed_on(owner, "frames"):
                 return reporting.checked_frame(name, frame() if callable(frame) else frame)
 
-        frames, metrics = self.frames, self._metrics
+        frames = self.frames
+        metrics = self._metrics
         with reporting.blamed_on(owner, "frames"):
             for name, frame in reporting.checked_names(reporter.frames(self), "frame").items():
                 is_taken = name in RESERVED_FRAMES or (name in FIRST_FRAMES and name in frames._cache)
@@ -445,7 +457,10 @@ class RunRecord(TextFromAnswer):
         return name
 
     def _claim(self, owner: str, kind: str, name: str, results: dict[str, Any], *, taken: bool) -> None:
-        """Give a name to a custom reporter, and move a built-in result of that name aside."""
+        """Give a name to a custom reporter, and move a built-in result of that name aside.
+
+        Raises InputError if another custom reporter has the name, or if k8slab keeps it (`taken`).
+        """
         first = self._owners.get((kind, name), "k8slab" if taken else owner)
         if first != owner:
             raise InputError(f"{first} already uses the {kind} name {name!r}. Choose another name")

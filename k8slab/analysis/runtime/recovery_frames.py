@@ -149,6 +149,8 @@ class _Tracker:
 
     A lost replica is in one of three places: `_failed` has the pods that a failure hit, `_unplaced` counts the evicted
     pods that have no bound replacement, and `_starting` has the replacements that do not serve yet.
+
+    Call `handle` for each event of one time, and then `end_instant`. A stay is the time that a pod spends on one node.
     """
 
     def __init__(self, losses: list[Loss]) -> None:
@@ -157,8 +159,9 @@ class _Tracker:
         self._failed: dict[int, Loss] = {}
         self._unplaced = 0
         self._starting: set[int] = set()
+        # The recovery in progress, which is also the last of `recoveries`.
         self._current: _Recovery | None = None
-        # What happened at the present instant, which may turn out to start a recovery.
+        # What has happened at the present time. `end_instant` reads these values and resets them.
         self._new_losses: list[Loss] = []
         self._has_evicted = False
         self._has_bound = False
@@ -169,23 +172,27 @@ class _Tracker:
         return not (self._failed or self._unplaced or self._starting)
 
     def handle(self, kind: int, subject: int) -> None:
-        """Apply one event."""
+        """Apply one event. `subject` is the index of a loss for LOST, and otherwise a pod row."""
         if kind == _Kind.LOST:
             self._lose(self._losses[subject])
         elif kind == _Kind.BOUND and self._unplaced:
+            # While replacements are missing, any pod that the workload binds counts as one.
             self._unplaced -= 1
             self._starting.add(subject)
             self._has_bound = True
         elif subject not in self._failed and subject not in self._starting:
+            # The event concerns a pod that is not lost.
             return
         elif kind == _Kind.EVICTED:
             self._has_evicted = True
         elif kind in (_Kind.REPLACEABLE, _Kind.SERVING):
+            # A pod that serves is no longer lost. A replaceable pod stays lost, as a replacement without a node.
             self._failed.pop(subject, None)
             self._starting.discard(subject)
             self._unplaced += kind == _Kind.REPLACEABLE
 
     def _lose(self, loss: Loss) -> None:
+        # A reaction to an earlier failure of the pod keeps that failure's cause, and only marks its detection.
         if (first := self._failed.get(loss.pod)) is not None and loss.cause in _REACTIONS:
             loss = first._replace(detected_ns=min(first.detected_ns, loss.at_ns))
         self._failed[loss.pod] = loss
@@ -195,9 +202,11 @@ class _Tracker:
     def end_instant(self, now_ns: int, next_ns: int, desired: int, serving: int) -> None:
         """Start, continue or end a recovery. The counts hold until `next_ns`."""
         shortfall = max(desired - serving, 0)
+        # Lost replicas count only as far as the workload serves with fewer than it desires.
         lost = min(len(self._failed.keys() | self._starting) + self._unplaced, shortfall)
         if self._current is None and lost:
             self._current = self._begin(now_ns, desired, serving)
+
         if (recovery := self._current) is not None:
             for loss in self._new_losses:
                 recovery.add(loss)
@@ -212,6 +221,7 @@ class _Tracker:
             else:
                 recovery.recovered_ns = now_ns
                 self._current = None
+
         # After a scale-down, some evicted pods need no replacement.
         self._unplaced = min(self._unplaced, shortfall)
         if not shortfall:
@@ -242,7 +252,8 @@ def _recovery_rows(world: World) -> list[dict[str, object]]:
     if not may_have_losses(world) or not (owners := _replicated_owners(world)):
         return []
     stays = replica_stays(world, owners)
-    pod_owner, workloads = world.state.pod_owner, world.workloads
+    pod_owner = world.state.pod_owner
+    workloads = world.workloads
     losses: dict[int, list[Loss]] = defaultdict(list)
     for loss in LossFinder(world, stays).losses():
         losses[pod_owner.item(loss.pod)].append(loss)
@@ -250,6 +261,7 @@ def _recovery_rows(world: World) -> list[dict[str, object]]:
         return []
     intervals = serving_intervals(world, ready_intervals(world))
     serving = workload_steps(world, intervals)
+    # By workload, the indices of its stays and of its intervals of serving.
     stays_of = RowsByCode(pod_owner[stays.pod], len(workloads.names))
     intervals_of = RowsByCode(pod_owner[intervals.pod_rows], len(workloads.names))
     desired = _desired_steps(world, hit_owners)
@@ -325,10 +337,13 @@ def _track(
 ) -> list[_Recovery]:
     """Run a tracker over the instants that have events. Skip the instants at which no replica is lost."""
     instants_ns = np.append(np.unique(events.at_ns[events.at_ns < until_ns]), until_ns)
+    # The events of instant i are those from `first_event[i]` up to `first_event[i + 1]`.
     first_event = np.searchsorted(events.at_ns, instants_ns)
-    desired_counts, serving_counts = _counts_at(desired, instants_ns), _counts_at(serving, instants_ns)
+    desired_counts = _counts_at(desired, instants_ns)
+    serving_counts = _counts_at(serving, instants_ns)
     tracker = _Tracker(losses)
     instant = 0
+    # Jump to each loss that has not been handled yet, and go on from there until no replica is lost.
     for loss_instant in np.searchsorted(instants_ns, [loss.at_ns for loss in losses]).tolist():
         if loss_instant < instant:
             continue

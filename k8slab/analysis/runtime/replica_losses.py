@@ -1,6 +1,7 @@
 """Find the moments at which a failure took a replica out of service, and the cause of each.
 
-Drains, preemptions, rollouts and scale-downs are not failures.
+Drains, preemptions, rollouts and scale-downs are not failures. A stay is the time that a pod spends on one node. A node
+is marked while the control plane regards it as Unknown or NotReady.
 """
 
 from __future__ import annotations
@@ -144,16 +145,20 @@ class LossFinder:
     def __init__(self, world: World, stays: Stays) -> None:
         self._world = world
         self._stays = stays
+        # Node n has the stays `_by_node[_node_starts[n] : _node_starts[n + 1]]`.
         self._by_node = np.argsort(stays.node, kind="stable")
         self._node_starts = np.searchsorted(stays.node[self._by_node], np.arange(world.state.node_count + 1))
         self._faults = faults = world.sink.columns("faults")
         # Heartbeat faults can number millions, so a node's faults are converted only when they are needed.
         of_nodes = np.flatnonzero(faults["pod_row"] < 0)
+        # In the same way, `_fault_starts` divides `_fault_rows` by node. Each node's faults are sorted by their start.
         self._fault_rows = of_nodes[np.lexsort((faults["start_ns"][of_nodes], faults["node_row"][of_nodes]))]
         self._fault_starts = np.searchsorted(faults["node_row"][self._fault_rows], np.arange(len(self._node_starts)))
+        # By node, the time of its first spot warning.
         self._warned_ns: dict[int, int] = {}
         for row in np.flatnonzero(faults["detail"] == SPOT_WARNING).tolist():
             self._warned_ns.setdefault(faults["node_row"].item(row), faults["start_ns"].item(row))
+        # By pod, the faults in which it hung.
         self._hangs: dict[int, list[_Fault]] = defaultdict(list)
         for row in np.flatnonzero((faults["pod_row"] >= 0) & (faults["fault"] == "hang")).tolist():
             self._hangs[faults["pod_row"].item(row)].append(self._fault(row))
@@ -178,7 +183,8 @@ class LossFinder:
         marked_ns = dict.fromkeys(_initially_unhealthy(self._world).tolist(), 0)
         health = self._world.sink.columns("health")
         for row in np.flatnonzero(health["pod_row"] < 0).tolist():
-            node, at_ns = health["node_row"].item(row), health["time_ns"].item(row)
+            node = health["node_row"].item(row)
+            at_ns = health["time_ns"].item(row)
             if health["condition"][row] != "Ready":
                 marked_ns.setdefault(node, at_ns)
             elif node in marked_ns:
@@ -216,6 +222,7 @@ class LossFinder:
         return Loss(at_ns, pod, Cause.PROBE, at_ns, at_ns)
 
     def _exits_and_evictions(self) -> Iterator[Loss]:
+        """Yield the losses in the table `healing`. Skip the actions that are no failure, such as drains."""
         healing = self._world.sink.columns("healing")
         is_chosen = np.isin(healing["pod_row"], self._stays.pod) & healing["success"].astype(np.bool_)
         columns = (healing[name][is_chosen].tolist() for name in ("time_ns", "pod_row", "node_row", "reason"))
@@ -225,6 +232,7 @@ class LossFinder:
             elif reason.endswith(" probe failed"):
                 yield self._failed_probe(pod, at_ns)
             elif reason != "rollout" and (warned_ns := self._warned_ns.get(node, NEVER)) <= at_ns:
+                # After a spot warning, any other eviction from the node is due to the interruption.
                 yield Loss(at_ns, pod, Cause.SPOT, warned_ns, warned_ns)
             elif reason.startswith("taint "):
                 began_ns = self._active_faults(node, at_ns).get("taint", at_ns)

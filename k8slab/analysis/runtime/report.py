@@ -92,7 +92,7 @@ def _sections(run: RunRecord) -> list[dict[str, Any]]:
 def _metric_table(run: RunRecord, against: Counterfactual | None) -> pd.DataFrame:
     """Return the compared metrics, if any, and then the run's other metrics, with dashes in the comparison columns.
 
-    Metrics that end in "_told" are omitted if they are zero.
+    The metrics that end in "_told" count the rows of event tables. They are omitted if they are zero.
     """
     table = pd.DataFrame(columns=["metric", run.simulation.policy.name]) if against is None else against.table()
     rows = [

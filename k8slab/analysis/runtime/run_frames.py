@@ -33,6 +33,7 @@ Array = npt.NDArray[Any]
 
 BINS: Final = 336  # 30 minutes per bin in a run of one week
 _MAX_AUTOSCALERS: Final = 3
+# The number of evenly spaced times at which a workload's load is evaluated, besides the edges of the bins.
 _LOAD_SAMPLES: Final = 20_000
 _AUTOSCALING: Final = {
     "time_ns": np.int64, "autoscaler": object, "workload": object, "replicas": np.int64, "desired": np.int64,
@@ -51,7 +52,8 @@ class ClusterReporter(Reporter):
         }
 
     def metrics(self, run: RunRecord) -> Metrics:
-        world, history = run.world, run.history
+        world = run.world
+        history = run.history
         arrived = history.arrived_ns < NEVER
         counts = {
             "pods_arrived": arrived.sum(),
@@ -186,7 +188,8 @@ def nodes_frame(world: World, history: History) -> pd.DataFrame:
 
 def utilization_frame(run: RunRecord, bins: int = BINS) -> pd.DataFrame:
     """Return one row per time bin, with time-weighted means for the whole cluster."""
-    world, history = run.world, run.history
+    world = run.world
+    history = run.history
     state = world.state
     edges = np.linspace(0, history.until_ns, bins + 1).astype(np.int64)
     frame: dict[str, Any] = {
@@ -211,12 +214,14 @@ def utilization_frame(run: RunRecord, bins: int = BINS) -> pd.DataFrame:
 
 def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
     """Return one row per node and time bin. See `RunRecord.node_usage`."""
-    world, history = run.world, run.history
+    world = run.world
+    history = run.history
     state = world.state
     until_ns = history.until_ns
     check_node_rows(run, step_ns)
     edges = step_edges_ns(until_ns, step_ns)
     added_ns, removed_ns = history.node_lifetimes()
+    # By node and bin, the time for which the node was in the cluster. Each positive entry becomes a row.
     present_ns = np.minimum(removed_ns[:, None], edges[1:]) - np.maximum(added_ns[:, None], edges[:-1])
     node, time_bin = present = np.nonzero(present_ns > 0)
     frame: dict[str, Any] = {
@@ -229,6 +234,8 @@ def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
         if resource == PODS:
             continue
         requested = node_integrals(*history.request_changes(row), edges, state.node_count)
+
+        # The usage is the sum of constant usage, sampled usage and shares of loads.
         steady = node_load.bound(history, world.usage.steady(row)).outside(node_load.downtimes(world))
         used = node_integrals(*steady, edges, state.node_count)
         series = world.usage.series
@@ -238,9 +245,11 @@ def node_usage_frame(run: RunRecord, step_ns: int) -> pd.DataFrame:
             used += integrals_by_node(world, series, row, edges)
         if resource == CPU:
             _add_shared_loads(used, world, history, edges)
+        # If the run enforces limits, the delivered amounts replace that sum on the nodes where the two can differ.
         if world.delivered is not None and resource in (CPU, MEMORY):
             delivery = run.deliveries[resource]
             used = np.where(delivery.nodes[:, None], delivery.by_node(edges), used)
+
         frame[column] = state.allocatable[row][node]
         capacity = frame[column] * present_ns[present].astype(np.float64)
         frame[percent_column(resource, "requested")] = _percent(requested[present], capacity)
@@ -256,18 +265,24 @@ def _add_shared_loads(used: Floats, world: World, history: History, edges: Ints)
     downtimes = node_load.downtimes(world)
     for owner, load in world.usage.loads_by_owner.items():
         of_owner = owners == owner
+        # The workload's running pods on each node. The load per replica is constant between the times of `grid`.
         changes = node_load.NodeChanges(at_ns[of_owner], nodes[of_owner], sign[of_owner]).outside(downtimes)
         grid = np.union1d(samples, changes.at_ns)
         replicas = np.maximum(changes.total().value_at(grid[:-1]), 1)
-        # On a time axis that counts the CPU time of one replica, each pod has a constant usage of 1.
+        # `cpu_time` is the CPU time that one replica has used up to each time of the grid. With that as the clock,
+        # each pod has a constant usage of 1, so the integral of a node's pod count is the node's usage.
         cpu_time = np.append(0, np.cumsum(load.at((grid[:-1] + grid[1:]) // 2) / replicas * np.diff(grid)))
+        # Integrate only the nodes that ran the workload. `host` is each change's position among those nodes.
         hosts, host = np.unique(changes.node, return_inverse=True)
         positions, bounds = (cpu_time[np.searchsorted(grid, times)] for times in (changes.at_ns, edges))
         used[hosts] += node_integrals(positions, host, changes.change, bounds, len(hosts))
 
 
 def node_integrals(at: Array, node: Array, change: Array, edges: Array, nodes: int) -> Floats:
-    """Return float64[nodes, B]: the integral over each bin of one step function per node."""
+    """Return float64[nodes, B]: the integral over each bin of one step function per node.
+
+    Entry k changes the function of `node[k]` by `change[k]` at the position `at[k]`. All functions start at 0.
+    """
     bins = len(edges) - 1
     inside = at < edges[-1]
     at = at[inside]
@@ -304,6 +319,7 @@ def _effective_faults(faults: dict[str, Any], world: World) -> dict[str, Any]:
 
     Faults are drawn in advance, so those that start later never happened and are dropped.
     """
+    # The current time cuts faults only if the run has stopped before its planned end.
     now_ns = world.clock.now() if world.clock.now() < world.until_ns else NEVER
     # A fault without a node has the row -1, which selects the appended NEVER.
     until = np.append(removed_ns(world), NEVER)[faults["node_row"]]

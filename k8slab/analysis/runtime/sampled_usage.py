@@ -23,6 +23,7 @@ def integrals_by_node(world: World, series: PodSeries, resource: int, edges: Int
 def integrals_outside(world: World, series: PodSeries, resource: int, edges: Ints, outages: Outages) -> Floats:
     """Return float64[B]: the integral over each bin for all nodes, without the outages, which do not overlap."""
     spans = _spans(world, series, resource)
+    # Put all spans into one group, and subtract their parts during outages from their whole integral.
     total, left_out = (
         series.integrals(part._replace(group=np.zeros_like(part.group)), resource, edges, 1)[0]
         for part in (spans, _during(spans, outages))
@@ -31,7 +32,7 @@ def integrals_outside(world: World, series: PodSeries, resource: int, edges: Int
 
 
 def _spans(world: World, series: PodSeries, resource: int) -> Spans:
-    """Return the run times of the containers with samples, grouped by node."""
+    """Return the run times of the containers with samples. The `group` of each span is its node."""
     runs = container_runs(world)
     covered = series.covers(runs.pod_rows, resource)
     pod, node, start_ns, end_ns = (column[covered].astype(np.int64) for column in runs)
@@ -41,7 +42,9 @@ def _spans(world: World, series: PodSeries, resource: int) -> Spans:
 def _during(spans: Spans, outages: Outages) -> Spans:
     """Return the intersection of each span with each outage of its node. Most are empty."""
     order = outages.node.argsort()
+    # With the outages sorted by node, those from `first` up to `stop` are on each span's node.
     first, stop = (outages.node[order].searchsorted(spans.group, side=side) for side in ("left", "right"))
+    # Repeat each span once for each of these outages. `outage` is the outage of each pair.
     pairs = Spans(*(np.repeat(column, stop - first) for column in spans))
     outage = order[np.repeat(first, stop - first) + positions_in_groups(stop - first)]
     return pairs._replace(

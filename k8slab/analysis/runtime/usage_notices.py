@@ -39,7 +39,9 @@ class UsageReporter(Reporter):
 
 def assumed_usage(run: RunRecord, resource: str, workload: str | None = None) -> str:
     """See `RunRecord.assumed_usage`."""
-    world, state, usage = run.world, run.world.state, run.world.usage
+    world = run.world
+    state = run.world.state
+    usage = run.world.usage
     if resource not in state.schema.names:
         raise UnknownName("resource", resource, state.schema.names)
     if workload is not None and workload not in world.workloads.names:
@@ -90,6 +92,7 @@ def _record_notices(run: RunRecord, record: RecordedSeries, series_of_pods: Ints
     notices = []
     usage = record.usage
     names = run.world.state.schema.names
+    # A series is used if a pod follows it directly, or if it is that of a recorded pod of one of the workloads.
     members = [number for numbers in record.members.values() for number in numbers]
     unmatched = np.setdiff1d(np.arange(len(usage.names)), np.append(series_of_pods, members))
     if len(unmatched):

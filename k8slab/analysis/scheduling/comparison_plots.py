@@ -64,6 +64,7 @@ def allocation_curve(
     by_point = curves.groupby(["policy", "arrived_percent"], sort=False)[column].agg(["mean", "min", "max"])
     start = 0.0 if full else _divergence_point(curves, column)
     ax = style.new_axes(ax, 8.0, 4.4)
+    # By policy, the last value and the line. The legend lists the highest line first.
     ends: dict[str, tuple[float, Any]] = {}
     for position, policy in enumerate(curves["policy"].unique()):
         points = by_point.loc[policy]
@@ -79,6 +80,7 @@ def allocation_curve(
         )
         ends[policy] = float(points["mean"].iloc[-1]), line
     handles = [line for _, line in sorted(ends.values(), key=lambda end: -end[0])]
+    # The diagonal applies only to the resource in which the x axis measures demand.
     demand = _curve_column(curves, None if isinstance(comparison, pd.DataFrame) else comparison.dominant)
     if column == demand:
         handles += _draw_diagonal(ax, points.index, curves[column].iloc[0])

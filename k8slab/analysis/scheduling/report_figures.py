@@ -66,6 +66,7 @@ def _allocation(comparison: Comparison) -> tuple[Draw, float]:
     count = len(comparison.policies)
     if count <= 4:
         return lambda ax: plots.allocation_curve(comparison, comparison.dominant, ax=ax), 4.6
+    # The panels are four to a row, and `-(-a // b)` divides and rounds up.
     return partial(allocation_panels, comparison), 0.6 + 2.3 * -(-count // 4)
 
 

@@ -96,6 +96,9 @@ def answer(result: SuiteComparison, *, differ_in_scale: bool, is_unclear: bool) 
     """Give the wins, the aggregates and the cautions.
 
     The cautions are always included. The `extras`, which the table also shows, are added only within the word limit.
+
+    differ_in_scale : whether the inputs differ so much in scale that the geometric mean ratio is the main figure
+    is_unclear      : whether the interquartile mean and the geometric mean ratio have different leaders
     """
     name = result.subject
     rows = list(result.summary().itertuples())

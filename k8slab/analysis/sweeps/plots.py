@@ -165,6 +165,7 @@ class _Section:
             raise InputError(f"nothing to plot: {sweep.failure_summary()}")
         metric = metric or sweep.main_metrics[0]
         grid = sweep.grid
+        # For each parameter that is not on an axis, the position of its value: that in `where`, or else the first.
         fixed = {name: 0 for name in grid if name not in (x, rows)}
         fixed |= {name: sweep.position(name, value) for name, value in (where or {}).items()}
         intervals = sweep.intervals(metric)
@@ -274,6 +275,7 @@ def _shift(row: Any, rows: int) -> Any:
 def _scale_numeric_axis(ax: Axes, values: Floats) -> None:
     """Use a logarithmic axis if the values are spaced geometrically, with a tick on each value if there are few."""
     geometric = values.min() > 0 and values.max() >= _LOG_AXIS_RATIO * values.min()
+    # Evenly spaced values would have their median near half of the maximum.
     if geometric and np.median(values) < values.max() / 4:
         ax.set_xscale("log")
         ax.xaxis.set_minor_locator(NullLocator())

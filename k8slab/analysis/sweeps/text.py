@@ -46,7 +46,8 @@ def _extremes(sweep: Sweep, metric: str) -> list[str]:
     rows = rows.sort_values("mean", kind="stable")
     if rows.empty:
         return [f"No run has a finite value for {subject}."]
-    ranked, others = rows[rows["ranked"]], rows[~rows["ranked"]]
+    ranked = rows[rows["ranked"]]
+    others = rows[~rows["ranked"]]
     mean = f"the {subject}" if subject.startswith("mean ") else f"the mean of {subject}"
     if ranked.empty:
         opening = f"Over {_count_range(others['seeds'], 'seed')}, {mean} is {_mean_range(others['mean'], number)}"

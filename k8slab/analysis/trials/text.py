@@ -57,6 +57,7 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
     if omissions.unfinished.any():
         where = _where(trials, omissions.unfinished.sum(axis=1), describe)
         sentences.append(f"{_unfinished_text(int(omissions.unfinished.sum()), where)} left out.")
+    # The masks of `omissions` have a row per variant and a column per seed.
     lacking = (omissions.missing | omissions.infinite).sum(axis=1)
     # A variant without a mean because it never recovered needs no second sentence.
     lacking[omissions.unfinished.any(axis=1) & ~omissions.used.any(axis=1)] = 0
@@ -67,7 +68,7 @@ def omission_sentences(trials: Trials, metric: str, describe: Callable[[int], st
             value += f" for {subject}"
         predicate = f"has no {value} and is" if lacking.sum() == 1 else f"have no {value} and are"
         sentences.append(f"{lacking.sum():,} of {runs}{_where(trials, lacking, describe)} {predicate} left out.")
-    # The cells of a table count these runs as left out too.
+    # Runs in which no replica was lost have no recovery time, and the cells of a table count them as left out too.
     without_failure = (omissions.runs & ~omissions.used & ~omissions.lost)[omissions.used.any(axis=1)]
     if metric in RECOVERY_TIMES and without_failure.any():
         sentences.append(f"The means also omit {counted(int(without_failure.sum()), 'run')} without a lost replica.")

@@ -91,6 +91,8 @@ def _finding_line(row: dict[Any, Any], wording: str) -> str:
 
 def sections(answer: Answer) -> list[Section]:
     """Return the sections of an answer that have rows, most important first."""
+    # The tables that an answer has show its kind. In order: a plan, a change, possible losses, removable nodes, and the
+    # number of further replicas that fit.
     tables = answer.tables
     if "limits" in tables:
         found = _plan_sections(tables)

@@ -39,8 +39,10 @@ def failures(run: RunRecord, ax: Axes | None = None) -> Axes:
     was_marked = is_marked.groupby(health["node"], observed=True).shift().fillna(1 - is_marked).astype(int)
     initially_marked = int(was_marked[~health["node"].duplicated()].sum())
     edges, scale = scale_time_axis(np.array([0]), np.array([run.until_ns]))
+    # The factor from nanoseconds to the unit of the time axis.
     unit = edges[-1] / run.until_ns
     ax = style.new_axes(ax, 9.0, 4.0)
+    # Each curve is given by the times at which its count changes, and by the change at each time.
     down_at = np.concatenate([outages["down_s"], outages["up_s"]]) * 1e9
     down_delta = np.repeat([1, -1], len(outages))
     removed_ns = _removed_while_unreachable(health, frames.node_intervals)
@@ -96,7 +98,8 @@ def recoveries(run: RunRecord, ax: Axes | None = None) -> Axes:
 
     Of more than 15, it shows the unfinished and the longest. Raises InputError if no failure took a replica.
     """
-    frame, until_s = run.recoveries, run.until_ns / SECOND_NS
+    frame = run.recoveries
+    until_s = run.until_ns / SECOND_NS
     if not len(frame):
         raise InputError(
             "nothing to plot: no failure took a Deployment or a StatefulSet below its desired replicas. "
