@@ -26,12 +26,16 @@ def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
     price_lists.drop_unavailable(table, has_gaps=has_gaps)
     price_lists.skip_unreadable_cells(table)
     bursts = price_lists.read_bursts(table)
+
+    # Convert each column to one text per row. The unused columns are collected in `skipped`.
     columns: dict[str, list[str]] = {}
     skipped = [*table.unknown, *price_lists.unpaired_columns(table)]
     for column, heading in table.headings.items():
         resource = None if ":" in column else quantity_resource(column) or resource_named_by(column)
         if resource:
-            suffix = table.suffixes.get(column) if column == resource else "m" if unit_of(resource) == "milli" else ""
+            # A column such as "memory" may have a unit in its heading. A column such as "cpu_milli" has a fixed unit.
+            fixed_suffix = "m" if unit_of(resource) == "milli" else ""
+            suffix = table.suffixes.get(column) if column == resource else fixed_suffix
             table.frame[column] = table.frame[column].map(cell_text)
             quantities = read_quantities(table, column, resource, suffix)
             columns[resource] = [str(quantities[row] or "") for row in range(len(quantities))]
@@ -43,9 +47,11 @@ def read_catalogue_rows(table: Table, region: str | None = None) -> list[Row]:
             skipped.append(heading)
     table.report_columns(skipped, "Labels belong in the labels column, as key=value.")
     columns[PRICE] = _hourly_prices(table, columns[PRICE])
+
     rows = []
     for row in range(len(table.frame)):
-        where, cells = f"{table.origin}, {table.locate(row)}", {name: texts[row] for name, texts in columns.items()}
+        where = f"{table.origin}, {table.locate(row)}"
+        cells = {name: texts[row] for name, texts in columns.items()}
         for name in ("launch_failure", "boot_sigma", "limit"):
             if name in cells:
                 cells[name] = _plain_number(table, cells[name], name, where)
@@ -68,14 +74,21 @@ def _check_columns(table: Table) -> None:
 
 
 def _hourly_prices(table: Table, prices: list[str]) -> list[str]:
-    numbers, first, has_period = [], "", "h" in squash(table.headings[PRICE]).replace("chf", "")
+    """Convert prices to plain numbers per hour. All prices must have one currency."""
+    numbers = []
+    first = ""  # The first currency that a cell names.
+    # An "h" in the heading stands for "hour", unless it is part of the currency CHF.
+    has_period = "h" in squash(table.headings[PRICE]).replace("chf", "")
+    # `hours` is the length of the period that a cell states, or None if it states no period.
     for row, (number, currency, hours) in enumerate(map(split_price, prices)):
-        where, first = f"{table.origin}, {table.locate(row)}", first or currency
+        where = f"{table.origin}, {table.locate(row)}"
+        first = first or currency
         if currency not in ("", first):
             raise InputError(
                 f"{where}: the price is in {currency}, but earlier prices are in {first}. Use one currency."
             )
-        number, has_period = _plain_number(table, number, PRICE, where), has_period or hours is not None
+        number = _plain_number(table, number, PRICE, where)
+        has_period = has_period or hours is not None
         with suppress(ArithmeticError):  # the caller reports a price that is not a number
             number = number if hours in (None, 1) else f"{Decimal(number) / (hours or 1):.12g}"
         numbers.append(number)
@@ -86,6 +99,7 @@ def _hourly_prices(table: Table, prices: list[str]) -> list[str]:
 
 
 def _plain_number(table: Table, text: str, column: str, where: str) -> str:
+    """Return a number without the table's separators, and a percentage of failed launches as a fraction."""
     try:
         if column == "launch_failure" and text.endswith("%"):
             return str(Decimal(table.numbers.number(text[:-1])) / 100)
