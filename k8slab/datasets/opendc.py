@@ -15,6 +15,7 @@ from k8slab.files.text import read_chunks, read_text, source_name
 from k8slab.validation import is_number
 
 _SNIFFED_BYTES: Final = 4096
+# A size such as "128 GiB". The groups are the number, the prefix, and the "i" of a binary prefix.
 _SIZE: Final = re.compile(r"\s*([0-9]+(?:\.[0-9]*)?(?:[eE][0-9]{1,2})?)\s*(?:([KMGTkmgt])(i?)\s*)?(?:B|[Bb]ytes?)\s*")
 _HEADINGS: Final = ("node", "cpu (cores)", "memory (bytes)", "gpu", "label:gpu-model", "label:opendc-cluster")
 _MIB: Final = 2**20  # OpenDC's unit of a size that has none

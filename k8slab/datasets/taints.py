@@ -52,7 +52,8 @@ def _items(text: str, *, timed: bool = False) -> list[str]:
     without_seconds = (re.sub(_SECONDS, "", item) for item in items) if timed else items
     for item in without_seconds:
         pair, _, effect = item.rpartition(":")
-        # Cells may contain typos, so an unknown effect is an error here. Entities treat it as part of the key.
+        # Cells may contain typos, so an unknown effect is an error here, although `parse_taint` and `parse_toleration`
+        # would read it as part of the key or the value. A part that starts with ":" or "=" lacks its key.
         if (":" in item and (effect not in EFFECTS or ":" in pair)) or item[0] in ":=":
             raise ValueError(item)
     return items

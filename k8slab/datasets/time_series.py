@@ -1,4 +1,8 @@
-"""Read time series from a table, such as the CSV export of a Grafana panel."""
+"""Read time series from a table, such as the CSV export of a Grafana panel.
+
+A *wide* table has a time column and one column for each series. A *long* table has the columns Time, Series and Value,
+with one row for each sample of each series.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,7 @@ if TYPE_CHECKING:
 
 Parser: TypeAlias = Callable[[str, NumberFormat], float]
 
+# The heading of the time column, after `squash`. The only group is the unit.
 _TIME_HEADING: Final = re.compile(r"(?:date|time|timestamp|datetime|ts)(?:utc|(s|ms|us|ns|seconds|min|minutes))?")
 # The search for the header looks at this many lines, and at this many cells of each line.
 _SEARCHED_LINES: Final = 100
@@ -149,6 +154,7 @@ class _Table(NamedTuple):
         return cls(name, frame.iloc[:, timed[0]], values, separator, time_unit, notices)
 
     def series(self, column: str | None, parse: Parser | None = None, expected: str = _EXPECTED) -> pd.Series[Any]:
+        """Return one series as numbers, indexed by seconds. The arguments are those of the public readers above."""
         import pandas as pd
 
         values = _select(self.values, self.name, column, self.notices)
@@ -229,6 +235,7 @@ def _select(frame: pd.DataFrame, name: str, column: str | None, notices: list[No
     """Return the cells of one series, given the columns other than the time."""
     is_long = _is_long(frame)
     names = _series_names(frame)
+    # If no series is chosen and only one column holds numbers, that column is the series.
     if column is None and not is_long and len(names) > 1:
         has_numbers = [cells.astype(str).str.match(r"[-+.]?[0-9]").any() for _, cells in frame.items()]
         if sum(has_numbers) == 1:
@@ -256,6 +263,7 @@ def _unit_of(times: pd.Series[Any]) -> str:
 
 
 def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
+    """Return the values in the unit of their heading. A cell may have a scale and a unit, as in "1.25K req/s"."""
     units = set()
     heading_cores = cores_per_unit(cells.heading)
 
@@ -264,7 +272,9 @@ def _read_values(cells: Cells, notices: list[Notice]) -> Numbers:
         if match is None:
             return float(text)
         units.add(match[3])
-        value = float(cells.number_format.number(match[1])) * _SCALES[match[2]] / (100 if match[3] == "%" else 1)
+        # The groups are the number, the scale and the unit.
+        scaled = float(cells.number_format.number(match[1])) * _SCALES[match[2]]
+        value = scaled / (100 if match[3] == "%" else 1)
         # A cell's own unit of CPU takes precedence over the unit of the heading.
         is_in_cores = _SCALES[match[2]] < 1 or (match[3] or "").lstrip("v").startswith(("cpu", "core"))
         return value / heading_cores if is_in_cores else value

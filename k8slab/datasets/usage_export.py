@@ -23,6 +23,7 @@ _DECIMAL: Final = {"B": 1.0, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1
 # Grafana's unit "short".
 _COUNTS: Final = {"K": 1e3, "Mil": 1e6, "Bil": 1e9, "Tri": 1e12}
 _SMALL: Final = {"": 1.0, "m": 1e-3, "µ": 1e-6, "μ": 1e-6, "u": 1e-6, "n": 1e-9}
+# For each resource, the cores, bytes or GPUs that each unit stands for.
 _UNITS: Final = {
     CPU: {
         f"{prefix}{word}".strip(): size for prefix, size in _SMALL.items() for word in ("", "core", "cores", " cores")
@@ -37,11 +38,14 @@ _EXAMPLES: Final = {
 }
 
 _NAME_LABELS: Final = ("pod", "workload", "namespace", "container")
+# A heading such as 'metric{pod="a"}'. The groups are the name of the metric and the labels.
 _LABEL_SET: Final = re.compile(r"([\w:]*)\s*\{(.*)\}")
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
+# A Kubernetes name. cAdvisor calls the pause container "POD".
 _NAME: Final = re.compile(r"[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?|POD")
 _SEPARATOR: Final = re.compile(r"\s+-\s+|[\s/:,|()\[\]]+")
-# An ordinal, or five random characters without a vowel. A name of the greatest length may lack the dash before them.
+# The name of a pod ends in an ordinal, or in five random characters without a vowel. A name of the greatest length, 63
+# characters, may lack the dash before these characters.
 _POD_NAME: Final = re.compile(r".*-\d+|(?:.*-|.{58})[b-df-hj-np-tv-xz0-9]{5}")
 # The dashboards of kubernetes-mixin draw these lines beside the usage.
 _NOT_USAGE: Final = re.compile(r"(?i)(?:quota - |max )?(?:requests?|limits?|capacity)|total")
@@ -76,6 +80,7 @@ def read_export(content: bytes, name: str, resource: str) -> tuple[list[Exported
     headings = [heading for heading in frame.columns if heading not in skipped and frame[heading].notna().any()]
     if not headings:
         raise InputError(f"{name} has no usage; expected a column with values for each pod or container")
+    # The legends name workloads, unless some word in them looks like the name of a pod.
     names_pods = any(_POD_NAME.fullmatch(word) for heading in headings for word in _SEPARATOR.split(heading))
     series = []
     for heading in headings:

@@ -418,6 +418,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
         rows = [("namespaces", f"{len(np.unique(self.namespaces.codes)):,}")]
         totals = _parts.totals(self.schema, self.totals())
         rows += [(name, f"{text} requested") for name, text in totals if name != PODS]
+        # `sample` has the row of one pod with each distinct request, and `codes` has each pod's position in `sample`.
         codes, sample = self._classes
         counts = np.bincount(codes, minlength=len(sample))
         top = np.argsort(-counts, kind="stable")[:3]
@@ -479,6 +480,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
             duration_ns=None if self.duration_ns is None else self.duration_ns[index],
             current_nodes=None if self.current_nodes is None else self.current_nodes.take(index),
             arrays={name: array[index] for name, array in self.arrays.items()},
+            # The modulo converts negative row numbers, which count from the end.
             changes=self.changes + taken(index % max(len(self), 1), len(self)),
         )
 
@@ -713,6 +715,7 @@ class Workload(SuggestsNames, metaclass=SuggestsConstructors):
     def _optional_parts(self) -> dict[str, Iterable[bytes]]:
         """Return the parts that are hashed only if they are present."""
         parts: dict[str, Iterable[bytes]] = {}
+        # The repr of a spec leaves out its claims, so they are appended.
         specs = _parts.format_values(self.specs, lambda spec: "" if spec == PLAIN else f"{spec!r}{spec.claims or ''}")
         if (specs.codes >= 0).any():
             parts["specs"] = _parts.codes_bytes(specs)

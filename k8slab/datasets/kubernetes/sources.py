@@ -1,4 +1,9 @@
-"""Find the Kubernetes objects in files, folders, tar archives, streams and parsed documents."""
+"""Find the Kubernetes objects in files, folders, tar archives, streams and parsed documents.
+
+`read_source` is the entry point. It parses each file into documents, and unpacks the lists among them into `Item`s.
+A folder or archive may be a support bundle or an OpenShift Insights archive. These also hold files that are no
+manifests, and objects that lack their kind. The kind is then taken from the path of the file.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,7 @@ _LOG_END: Final = "==== END logs for "
 _GO_TEMPLATE: Final = re.compile(r"\{\{-?\s*(?:\.Values|\.Release|\.Chart|include )")
 _RENDER: Final = "Render it first: helm template CHART > rendered.yaml"
 _NODES_OR_PODS: Final = re.compile(r"(?<![a-z])(?:nodes|pods)(?![a-z])")
-# Other names of files and folders in support bundles.
+# Further names that support bundles give to files and folders, and the kind of the objects in each.
 _FILE_KINDS: Final = {"pvs": "PersistentVolume", "pvcs": "PersistentVolumeClaim", "cronjobs": "CronJob"}
 # The paths in an OpenShift Insights archive, and the kind of the objects at each path.
 _INSIGHTS_KINDS: Final = {
@@ -175,6 +180,7 @@ def _archive_files(chunks: Iterator[bytes], origin: str) -> Iterator[_File]:
 
 
 def _read_files(files: Iterable[_File], report: Report, kinds: Collection[str]) -> Iterator[tuple[str, Iterable[Item]]]:
+    """Yield the name and the objects of each file that holds objects, and report the other files."""
     files = list(files)
     is_insights = any(_insights_kind(file.path) == "Node" and _holds_objects(file) for file in files)
     for file in files:
@@ -212,6 +218,7 @@ def _read_file(file: _File, report: Report, kinds: Collection[str], *, is_insigh
     """
     kind = _kind_named_by(file.path, kinds)
     origin = file.origin
+    # A damaged file of nodes or pods is an error. Another damaged file is skipped, unless it may hold needed objects.
     must_be_whole = kind in ("Node", "Pod")
     try:
         documents = _flatten(_parse(file))
@@ -367,7 +374,8 @@ def _unpack(content: Any, origin: str, where: str, kind: str = "", version: str 
         reject_field(f"{origin}: {where}: kind", content.get("kind"), "a kind such as Deployment")
     if not isinstance(version, str):
         reject_field(f"{origin}: {where}: apiVersion", version, "a version such as apps/v1")
-    # A custom kind such as AllowList is not a list, and discovery data has other fields.
+    # Some kinds end in "List" but are single objects without `items`: custom kinds such as AllowList, whose API group
+    # has a dot, and discovery data such as APIResourceList.
     if not kind.endswith("List") or ("items" not in content and ("." in version or kind.startswith("API"))):
         yield Item(kind, version, content)
         return

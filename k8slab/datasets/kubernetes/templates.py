@@ -106,6 +106,7 @@ def same_template(new: ApiObject, old: ApiObject) -> bool:
 
 def same_pruned_annotations(new: ApiObject, old: ApiObject) -> bool:
     """Return whether two template pods agree in the annotations that a snapshot keeps only as a digest."""
+    # The last entry of an identity is a text of digests. The digest of the annotations follows its first "-".
     new_digests: str = _identity(new)[-1]
     old_digests: str = _identity(old)[-1]
     return new_digests.partition("-")[2] == old_digests.partition("-")[2]

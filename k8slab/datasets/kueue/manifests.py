@@ -81,13 +81,19 @@ def selects_namespace(selector: Selector, dump: Dump, name: str) -> bool | None:
 
 
 class _Reader:
-    """Reads one dump. `_inactive` holds the reason for each ClusterQueue that admits nothing."""
+    """Reads the Kueue objects of one dump. Call `read` once.
+
+    A faulty object in `existing` is already in a cluster, so it is tolerated where a manifest would be rejected.
+    """
 
     def __init__(self, dump: Dump, report: Report, existing: Collection[ApiObject]) -> None:
         self._dump = dump
         self._report = report
         self._existing = existing
+        # The objects by kind, and then by name.
         self._objects = {kind: {obj.full_name: obj for obj in dump.kueue_objects(kind)} for kind in CONFIG_KINDS}
+        # Why each inactive ClusterQueue admits nothing, by name. `_cluster_queue` fills this and `_why_blocked` reads
+        # it, so the ClusterQueues must be read before the LocalQueues.
         self._inactive: dict[str, str] = {}
 
     def read(self, fair_sharing: bool | None) -> KueueConfig:
@@ -97,6 +103,7 @@ class _Reader:
         flavors = self._flavors()
         cohorts = {name: self._cohort(obj) for name, obj in objects["Cohort"].items()}
         cyclic = self._cyclic_cohorts(cohorts)
+        # The queues of these cohorts become inactive. Removing the parents keeps the hierarchy free of cycles.
         for name in cyclic:
             cohorts[name] = replace(cohorts[name], parent="")
         queues = {name: self._cluster_queue(obj, cyclic) for name, obj in objects["ClusterQueue"].items()}
@@ -116,9 +123,13 @@ class _Reader:
         )
 
     def _flavors(self) -> dict[str, Flavor]:
-        """Return the flavors. If a Topology is missing, as in the snapshots of 0.2.0, none of them has one."""
+        """Return the flavors by name.
+
+        If any Topology that a flavor names is missing, as in the snapshots of 0.2.0, no flavor gets a topology.
+        """
         objects = self._objects["ResourceFlavor"]
         topologies = {name: _levels(obj) for name, obj in self._objects["Topology"].items()}
+        # The name of the Topology of each flavor that names one.
         named = {obj: name for obj in objects.values() if (name := obj.spec.text("topologyName"))}
         for obj, name in named.items():
             if not obj.spec.get("nodeLabels"):
@@ -132,6 +143,11 @@ class _Reader:
     def _fair_strategies(
         self, settings: Fields, fair_sharing: bool | None, weighted: list[Cohort]
     ) -> tuple[FairStrategy, ...]:
+        """Return the preemption strategies of fair sharing, or () if fair sharing is off.
+
+        The argument `fair_sharing` decides first, then the Configuration, and without one the status of the queues.
+        `weighted` has all cohorts and ClusterQueues, whose weights are reported if they have no effect.
+        """
         queues = self._objects["ClusterQueue"].values()
         strategies = fair_strategies(settings, self._report)
         # Kueue reports the share of a queue only if fair sharing is on.
@@ -161,6 +177,7 @@ class _Reader:
         """Return the cohorts that are in a cycle of parents or below one."""
         cyclic = set()
         for name in cohorts:
+            # Follow the parents until the path leaves the defined cohorts or repeats a cohort.
             path = [name]
             while path[-1] in cohorts and path[-1] not in path[:-1]:
                 path.append(cohorts[path[-1]].parent)
@@ -168,6 +185,7 @@ class _Reader:
                 continue
             cyclic.add(name)
             obj = self._objects["Cohort"][name]
+            # A path that returns to its start shows that the cohort is in the cycle, and not only below it.
             if path[-1] == name and obj not in self._existing:
                 raise InputError(f"{obj}: the parents form a cycle: {' -> '.join(path)}")
         return cyclic
@@ -255,6 +273,7 @@ class _Reader:
         return _why_stopped(obj)
 
     def _dangling(self, reason: str) -> str:
+        """Report a queue that is inactive because of a broken reference, and return the reason."""
         self._report.add("kueue-inactive", reason)
         return reason
 
@@ -264,6 +283,7 @@ class _Reader:
         return LocalQueue(name, self._why_blocked(obj, name))
 
     def _why_blocked(self, obj: ApiObject, queue_name: str) -> str:
+        """Return why a LocalQueue cannot submit to its ClusterQueue, or "" if it can."""
         queue = self._objects["ClusterQueue"].get(queue_name)
         if queue is None:
             return self._dangling(f"{obj.title} is inactive, because the ClusterQueue {queue_name} does not exist")
@@ -332,11 +352,13 @@ def _quota(fields: Fields, flavor: str, parent: str) -> Quota:
 
 
 def _policy(preemption: Fields, key: str, widest: PreemptionPolicy) -> PreemptionPolicy:
+    """Read a preemption policy. Besides Never and LowerPriority, each field allows one more value, `widest`."""
     options = (PreemptionPolicy.NEVER, PreemptionPolicy.LOWER_PRIORITY, widest)
     return PreemptionPolicy(preemption.choice(key, options, PreemptionPolicy.NEVER))
 
 
 def _borrow_threshold(borrowing: Fields, reclaim: PreemptionPolicy) -> int | None:
+    """Return the highest priority that a borrowing workload may preempt in its cohort, or None if it may not."""
     if borrowing.choice("policy", ("Never", "LowerPriority"), "Never") == "Never":
         return None
     if reclaim == PreemptionPolicy.NEVER:

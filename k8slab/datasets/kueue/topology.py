@@ -20,6 +20,7 @@ _SLICE_SIZE: Final = f"{_PREFIX}slice-size"
 _SLICE_LAYERS: Final = f"{_PREFIX}slice-required-topology-constraints"
 _GROUP: Final = f"{_PREFIX}group-name"
 TOPOLOGY_ANNOTATIONS: Final = (_REQUIRED, _PREFERRED, _UNCONSTRAINED, _SLICE_LEVEL, _SLICE_SIZE, _SLICE_LAYERS, _GROUP)
+# The texts that Go parses as true.
 _TRUE: Final = ("1", "t", "T", "true", "True", "TRUE")
 _MAX_LAYERS: Final = 3
 
@@ -53,6 +54,7 @@ def annotated_request(pod: ApiObject) -> Requested:
 
 
 def _annotated_slices(annotations: Fields) -> tuple[Slice, ...]:
+    """Return the slices, which are given either as a JSON list of layers or as one level and one size."""
     has_one_layer = bool(annotations.get(_SLICE_LEVEL) or annotations.get(_SLICE_SIZE))
     if text := annotations.text(_SLICE_LAYERS):
         if has_one_layer:
@@ -67,6 +69,7 @@ def _annotated_slices(annotations: Fields) -> tuple[Slice, ...]:
     if not has_one_layer:
         return ()
     size = annotations.required_text(_SLICE_SIZE)
+    # A number of up to nine digits fits in an int32.
     if not (size.isascii() and size.isdecimal() and len(size) < 10 and int(size)):
         annotations.fail(_SLICE_SIZE, annotations.get(_SLICE_SIZE), "a whole number of 1 or more")
     return (Slice(annotations.required_text(_SLICE_LEVEL), int(size)),)
@@ -95,6 +98,8 @@ def assigned_domains(assignment: Fields) -> Iterator[tuple[NodeSelector, int]]:
     levels = assignment.texts("levels")
     for domain in assignment.items("domains"):  # v1beta1
         yield _selector(domain, "values", levels, domain.texts("values")), domain.integer("count", 0, MAX_INT32)
+    # v1beta2 compresses the domains into parts. A part has one list of values for each level, and one list of pod
+    # counts. Position i in all these lists describes the part's domain i.
     for part in assignment.items("slices"):
         counts = _pod_counts(part)
         columns = [_level_values(level, len(counts)) for level in part.items("valuesPerLevel")]

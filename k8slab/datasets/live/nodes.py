@@ -23,7 +23,9 @@ _LOG: Final = logging.getLogger("k8slab")
 class NodeStanding(NamedTuple):
     """What speaks against a node. A policy can choose it nonetheless, for example for a pod that tolerates a cordon.
 
-    shortage : by resource, how far the requests exceed the allocatable amount, as after the failure of a GPU
+    state       : the code of the node's state, such as READY
+    hard_taints : the taints that keep pods without a toleration away
+    shortage    : by resource, how far the requests exceed the allocatable amount, as after the failure of a GPU
     """
 
     state: int
@@ -66,7 +68,8 @@ class NodeRows:
         self._state = state
         self._objects = objects
         self._require = require
-        # The closed nodes, each with the pod or node that cannot be read.
+        # For each pod or node that cannot be read, the name of the node that it closes. `close` and `write` add
+        # entries. `release`, `remove` and a later `write` of the node delete them.
         self._closed_by: dict[ObjectKey, str] = {}
 
     @property
@@ -81,9 +84,11 @@ class NodeRows:
         updated = [key for key in keys if key.name in self.rows]
         added = [key for key in keys if key.name not in self.rows]
         images = self._images(updated)
+        # New nodes are written together, but `_write` updates only one existing node per call.
         problems = read_each(added, self._write_whole)
         for key in updated:
             problems += read_each([key], self._write_whole)
+        # A node that cannot be read in full is written with its readable fields.
         for key, problem in problems:
             part = readable_part(self._objects[key].body, lambda body: _table([body]))
             if part.closes_node():
@@ -148,6 +153,7 @@ class NodeRows:
         schema = self._require(table.schema)
         allocatable = _parts.widen(table.allocatable, table.schema, schema).copy()
         closed = self.closed
+        # A closed node has no pod slots.
         allocatable[schema.names.index(PODS), [name in closed for name in table.names]] = 0
         return allocatable
 

@@ -40,6 +40,7 @@ class Draws:
     def weighted(self, weights: npt.ArrayLike, count: int) -> Ints:
         """Return indices with probabilities in proportion to the weights."""
         bounds = np.cumsum(np.asarray(weights, dtype=np.float64))
+        # Each index owns an interval as long as its weight. A draw selects the interval into which it falls.
         return np.asarray(np.searchsorted(bounds[:-1], self.uniform(count) * bounds[-1], side="right"))
 
     def permutation(self, count: int) -> Ints:

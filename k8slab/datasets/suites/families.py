@@ -84,6 +84,7 @@ class Family(NamedTuple):
         nodes = node_columns(self.nodes)
         if "gpu_milli" not in nodes:
             nodes = _take(nodes, draws.permutation(len(nodes["cpu_milli"])))
+        # Draw batches until some pods exceed the load, and keep the `count` pods that are within the load.
         pods = self._batch(draws)
         while (count := _count_within(pods, nodes, self.load)) == len(pods["kind"]):
             batch = self._batch(draws)
@@ -96,6 +97,7 @@ class Family(NamedTuple):
         return _inputs(nodes, pods, GENERATED)
 
     def _batch(self, draws: Draws) -> Columns:
+        """Draw `_BATCH` pods. The column "kind" has the position of each pod's kind in `self.pods`."""
         kinds = draws.weighted([kind.weight for kind in self.pods], _BATCH)
         gpus, cores, gib = np.zeros((3, _BATCH))
         for number, kind in enumerate(self.pods):
@@ -108,6 +110,7 @@ class Family(NamedTuple):
         return {"kind": kinds, **{name: np.rint(amount).astype(np.int64) for name, amount in amounts.items()}}
 
     def _arrival_times(self, pods: Columns, nodes: Columns, draws: Draws) -> npt.NDArray[Any]:
+        """Return a number for each pod. Only the order of the numbers matters: the lowest arrives first."""
         size = pods["gpu_milli" if "gpu_milli" in nodes else "cpu_milli"]
         count = len(size)
         match self.order:

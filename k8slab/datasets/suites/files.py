@@ -107,6 +107,7 @@ def _selected_logs(tables: Mapping[str, Mapping[str, Any]], selection: str, file
     log = selection.rpartition(SEPARATOR)[0]
     if selection not in tables and log in tables:
         return [log]
+    # A log without a part is given the selected part, so that it is selected for tuning as well as for reporting.
     undivided_part = TUNE if selection == TUNE else REPORT
     return selected_names(file, {name: table.get("part", undivided_part) for name, table in tables.items()}, selection)
 

@@ -9,6 +9,8 @@ import numpy as np
 from k8slab.datasets.suites.families import Family, Nodes, OpenbShapes, Order, Pods
 from k8slab.datasets.suites.suite import Generator, Suite, generated_inputs
 
+# The arguments are Nodes(number, GPUs, cores, GiB, model), Pods(weight, GPUs, cores, GiB, models) and
+# Family(nodes, pods, load, order).
 EIGHTS: Final = [Nodes(40, 8, 96, 768)]
 FOURS: Final = [Nodes(60, 4, 48, 192)]
 MIXED: Final = [Nodes(12, 8, 96, 768), Nodes(30, 2, 32, 128), Nodes(20, 4, 32, 256), Nodes(24, 1, 16, 64)]

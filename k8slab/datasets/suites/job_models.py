@@ -37,6 +37,7 @@ class _Gamma(NamedTuple):
         return _exp((self.shape - 1) * _log(x / mean) - (x - mean) / self.scale)
 
 
+# The shares of all jobs that have one processor, and that are parallel with a power of two as their size.
 _SERIAL_SHARE: Final = 0.244
 _POWER_OF_TWO_SHARE: Final = 0.576
 # The base-2 logarithm of a parallel job's size is uniform in a lower or an upper range. The upper one ends at the size
@@ -58,7 +59,8 @@ _HALF_HOUR: Final = _Gamma(8.1737, 3.9631)
 _FIRST_HALF_HOUR: Final = 11
 _HALF_HOURS: Final = 48
 
-# Twenty estimates are used by 89 % of the jobs: the limit of the machine, these, and other round times.
+# The *head* is the 20 popular estimates, which 89 % of the jobs use: the time limit of the machine, the times in
+# `_COMMON_MINUTES`, and multiples of `_ROUND_HOURS`. The *tail* is the rare estimates of the other jobs.
 _HEAD: Final = 20
 _HEAD_PERCENT: Final = 89
 _COMMON_MINUTES: Final = (5, 10, 15, 20, 30, 60, 120, 180, 240, 300, 360, 480, 600, 720, 1080)
@@ -69,17 +71,20 @@ _POPULARITY: Final = (
     (1, 4, 10, 14, 20, 2, 3, 7, 12, 6, 19, 5, 18, 16, 9, 17, 15, 13, 8, 11),  # KTH SP2
     (1, 6, 5, 3, 7, 2, 18, 19, 4, 11, 20, 9, 10, 14, 13, 16, 15, 17, 8, 12),  # SDSC Blue Horizon
 )
-# The model's number of further estimates for 1,000 jobs.
+# The number of estimates in the tail, as the model gives it for 1,000 jobs.
 _TAIL: Final = 15
 
 
 def sizes(draws: Draws, count: int, processors: int) -> Ints:
     """Return the processors of each job, on a machine whose size is a power of two."""
+    # Draw the base-2 logarithm of each size from the lower range, up to `middle`, or from the upper range.
     highest = processors.bit_length() - 1
     middle = highest - _UPPER_RANGE
     is_lower = draws.uniform(count) < _LOWER_RANGE_SHARE
     within = draws.uniform(count)
     log_size = np.where(is_lower, _LEAST_LOG_SIZE + within * (middle - _LEAST_LOG_SIZE), middle + within * _UPPER_RANGE)
+
+    # One more draw makes a job serial, rounds its size to a power of two, or rounds its size to any whole number.
     kind = draws.uniform(count)
     size = 1 << np.rint(log_size).astype(np.int64)
     is_other = kind >= _SERIAL_SHARE + _POWER_OF_TWO_SHARE
@@ -102,6 +107,8 @@ def submit_times(draws: Draws, count: int, span_s: float) -> Ints:
     elapsed = np.cumsum(_log_gamma(draws, count, _GAP, _MAX_LOG_GAP))
     # The gaps are scaled before the daily cycle is applied, so that a day has 24 hours at every load.
     days, part = np.divmod(elapsed * (span_s / elapsed[-1]) / (24 * HOUR_S), 1)
+    # `part` is a fraction of one day's arrivals. Find the half hour in which the daily cycle reaches that fraction,
+    # and interpolate within the half hour.
     bounds = _daily_shares()
     half_hour = np.searchsorted(bounds, part, side="right") - 1
     within = (part - bounds[half_hour]) / np.diff(bounds)[half_hour]
@@ -110,6 +117,7 @@ def submit_times(draws: Draws, count: int, span_s: float) -> Ints:
 
 def estimates(draws: Draws, run_s: Ints, limit_s: int) -> Ints:
     """Return an estimate for each job, between its run time and a limit of at least 18 hours."""
+    # Draw as many estimates as there are jobs, without assigning them yet. `percent` is indexed like `values_s`.
     values_s = np.array([*_head_times(limit_s), *_tail_times(limit_s)])
     popularity = np.array(_POPULARITY[draws.below(len(_POPULARITY), 1).item()])
     percent = [*_head_percent()[popularity - 1], *_tail_percent()[draws.permutation(_TAIL)]]
@@ -129,11 +137,13 @@ def _head_times(limit_s: int) -> list[int]:
     times = [limit_s, *(60 * minutes for minutes in _COMMON_MINUTES)]
     for hours in _ROUND_HOURS:
         times += reversed(range(hours * HOUR_S, limit_s, hours * HOUR_S))
+    # Drop the repeated times, and keep the first `_HEAD` of the rest. Position 0 is the limit.
     return [limit_s, *sorted(list(dict.fromkeys(times))[1:_HEAD])]
 
 
 def _tail_times(limit_s: int) -> list[int]:
     """Return the rare estimates in whole minutes. They are denser among short times."""
+    # The constants here and in the next two functions are the fitted parameters of the model of estimates.
     bend = 1 + 12.1039 * _power(_HEAD + _TAIL, -0.6026)
     ranks = [rank / _TAIL for rank in range(1, _TAIL + 1)]
     return [60 * round(limit_s / 60 * (bend - 1) * rank / (bend - rank)) for rank in ranks]
@@ -163,6 +173,7 @@ def _daily_shares() -> Floats:
 
 def _log_gamma(draws: Draws, count: int, gamma: _Gamma, limit: int) -> Floats:
     """Return values whose natural logarithm has a gamma distribution that is cut off at a limit."""
+    # Draw a step of the tabulated distribution, and then a uniform value between the edges of the step.
     step = draws.weighted(_step_weights(gamma, limit), count)
     edges = _step_edges(limit)
     return np.asarray(edges[step] + draws.uniform(count) * np.diff(edges)[step])

@@ -9,6 +9,7 @@ import numpy as np
 from k8slab.datasets.suites.families import Family, Nodes, OpenbShapes, Order, Pods
 from k8slab.datasets.suites.suite import DOMINANT_ALLOCATION, Generator, Suite, generated_inputs
 
+# The arguments are Nodes(number, GPUs, cores, GiB), Pods(weight, GPUs, cores, GiB) and Family(nodes, pods, load).
 SMALL: Final = [Nodes(150, 0, 8, 32)]
 LARGE: Final = [Nodes(60, 0, 32, 128)]
 SIZES: Final = [Nodes(60, 0, 4, 16), Nodes(40, 0, 16, 64), Nodes(12, 0, 64, 256)]

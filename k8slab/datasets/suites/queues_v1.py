@@ -31,6 +31,7 @@ class Family(NamedTuple):
     """Jobs that arrive at random times, on a pool of processors or as gangs on GPU nodes.
 
     sizes        : the weight of each number of processors or GPUs
+    run_times    : the weight of each range of run times: 1 to 2 minutes, 2 to 4 minutes, and so on
     capacity     : the processors of the pool, or the GPU nodes
     load         : the work as a share of the capacity, over the time in which jobs arrive
     overestimate : an estimate is the run time multiplied by a factor between 1 and this
@@ -70,9 +71,12 @@ class Family(NamedTuple):
         return replace(cluster, source=GENERATED), replace(workload, source=GENERATED)
 
     def _submit_times(self, work_s: int, draws: Draws) -> Ints:
+        """Return sorted submit times in seconds, given the total processor-seconds or GPU-seconds of the jobs."""
         total = self.capacity if isinstance(self.capacity, int) else self.capacity.number * self.capacity.gpus
+        # The period of arrivals is as long as the load requires, and has one part of `part_s` for each rate.
         part_s = int(work_s / (self.load * total * len(self.arrivals)))
         times = part_s * draws.weighted(self.arrivals, _JOBS) + draws.below(part_s, _JOBS)
+        # The jobs of a batch share one of the drawn times.
         return np.sort(times[np.arange(_JOBS) // self.batch])
 
 

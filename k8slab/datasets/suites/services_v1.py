@@ -47,8 +47,12 @@ class Services(NamedTuple):
 class Family(NamedTuple):
     """Nodes in three zones, and services whose CPU requests reach `load`.
 
+    services  : the kinds of services
+    nodes     : the number of nodes
+    cores     : the sizes of nodes, from which each node draws one
     zones     : the relative number of nodes in each zone
     dedicated : the share of nodes with a taint
+    load      : the CPU requests as a share of the capacity
     rollout   : whether the replicas of a service arrive together
     """
 
@@ -72,6 +76,7 @@ class Family(NamedTuple):
 
     def _nodes(self, cores: Sequence[int], draws: Draws) -> list[Object]:
         zones = [zone for zone, count in zip("abc", self.zones, strict=True) for _ in range(count)]
+        # Comparing a permutation with a threshold selects an exact number of random nodes.
         has_ssd = draws.permutation(self.nodes) < _SSD_SHARE * self.nodes
         is_dedicated = draws.permutation(self.nodes) < self.dedicated * self.nodes
         nodes = []

@@ -195,6 +195,9 @@ class Windowing:
             windows, left_out = self._windows(log, capacity)
         except InputError as error:
             raise InputError(f"log {log.name!r}: {error}") from error
+
+        # Warn of the jobs and windows that were left out. An incomplete last window is reported only if it has more
+        # jobs than the average window.
         warned = [Notice("machine-size", message) for message in messages]
         if left_out:
             warned.append(_left_out_notice(left_out))
@@ -203,8 +206,10 @@ class Windowing:
             message = f"left out {late_jobs:,} of {counted(len(log.trace), 'job')}, in a last, incomplete window"
             warned.append(Notice("incomplete-window", f"{message}. A shorter window keeps more", late_jobs))
         emit_warnings(input_notice(log.name, notice) for notice in warned)
-        # The card's notices come last, because their codes say more than "reading-warning".
+        # Of notices with the same message, the last is kept. The notices of the trace's card come last, because their
+        # codes say more than "reading-warning".
         notices = {notice.message: notice for notice in (*warned, *log.notices, *log.trace.card.notices)}
+
         options = {key: value for key, value in log.options.items() if key != "warmup"}
         if log.cluster is None:
             # A window runs on the pool of the whole log, even if it lacks the largest job.
@@ -228,7 +233,8 @@ class Windowing:
         left_out = []
         for number, (start_s, end_s) in enumerate(pairwise(self._edges_s(log)), start=1):
             window = None
-            if np.searchsorted(submit_s, start_s) < np.searchsorted(submit_s, end_s):
+            has_jobs = np.searchsorted(submit_s, start_s) < np.searchsorted(submit_s, end_s)
+            if has_jobs:
                 window = self._scaled(log.trace.window(start_s, end_s, warmup_s), capacity)
             if window is None:
                 left_out.append(number)

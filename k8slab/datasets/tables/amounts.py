@@ -34,6 +34,7 @@ def read_quantities(table: Table, column: str, resource: str, suffix: str | None
     quantities: list[Quantity] = []
     # The index in `quantities` of each distinct cell. The extra last entry serves the code -1 of empty cells.
     numbering = np.full(len(cells) + 1, -1, dtype=np.int32)
+    # For each distinct cell with an implausible unit, by its code, the text of the warning.
     unit_warnings = {}
     # An Index would widen float32, and its 0.1 would no longer be a tenth.
     for code, cell in enumerate(np.asarray(cells) if cells.dtype == np.float32 else cells):

@@ -84,6 +84,9 @@ class Cells:
             values: Numbers = self.values.to_numpy(dtype=np.float64, na_value=np.nan)
             self.reject(np.isinf(values), expected)
             return values
+
+        # Each distinct cell is converted once, by the fastest way that applies: as a plain number, by `parse_many`,
+        # or by `parse`.
         codes, cells = self.distinct()
         texts = cells.astype(str)
         plain = np.asarray(texts.str.fullmatch(_PLAIN), dtype=np.bool_)
@@ -94,6 +97,7 @@ class Cells:
         for code, text in zip(np.flatnonzero(rest).tolist(), texts[rest].tolist(), strict=True):
             try:
                 if text.strip().lower() not in MISSING:
+                    # A text with a colon is a time such as 1:30, to which the table's number format does not apply.
                     values[code] = parse(text.strip() if ":" in text else self.number_format.number(text))
             except (ValueError, ArithmeticError) as error:
                 if "is ambiguous" in str(error):

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 _EMPTY_LABEL: Final = "''"  # a label's value may be empty, and an empty cell means that the label is absent
 _TABLE_NAME: Final = re.compile(r"(?:[^.]*|.*\.(?:csv|tsv|tab|txt|psv|parquet|xlsx|xlsm))(?:\.gz)?", re.IGNORECASE)
+# For each kind of table, the words by which the title of its sheet is recognized in a workbook.
 _SHEET_TITLES: Final = {
     "node": ("node", "cluster"),
     "pod": ("pod", "workload", "job"),
@@ -62,17 +63,23 @@ def read_table(source: TextSource, layout: Layout, what: str) -> Table:
 
 
 def parse_table(text: str, layout: Layout, name: str) -> Table:
-    """Parse delimited text, and remove and report the rows that are not data."""
+    """Parse delimited text, and remove and report the rows that are not data.
+
+    A file that k8slab saved has a `Stamp`: a heading that records the number of rows, above a column of row numbers.
+    Until the `Table` is built, the columns of the frame are numbered from 0, and its index holds the line numbers.
+    """
     header = find_header(text, name, layout.knows)
     # In a saved file every name is meant as written, even " a", "#1" or "Total".
     saved = layout.is_saved(header.cells) and ",".join(layout.saved_columns) in text[: header.end].replace('"', "")
     headings = header.cells if saved else [cell.strip() for cell in header.cells]
     usage = _usage_notices(headings, layout, name)
+    # The stamps among the headings, by the position of their column.
     stamps = {position: stamp for position, heading in enumerate(headings) if (stamp := Stamp.parse(heading))}
 
     def is_numeric(heading: str) -> bool:
         return header.separator == "," and bool(resource_named_by(heading) or Stamp.parse(heading))
 
+    # Read the cells, and drop the rows that are text instead of data, such as comments.
     rows = read_rows(text, name, header, is_numeric, strip=not saved)
     frame = rows.frame
     typed = frame.index  # The rows that a person may have typed, and which may be comments or totals.
@@ -87,6 +94,7 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
         headings = [unescape_cell(heading) for heading in headings]
         _unescape_cells(frame)
 
+    # Build the table, check that it is complete, and report what was skipped.
     table = Table(frame.set_axis(headings, axis="columns"), layout, name, header.separator)
     table.notices += usage
     if table.headings:  # otherwise the missing header is the cause to report
@@ -98,6 +106,7 @@ def parse_table(text: str, layout: Layout, name: str) -> Table:
     for kind, lines in {"title": header.titles, **text_rows}.items():
         table.report_skipped(kind, lines)
     drop_total_rows(table, frame[0], typed)
+    # A row is short if it ends before the last column that has a heading other than a stamp.
     last_heading = max(
         (position for position, heading in enumerate(headings) if heading and position not in stamps), default=0
     )

@@ -192,10 +192,12 @@ def _foreign_resource(column: str, reader: FrameReader) -> str:
 
 
 def _state_code(text: str) -> int:
+    """Return the position of a node state in `STATES`, or 0 for an empty cell. Raises ValueError for other text."""
     return [squash(state) for state in STATES].index(squash(text)) if text else 0
 
 
 def _leaving_code(text: str) -> int:
+    """Return the position of a text in `LEAVING`, or 0, which means not terminating, for an empty cell."""
     return LEAVING.index(text) if text else 0
 
 

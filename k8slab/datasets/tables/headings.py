@@ -1,4 +1,9 @@
-"""Map headings as people write them ("CPU", "gpus", "Memory (GiB)") to the standard column names."""
+"""Map headings as people write them ("CPU", "gpus", "Memory (GiB)") to the standard column names.
+
+A `Layout` lists the columns of one kind of table, such as `NODES` or `PODS`. Headings are compared after `squash` has
+removed case, spaces and punctuation, so the regular expressions here are written without them. An *added* heading is
+one that an earlier release skipped. It must never cause an error in a table that the earlier release accepted.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,10 @@ from k8slab.datasets.tables.cells import CURRENCY, units_of
 from k8slab.domain.resources import CPU, EPHEMERAL_STORAGE, GPU, MEMORY, is_known, resource_of
 from k8slab.errors import InputError
 
-LABEL, FOREIGN, ARRAY = "label:", "foreign:", "array:"
+# The prefixes of the columns for a label, for usage that belongs to no pod, and for a user's array.
+LABEL: Final = "label:"
+FOREIGN: Final = "foreign:"
+ARRAY: Final = "array:"
 COUNT: Final = "count"
 PRICE: Final = "price_per_hour"
 GPU_MODEL: Final = "gpu-model"
@@ -20,6 +28,7 @@ QOS: Final = "qos"
 SPOT_PRICE: Final = "spot_price_per_hour"
 LIMIT_COLUMNS: Final = {CPU: "cpu_limit", MEMORY: "memory_limit"}
 
+# Words that may surround the name of a resource in a heading without changing its meaning.
 _QUALIFIERS: Final = "requested|requests?|req|resources|allocatable|capacity|size|count|numberof|num|per(?:node|pod)"
 _RESOURCE_WORDS: Final = {
     CPU: "v?cpus?|v?cores?|(?=millic|mcpu)",
@@ -111,11 +120,14 @@ class Layout:
         Column(name='memory', suffix='Gi')
         """
         heading = heading.strip()
+        # A heading with a prefix, such as "label:team".
         prefix, colon, rest = heading.partition(":")
         if rest and prefix.lower() + colon in (LABEL, FOREIGN, ARRAY):
             return Column(prefix.lower() + colon + rest.strip())
         if len(heading) > 320:  # longer than any Kubernetes name
             return None
+
+        # The column of names, an added column, or another column of the layout.
         word = squash(heading)
         if word == squash(self.key) or word in self.name_headings:
             return Column(self.key)
@@ -125,6 +137,8 @@ class Layout:
         for name, others in self.fields.items():
             if word == squash(name) or (others and word and re.fullmatch(others, word)):
                 return Column(name)
+
+        # A common resource, with an optional unit. A standard heading such as "cpu_milli" is kept as it is.
         if self.holds_usage:
             word = _USAGE_WORDS.sub("", word)
         for resource, pattern in _RESOURCE_HEADINGS.items():
@@ -132,6 +146,8 @@ class Layout:
                 if resource_of(heading) == resource and resource not in self.resource_names:
                     return Column(heading)
                 return Column(self.resource_names.get(resource, resource), units_of(resource).get(match[1]))
+
+        # Any other resource, by its Kubernetes name. A name with a domain may be written with capitals.
         if _RESOURCE_NAME.fullmatch(heading):
             return Column(heading)
         is_qualified = "." in heading.partition("/")[0] and _RESOURCE_NAME.fullmatch(heading.lower())
@@ -145,6 +161,8 @@ class Layout:
         """Return the headings that an earlier release would have skipped in such a table, each with its column."""
         columns = {heading: _group_of(column) for heading in headings if (column := self.match(heading))}
         added = {heading: name for heading, name in columns.items() if self._is_added(heading)}
+        # If only added headings provide the essential columns, the earlier release rejected the table. These columns
+        # then need no lenient reading.
         if any(name in self.essential for heading, name in columns.items() if heading not in added):
             return added
         return {heading: name for heading, name in added.items() if name not in self.essential}
@@ -162,6 +180,7 @@ class Layout:
         unless one of them is added: added headings are then left out.
         With `saved`, resource names and label keys are taken exactly as written.
         """
+        # Group the headings that compete for one column. Each candidate is (rank, position, column).
         groups: dict[str, list[tuple[int, int, Column]]] = {}
         for position, heading in enumerate(headings):
             is_exact = heading.startswith((LABEL, FOREIGN, ARRAY)) or (is_known(heading) and " " not in heading)
@@ -169,11 +188,14 @@ class Layout:
             if column is not None:
                 candidate = self._rank(heading, column), position, column
                 groups.setdefault(_group_of(column), []).append(candidate)
+
         chosen = {}
         names = sorted(groups.get(self.key, []))
         if "job" in self.fields and "job" not in groups:
-            # The job column names the pods only if no better column does.
+            # "job" is also a heading for the names of pods. If a better column has the names, "job" names the jobs.
             chosen = {at: Column("job") for _, at, _ in names[1:] if squash(headings[at]) == "job"}
+
+        # In each group, the candidate with the lowest rank wins.
         added = self.added_headings(headings)
         for group in groups.values():
             ranks = sorted(rank for rank, _, _ in group)
@@ -182,8 +204,9 @@ class Layout:
             if not candidates:
                 continue
             (rank, position, column), *others = sorted(candidates)
-            if others and others[0][0] == rank:
-                second, first = sorted((headings[position], headings[others[0][1]]))
+            if others and others[0][0] == rank:  # The runner-up has the same rank.
+                other_position = others[0][1]
+                second, first = sorted((headings[position], headings[other_position]))
                 if first == second:
                     raise InputError(f"{origin}: column {first!r} appears twice. Remove or rename one of them.")
                 raise InputError(f"{origin}: it has both {first!r} and {second!r}; expected one of them")
@@ -197,6 +220,11 @@ class Layout:
         return has_run and headings[0] == self.key and (PRICE in self.fields or "memory_bytes" in headings)
 
     def _rank(self, heading: str, column: Column) -> int:
+        """Return the rank of a heading among the headings of the same column. The lowest rank is preferred.
+
+        The standard name has the rank 0, and other spellings have 1. The special cases below have 2 or more, and so
+        have the other headings of the column of names, in their order of preference.
+        """
         word = squash(heading)
         if heading == column.name:
             # "ephemeral-storage" yields to "ephemeral_storage_bytes".

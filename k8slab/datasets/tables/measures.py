@@ -33,6 +33,7 @@ CURVE_COLUMNS: Final = {0: "idle_watts", **{at: f"watts_at_{at}" for at in range
 GPU_COLUMNS: Final = ("gpu_idle_watts", "gpu_max_watts")
 # Further headings for the two ends of a power curve, as alternatives of a regular expression.
 _OTHER_ENDS: Final = {0: f"|(?:idle|min){_WATTS}|instanceidle", 100: f"|(?:max|peak){_WATTS}"}
+# k8slab never saves these tables, so ("saved",) is only a placeholder for the `saved_columns` of each layout.
 _POWER: Final = Layout(
     "node type",
     "node_type",
@@ -71,6 +72,7 @@ _TRAFFIC: Final = Layout(
     },
     ("saved",),
 )
+# A rate such as "5 kB/s" or "40 Mibit/s". Every part after the number is optional.
 _RATE: Final = re.compile(
     r"(?P<number>.*?) ?(?:(?P<prefix>[kKMGT])(?P<binary>i)?)?(?P<unit>B|bit|b)?(?:/s|ps)?", re.DOTALL
 )
@@ -100,6 +102,7 @@ def read_power_curves(source: TableSource) -> CheckedTable:
     for column in (*CURVE_COLUMNS.values(), *GPU_COLUMNS):
         if column in table.headings:
             frame[column] = _amounts(table, column, "watts, 0 or more", _watts)
+    # Add the GPU columns that the table lacks, filled with NaN.
     frame = frame.reindex(columns=list(dict.fromkeys([*frame, *GPU_COLUMNS])))
     for idle, peak in (("idle_watts", "max_watts"), GPU_COLUMNS):
         # The main curve is required in every row, and the GPU curve only in rows that have one of its ends.

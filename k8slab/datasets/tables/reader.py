@@ -50,7 +50,9 @@ class FrameReader:
         self.what = table.layout.what
         self.origin = table.origin
         self.columns = list(table.headings)
+        # The columns that have been read or ignored. `finish` reports the others.
         self._used: set[str] = set()
+        # The names as a list. `_read_names` sets them, and `_repeat_rows` numbers the repeated ones.
         self._names: list[str] = []
         self._read_names()
         if COUNT in self:
@@ -74,6 +76,7 @@ class FrameReader:
         if "" in distinct:
             self.fail(names.index(""), key, cells[names.index("")], "a name")
         self._names = names
+        # Repeated names can be told apart by their namespaces, or by the numbers that `_repeat_rows` appends.
         if len(distinct) < len(names) and "namespace" in self:
             self._names = qualify_names(names, self.texts("namespace").to_array().tolist())
         if len(distinct) < len(names) and COUNT not in self:
@@ -113,6 +116,8 @@ class FrameReader:
                 self._missing(column_of(required), f" (nor {required!r}, which may hold quantities)")
         defaults = {CPU: None, MEMORY: None, PODS: max_pods}
         amounts = {} if max_pods is None else {PODS: np.full(len(self.names), max_pods, dtype=np.int64)}
+        # The column "gpu" is read first, and the other columns keep their order. ":" marks a label, an array or
+        # foreign usage.
         for column in sorted(self.columns, key=lambda column: column != GPU):
             resource = quantity_resource(column) or resource_named_by(column)
             if resource and ":" not in column and (resource != PODS or max_pods is not None):
@@ -186,6 +191,7 @@ class FrameReader:
     def json_values(self, column: str, kind: Any, expected: str, default: object) -> Codes[Any]:
         """Parse a column of JSON as type `kind`. Missing cells and values equal to `default` get code -1."""
         found = self.parsed(column, lambda text: from_json(kind, text) if text else default, expected)
+        # Number the values other than the default from 0. `new_codes` has the new code for each code of `found`.
         index: dict[Any, int] = {}
         new_codes = [-1 if value == default else index.setdefault(value, len(index)) for value in found.values]
         return Codes(np.array([*new_codes, -1], dtype=np.int32)[found.codes], tuple(index))
@@ -225,7 +231,9 @@ class FrameReader:
         return self._whole_numbers(column, minimum, maximum, 0, f"a whole number from {minimum:,} to {maximum:,}")
 
     def _whole_numbers(self, column: str, minimum: int, maximum: int, default: int | None, expected: str) -> Ints:
+        """Return int64[rows] within inclusive bounds. An empty cell is `default`, or an error if that is None."""
         series = self._column(column)
+        # NaN fails every comparison below, so it marks an invalid cell.
         missing = np.nan if default is None else default
 
         def parse(cell: Any) -> float:

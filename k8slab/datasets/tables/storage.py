@@ -1,4 +1,9 @@
-"""Save and load a cluster: a table of nodes, with its pods and API objects in files next to it."""
+"""Save and load a cluster: a table of nodes, with its pods and API objects in files next to it.
+
+These further files are the *parts* of the cluster. The `Stamp` of the node table lists the parts, and all files share
+one identifier, so that a missing part or a part of another cluster is detected. The *legacy name* of the part for API
+objects is nodes.objects.json, without the suffix of the table.
+"""
 
 from __future__ import annotations
 
@@ -54,9 +59,12 @@ def save_cluster(cluster: Cluster, path: str | PathLike[str]) -> None:
         if cluster.objects.claims:
             document[_CLAIMS_VERSION_KEY] = _CLAIMS_VERSION
         parts["objects"] = f"{json.dumps(document, separators=(',', ':'))}\n".encode()
+
+    # Without parts to write or old parts to remove, the cluster is a single file.
     if not parts and not _find_parts(file):
         save_table(cluster_frame(cluster), file, "cluster")
         return
+
     stamp = Stamp(len(cluster), identifier if parts else "", tuple(parts))
     contents = {_part_file(file, part).name: content for part, content in parts.items()}
     contents[file.name] = encode_table(cluster_frame(cluster), file.name, stamp)

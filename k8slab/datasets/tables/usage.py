@@ -28,6 +28,8 @@ WHAT: Final = "the usage table"
 TIME_HEADINGS: Final = "(?:time|timestamp|date|datetime|ts)(?:utc|s|seconds|ms)?"
 _KEYS: Final = ("workload", "pod", "name")
 _EXPECTED: Final = "expected the columns workload or pod, and cpu or memory, and optionally namespace and container"
+# Smaller amounts of memory probably lack their unit, and are rejected. `read_amounts` uses the second, lower limit for
+# measurements that have a unit.
 _MIN_MEMORY_BYTES: Final = 2**20
 _MIN_WORKING_SET_BYTES: Final = 2**15
 # The units of the columns cpu_milli, memory_bytes and gpu_milli.
@@ -133,6 +135,7 @@ def _texts(table: Table, column: str) -> list[str]:
 
 
 def _amounts(table: Table, column: str, resource: str) -> list[Fraction | None]:
+    """Return a column as exact cores or bytes, with None for empty and skipped cells."""
     found = read_quantities(table, column, resource, _suffix(table, column))
     values = [parse_quantity(quantity) for quantity in found.values]
     # An empty cell has the code -1, which selects the appended NaN.
@@ -162,7 +165,9 @@ def read_amounts(table: Table, column: str, resource: str) -> Numbers:
             remedy = "Name the column 'cpu (m)' for millicores, or else 'cpu (cores)'."
             message = f"{table.origin}, {table.locate(row)}: read {amounts[row]:,g} as cores. {remedy}"
             table.notices.append(Notice("doubtful-unit", message))
-    # A container that sleeps or starts uses less than 1Mi. Plain numbers share a unit, so the largest decides.
+    # Memory below 1Mi is normally rejected, but a container that sleeps or starts does use less. Such an amount is
+    # credible if it is at least `_MIN_WORKING_SET_BYTES`. In a column of plain numbers without a scale, all cells have
+    # the same unit, so all are credible if one of them reaches 1Mi.
     is_credible = amounts >= _MIN_WORKING_SET_BYTES
     if is_plain and not suffix:
         is_credible = (amounts > 0) & (amounts >= _MIN_MEMORY_BYTES).any()

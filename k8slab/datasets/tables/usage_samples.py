@@ -55,8 +55,10 @@ class UsageSamples:
         The name of the input, for messages.
     subject : {"pod", "job", "workload"}
         What the names stand for.
-    names, codes : list of str, and int64[n]
-        The distinct names, after "NAMESPACE/" if the source gives one, and the name of each sample.
+    names : list of str
+        The distinct names, after "NAMESPACE/" if the source gives one.
+    codes : int64[n]
+        The name of each sample, as a position in `names`.
     seconds : float64[n]
         The time from which each sample holds.
     clock : {"run", "date", "age"}
@@ -175,11 +177,13 @@ def _names(table: Table, key: str) -> tuple[Ints, list[str]]:
     codes, pairs = pd.factorize(namespace_codes * len(names) + codes)
     pairs_of_names = ((namespaces[pair // len(names)], names[pair % len(names)]) for pair in pairs.tolist())
     full = [f"{space}/{name}" if space and "/" not in name else name for space, name in pairs_of_names]
+    # Different pairs can give the same full name, if a name already has its namespace. Their codes are merged.
     merged, distinct = pd.factorize(np.array(full, dtype=object))
     return merged[codes], distinct.tolist()
 
 
 def _times(table: Table, column: str) -> tuple[Numbers, Literal["run", "date", "age"]]:
+    """Return the seconds of each sample and their `UsageSamples.clock`. Without a column, all samples have age 0."""
     if not column:
         return np.zeros(len(table.frame)), "age"
     cells = table.cells(column)

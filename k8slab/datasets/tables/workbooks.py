@@ -83,9 +83,8 @@ def table_text(content: bytes, name: str, is_heading: Callable[[str], bool], tit
         )
     others = [repr(other.title) for other in sheets if other is not sheet]
     skipped = f"{name}: read the sheet {sheet.title!r}, and skipped {counted(len(others), 'sheet')}: "
-    return TableText(
-        _csv_text(_with_results(sheet, content, name), name), skipped + ", ".join(others) if others else ""
-    )
+    text = _csv_text(_with_results(sheet, content, name), name)
+    return TableText(text, skipped + ", ".join(others) if others else "")
 
 
 @contextmanager
@@ -177,11 +176,13 @@ def _with_results(sheet: _Sheet, content: bytes, name: str) -> _Sheet:
 
 def _apply_merged_cells(sheet: _Sheet, name: str) -> None:
     """Give the value of a merged range to its first cell in each row that has content, and clear its other cells."""
-    numbers = sorted(sheet.rows)
-    visited = 0
+    numbers = sorted(sheet.rows)  # The numbers of the rows that have content.
+    visited = 0  # Counts the cells looked at, so that many overlapping ranges cannot take unlimited time.
     for merged in sheet.merged:
         value = sheet.rows.get(merged.min_row, {}).get(merged.min_col)
-        for number in numbers[bisect_left(numbers, merged.min_row) : bisect_right(numbers, merged.max_row)]:
+        first = bisect_left(numbers, merged.min_row)
+        end = bisect_right(numbers, merged.max_row)
+        for number in numbers[first:end]:
             row = sheet.rows[number]
             visited += len(row) or 1
             for column in [column for column in row if merged.min_col <= column <= merged.max_col]:

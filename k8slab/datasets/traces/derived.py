@@ -1,6 +1,8 @@
 """The fields of published traces that no single column holds, and the rows that each trace has to drop.
 
-Each function is the `derive` of an entry in `FORMATS`.
+Each public function is the `derive` of an entry in `FORMATS`. It returns one value for each row of the table, also for
+the dropped rows. `table.rows` records what happens to the rows: `drop` leaves rows out, `impute` marks assumed values,
+`note` only reports rows, and `reject` raises an error. In their messages, "{}" stands for the number of jobs.
 """
 
 from __future__ import annotations
@@ -17,7 +19,8 @@ from k8slab.domain.arrays import Ints
 Derived: TypeAlias = dict[str, Any]
 
 _SPOT_PRIORITIES: Final = {"hp": 1, "spot": 0}
-# The sizes that the publisher's analysis uses for the open buckets.
+# Azure gives the largest VMs only as "more than 24 cores" and "more than 64 GiB". These are the sizes that the
+# publisher's analysis uses for them.
 _AZURE_BUCKETS: Final = {">24": 30.0, ">64": 70.0}
 _WTA_CORES: Final = ("core", "cores", "cpu", "thread", "processor")
 # The event types of the task events that `task_events` reads.
@@ -70,7 +73,9 @@ def chronus_deadlines(table: TraceTable) -> Derived:
 
     Best-effort jobs have no deadline.
     """
-    flags, lists = table.cells("best_effort"), table.texts("expect_time_list").str.partition("-")
+    flags = table.cells("best_effort")
+    # Column 0 has the first deadline, and column 2 has the further deadlines.
+    lists = table.texts("expect_time_list").str.partition("-")
     flags.reject(~np.isin(flags.numbers(), (0, 1)), "0 or 1")
     has_deadline = flags.numbers() == 0
     first = table.as_cells(lists[0].replace("", "-"), "expect_time_list")
@@ -110,6 +115,8 @@ def pai_tasks(table: TraceTable) -> Derived:
     rows.drop(~(table.cells("inst_num").numbers() > 0), "without instances", "task")
     rows.impute(is_running, "assumed no end for {} still running when the trace ended", "task")
     rows.note(rows.kept, "the task table has no submit times, so each job arrives at its first start", "assumed-times")
+
+    # Group the kept tasks by job. Each task gets the times of its job, and the row of the job's first task.
     tasks = pd.DataFrame({"row": np.arange(len(rows)), "start": start, "end": np.where(is_running, np.inf, end)})
     jobs = tasks.where(pd.Series(rows.kept), axis=0).groupby(table.cells("job_name").distinct()[0])
     first = jobs[["row", "start"]].transform("min")
@@ -128,12 +135,17 @@ def batch_tasks(table: TraceTable) -> Derived:
     rows.drop(~(start > 0), "that did not start within the trace", "task")
     rows.drop(~(end >= start), "that did not end within the trace", "task")
     rows.drop(np.isnan(table.cells("plan_cpu").numbers()), "without a CPU request", "task")
-    names, groups = table.texts("task_name", keep=True), table.texts("job_name", keep=True)
+
+    names = table.texts("task_name", keep=True)
+    groups = table.texts("job_name", keep=True)
     job = groups + "/" + names
+    # "R3_1_2" is task 3 of its group, and depends on tasks 1 and 2. Column 0 gets "3", and column 1 gets "_1_2".
     numbers = names.str.extract(r"^[A-Za-z]+([0-9]+)((?:_[0-9]+)*)").dropna()
+    # Each entry is the row, the group, the task's number, the numbers of its parents, and its name as a job.
     tasks = list(zip(numbers.index, groups[numbers.index], numbers[0], numbers[1], job[numbers.index], strict=True))
     task_named = {(group, number): task for _, group, number, _, task in tasks}
     parents = np.full(len(rows), None)
+    # A parent that the table lacks is named "GROUP/NUMBER".
     for row, group, _, listed, _ in tasks:
         found = (task_named.get((group, number), f"{group}/{number}") for number in listed.split("_")[1:])
         parents[row] = ";".join(found) or None
@@ -166,15 +178,19 @@ def vm_events(table: TraceTable) -> Derived:
     """Pair each creation, type 0, with the next deletion of its VM, type 1."""
     rows = table.rows
     kinds = table.cells("type")
-    (times,), kind = table.seconds("time"), kinds.numbers()
+    (times,) = table.seconds("time")
+    kind = kinds.numbers()
     kinds.reject(~np.isin(kind, (0, 1)), "0 for a creation or 1 for a deletion")
     table.cells("time").reject(np.isnan(times), "seconds")
+
+    # For each row, the row of the VM's next event, or -1. `deleted` marks the creations that a deletion follows.
     ends = _next_events(table.cells("vmid").distinct()[0], times, rows.kept)
     deleted = (kind == 0) & (ends >= 0) & (kind[ends] == 1)
     is_paired = np.zeros(len(rows), dtype=np.bool_)
     is_paired[ends[deleted]] = True
     rows.drop((kind == 1) & ~is_paired, "without an earlier creation", "deletion")
     rows.drop((kind == 0) & (ends >= 0) & ~deleted, "repeated before a deletion", "creation")
+    # Each VM is represented by the row of its creation.
     rows.kept &= kind == 0
     rows.impute(~deleted, "assumed no end for {} deleted after the trace")
     return {"submit": times, "duration": np.where(deleted, times[ends] - times, np.inf)}
@@ -195,19 +211,26 @@ def task_events(table: TraceTable) -> Derived:
     times = np.where(microseconds < _AFTER_TRACE_US, microseconds / 1e6, np.inf)
     names = table.texts("job_id", keep=True) + "/" + table.texts("task_index", keep=True)
     table.as_cells(names, "job_id or task_index").reject(names.isna().to_numpy(), "a number")
+
+    # Each row is an event. `task` numbers the tasks, and `ends` has the row of the task's next start or end, or -1.
     task = names.factorize()[0]
     is_start = (kind == _SCHEDULE) & np.isfinite(times) & rows.kept
     ends = _next_events(task, times, is_start | (np.isin(kind, _TASK_ENDS) & rows.kept))
-    # An attempt lasts until the task's next event. The inner `where` avoids infinity minus infinity in other rows.
-    attempts = np.where(is_start, np.where(ends >= 0, times[ends], np.inf) - np.where(is_start, times, 0), 0)
+    # An attempt lasts from a start until that next event. Other rows get 0, and avoid infinity minus infinity.
+    end_times = np.where(ends >= 0, times[ends], np.inf)
+    start_times = np.where(is_start, times, 0)
+    attempts = np.where(is_start, end_times - start_times, 0)
+
     events = pd.DataFrame({"time": np.where(rows.kept, times, np.inf), "attempt": attempts, "is_start": is_start})
     tasks = events.groupby(task)
+    # For each row, how often its task started. A task without a start is reported once, by its first row.
     starts = tasks["is_start"].transform("sum").to_numpy()
     rows.drop((starts == 0) & (tasks.cumcount() == 0).to_numpy(), "not scheduled within the file", "task")
     # Each task is represented by the row of its first start.
     rows.kept &= is_start & (tasks["is_start"].cumsum() == 1).to_numpy()
     rows.drop(np.isnan(table.cells("cpu_request").numbers()), "without requests", "task")
     submit = tasks["time"].transform("min").to_numpy()
+    # Sum the attempts of each task. Adding 1 keeps the code -1, of a dropped row without a name, from being negative.
     duration = np.bincount(task + 1, attempts)[task + 1].round(6)
     rows.impute(submit == 0, "assumed a submit time of 0 for {} submitted before the trace", "task")
     rows.impute(np.isinf(duration), "assumed no end for {} still running when the file ended", "task")
@@ -220,6 +243,7 @@ def task_events(table: TraceTable) -> Derived:
 def _next_events(keys: Any, times: Numbers, selected: Any) -> Ints:
     """Return the row of the next selected event with the same key, or -1. Ties in time keep the file's order."""
     rows = np.flatnonzero(selected)
+    # After sorting by key and then by time, the next event of a row is its neighbor, if that has the same key.
     rows = rows[np.lexsort((times[rows], keys[rows]))]
     following = np.full(len(keys), -1)
     following[rows[:-1]] = np.where(keys[rows[1:]] == keys[rows[:-1]], rows[1:], -1)

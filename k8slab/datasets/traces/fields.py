@@ -24,6 +24,7 @@ INSTANTS: Final = ("submit", "start", "end")
 TEXT_FIELDS: Final = ("job", "gpu_model", "tenant", "topology_key", "depends_on")
 HOW_TO_MAP: Final = "with --column {0}=HEADING, or columns={{{0!r}: HEADING}} in Python"
 
+# The pattern for the heading of a number of things, as in "num_gpus". "{}" stands for the words for the thing.
 _COUNT: Final = "(?:n|num|numberof|req|requested)?(?:{})(?:num|count|requests?|requested|req)?"
 _PER_POD: Final = "per(?:pod|node|worker|instance|replica)"
 
@@ -133,15 +134,20 @@ class TraceFormat:
 
     def is_text(self, heading: str, columns: Mapping[str, str]) -> bool:
         """Whether a column holds names. `columns` is the user's mapping."""
+        # The format and the user may state that the column holds names. An entry can be "a|b", for two headings.
         named = [mapping.get(name, "") for mapping in (self.columns, columns) for name in TEXT_FIELDS]
         if squash(heading) in map(squash, [*"|".join(named).split("|"), *self.texts.split()]):
             return bool(heading)
-        return (match_heading(heading) or ("",))[0] in TEXT_FIELDS and heading not in columns.values()
+        # Otherwise, a usual heading of a text field holds names, unless the user has mapped it to another field.
+        usual_field = (match_heading(heading) or ("",))[0]
+        return usual_field in TEXT_FIELDS and heading not in columns.values()
 
 
 @lru_cache(maxsize=4096)
 def match_heading(heading: str) -> tuple[str, int, str] | None:
     """Return the field that a heading stands for, the rank of the match, and the heading's unit or "".
+
+    The rank is the position of the matching pattern in `FIELDS`, so a lower rank is a better match.
 
     >>> match_heading("Submit time (ms)"), match_heading("mem_gib"), match_heading("color")
     (('submit', 0, 'ms'), ('memory', 0, 'gib'), None)
@@ -191,7 +197,8 @@ class Fields:
         self.derived = {name: values for name, values in derived.items() if name not in {*self.mapped, *switched_off}}
         self.headings = self._find_headings(format, without_column=[*self.derived, *switched_off])
         if "processors" in self and any(name in self for name in (CPU, GPU, "pods")):
-            # The job's shape is given, so it cannot be split by processors.
+            # A job with stated CPUs, GPUs or pods is not split by processors. The processors then serve as its CPUs,
+            # unless another column has the CPUs.
             self.headings.setdefault(CPU, self.headings.pop("processors"))
         words = {resource: squash(self.headings.get(resource, "")) for resource in RESOURCES}
         self.per_pod = {name for name in words if f"{name}_per_pod" in columns or re.search(_PER_POD, words[name])}
@@ -248,6 +255,7 @@ class Fields:
         """Return cores, bytes or GPUs. A cell's own unit takes precedence over the unit of its column."""
         cells = self.cells(resource)
         unit = "" if resource in self.derived else self.units[resource]
+        # The unit is either a name such as "gib", or a quantity such as "256Gi". `parse` returns multiples of it.
         scale = _UNITS[resource].get(unit) or float(parse_quantity(unit or 1))
 
         def parse(text: str) -> float:
@@ -287,12 +295,16 @@ def _check_unit(name: str, unit: str) -> str:
 def _usual_headings(table: TraceTable, stated: Mapping[str, str]) -> dict[str, str]:
     """Find the fields that `stated` lacks by their usual headings, among the columns that `stated` does not use."""
     taken = set(map(squash, stated.values()))
+    # For each field, the rank and the heading of each column that could hold it.
     candidates: dict[str, list[tuple[int, str]]] = {}
     for position, heading in enumerate(table.headings):
+        # A match is the field, the rank and the unit.
         match = None if squash(heading) in taken else match_heading(heading)
         # A column "nodes" that does not hold numbers lists the names of nodes.
         if match and match[0] not in stated and (match[0] != "nodes" or table.holds_numbers(position)):
             candidates.setdefault(match[0], []).append((match[1], heading))
+
+    # The heading with the lowest rank wins. A tie with the runner-up is an error.
     chosen = {}
     for name, found in candidates.items():
         (rank, chosen[name]), *others = sorted(found)

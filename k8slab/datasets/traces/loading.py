@@ -180,7 +180,13 @@ def _checked_texts(given: Mapping[str, str | None] | None, argument: str) -> dic
 
 
 class _Reader:
-    """Reads one input with the options of `load_trace`. `format` is set as soon as it is known."""
+    """Reads one input with the options of `load_trace`.
+
+    A reader is used once, and fills in three attributes as it reads. `file` is the name of the input for messages, and
+    `sha256` is its checksum. `format` is None until it is known. Unless the user gave it, it is set by the first of
+    these that recognizes the input: `_text_format` from the start of the file, `_find_header` from the first rows, and
+    `_choose_format` from the headings.
+    """
 
     def __init__(
         self,
@@ -252,6 +258,8 @@ class _Reader:
         is_parquet = content.startswith(b"PAR1") or file.lower().endswith(".parquet")
         if self.format is None and not is_parquet and not is_workbook(content, file):
             self.format = _text_format(content, file, is_mapped=bool(self.columns or self.units))
+
+        # The formats that are not delimited text have their own readers.
         if self.format in ("swf", "batsim"):
             read_format = read_swf if self.format == "swf" else read_batsim
             return read_format(content, file, self.drop_negative_times)
@@ -261,6 +269,8 @@ class _Reader:
         if is_parquet:
             frame = parquet_frame(content, file, "a trace")
             return self._from_frame(frame.reset_index() if frame.index.name else frame)
+
+        # Everything else is delimited text, or a workbook that is converted to such text.
         text, skipped = table_text(content, file, self._is_heading, ("job", "trace"))
         text = sacct_text.separate_columns(text)
         header = self._find_header(text)
@@ -268,7 +278,7 @@ class _Reader:
             stream = io.BytesIO(content)
             stream.name = file
             return read_listed(read_table(stream, _pod_layout(header.cells), "a trace"))
-        del content
+        del content  # Frees the memory before the text is parsed.
         format = FORMATS[self.format or ""]
         notices = [Notice("skipped-sheets", skipped)] if skipped else []
         if format is FORMATS["sacct"] or (self.format == "table" and FORMATS["sacct"].matches(header.cells)):
@@ -283,6 +293,7 @@ class _Reader:
         return table
 
     def _find_header(self, text: str) -> Header:
+        """Return the header of delimited text. This sets `self.format` if the first rows show the format."""
         if self.format in (None, "sacct") and (header := sacct_text.sacct_header(text, self.file)):
             self.format = "sacct"
             return header
@@ -307,6 +318,8 @@ class _Reader:
         written = line.split(separator) if is_unquoted else next(csv.reader([line], delimiter=separator), [])
         cells = [cell.strip() for cell in written]
         is_data = any(map(NUMBER.fullmatch, cells))
+
+        # Try each format that is published without a header, unless the first line already is that format's header.
         for name, format in FORMATS.items():
             headings = format.header.split()
             if not headings or self.format not in (None, name) or format.matches(cells):
@@ -334,12 +347,16 @@ class _Reader:
                 raise InputError(f"{self.file}: expected the columns of {format.title}: {expected.replace(' ', ', ')}")
         if self.format is not None:
             return self.format
+
+        # The format is unknown so far. Reject the tables that cannot be traces.
         if words >= set(map(squash, SPOT_NODE_COLUMNS)):
             raise InputError(f"{self.file} lists nodes, not jobs. Use it as the cluster.")
         if not self.columns and sum(map(self._is_heading, headings)) < 2 and any(map(NUMBER.fullmatch, headings)):
             names = ", ".join(name for name, format in FORMATS.items() if format.header)
             remedy = f"Add one such as job,submit,duration,cpu, or name a published format with --format: {names}"
             raise InputError(f"{self.file}: the table has no header row. {remedy}.")
+
+        # Take the first published format that matches, else a table of pods, else a plain table of jobs.
         published = [name for name, format in FORMATS.items() if format.matches(headings)]
         # A table that earlier releases could read as a plain table is not taken for a format that was added later.
         if self._has_times(headings):

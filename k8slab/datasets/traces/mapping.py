@@ -1,4 +1,9 @@
-"""Read any table of jobs, by mapping its columns and units to the fields of a trace."""
+"""Read any table of jobs, by mapping its columns and units to the fields of a trace.
+
+`Fields` finds the column of each field, such as "submit" or "gpu". This module converts the columns to seconds and
+requests, and fills in what is missing. `table.rows` records the dropped rows and the assumed values for the trace's
+card. In its messages, "{}" stands for the number of jobs.
+"""
 
 from __future__ import annotations
 
@@ -39,9 +44,12 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     """Read a table. `columns` and `units` override what the format and the headings imply."""
     fields = Fields(table, format, columns, units)
     rows = table.rows
+    # Whether the table or its format says how many pods or processors a job has.
     is_sized = any(name in fields for name in ("pods", "processors", "min_count")) or format.per_pod
     # Whether the requests are read as the totals of a job, and not as the amounts of each of its pods.
     has_totals = "processors" not in fields and (bool(fields.totals) or not is_sized or "nodes" in fields.mapped)
+
+    # `jobs` collects the standard columns of `Trace.jobs`.
     jobs = _read_times(fields) | _read_requests(fields, format, has_totals)
     jobs |= {name: as_labels(fields.cells(name)) for name in TEXT_FIELDS if name in fields and name != "job"}
     names = fields.cells("job") if "job" in fields else table.as_cells(table.default_names, "job")
@@ -57,6 +65,8 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
         jobs["priority"] = np.nan_to_num(fields.whole_numbers("priority", minimum=1 - 2**31))
     parents = jobs.pop("depends_on", None)
     deadlines = _read_deadlines(fields, jobs)
+
+    # `others` collects the further columns. All are kept, and those that k8slab does not interpret are reported.
     others = table.other_columns(lambda heading: format.is_text(heading, columns))
     # Give the topology columns their standard spelling, unless a column already has that spelling.
     for heading in list(others):
@@ -71,6 +81,7 @@ def read_mapped(table: TraceTable, format: TraceFormat, columns: Mapping[str, st
     )
     unused = [name for name in others if name not in used]
     rows.notices += unused_columns(f"{rows.file}: the column mapping", unused, _OTHER_COLUMNS + remedy)
+
     others |= deadlines
     if parents is not None:
         others["depends_on"] = read_parents(rows, as_texts(names), parents)
@@ -101,10 +112,14 @@ def _read_instants(fields: Fields, columns: Mapping[str, Cells]) -> dict[str, Nu
 def _read_times(fields: Fields) -> dict[str, Any]:
     """Return the submit times, run times and estimates of the jobs, and drop the jobs that never ran."""
     rows = fields.table.rows
+    # Without submit times, a job arrives at its start.
     arrival = "start" if "start" in fields and "submit" not in fields else "submit"
     fields.require(arrival, "submit times")
     if "end" not in fields:
         fields.require("duration", "run times or end times")
+
+    # The run time is the stated duration if that is usable. Otherwise it is the end minus the start, or minus the
+    # submit time if there is no start.
     has_duration = "duration" in fields and not _duration_includes_wait(fields)
     names = dict.fromkeys([arrival] if has_duration else [arrival, "start", "end"])
     columns = {name: fields.cells(name) for name in names if name in fields.headings}
@@ -120,6 +135,7 @@ def _read_times(fields: Fields) -> dict[str, Any]:
         if (duration < 0).any():
             ends = replace(columns["end"], values=as_texts(columns["end"]))
             ends.reject(duration < 0, "a time that is not before the start")
+
     if arrival == "submit":  # a job without a start time never ran
         fields.cells(arrival).reject(np.isnan(submit), "a time")
     rows.drop(np.isnan(duration) | np.isnan(submit), "without a run time")
@@ -175,6 +191,7 @@ def _read_deadline_times(fields: Fields, cells: Cells) -> Numbers:
     deadline_unit = fields.units["deadline"]
     shares_clock = arrival in fields.headings and deadline_unit in ("", arrival_unit)
     shared = [fields.cells(arrival)] if shares_clock else []
+    # Reading both columns together infers one form of dates for both. The deadlines are the last column.
     return read_times([*shared, cells], deadline_unit or arrival_unit, _unit_option("deadline")).seconds[-1]
 
 
@@ -201,6 +218,7 @@ def _duration_includes_wait(fields: Fields) -> bool:
         return False  # the start and the end are not needed otherwise
     # Times may differ by one second, or by one unit of the duration if that unit is longer.
     tolerance = max(1.0, TIME_UNITS.get(fields.units["duration"], 1.0))
+    # The duration includes the wait if it differs from end - start in some row, and from end - submit in no row.
     if not (np.abs(end - start - duration) > tolerance).any() or (np.abs(end - submit - duration) > tolerance).any():
         return False
     text = f"{durations.heading} includes the wait, so the run time of {{}} is the end minus the start"

@@ -1,4 +1,9 @@
-"""Turn a table of jobs into the pods of a `Workload`."""
+"""Turn a table of jobs into the pods of a `Workload`.
+
+`split_jobs` makes pods that fit real nodes. `pool_jobs` makes one pod of each job, for a single node that stands for
+the whole machine. Both start from *groups* of equal pods: a group is a task if the trace has tasks, and else a job.
+`-(-a // b)` is the integer division of a by b, rounded up.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +39,7 @@ POOL_SOURCE: Final = "one pool of"
 _APP: Final = "app"
 # Labels that affect scheduling. A file's other columns with these names are renamed, so that they have no effect.
 _RESERVED: Final = (GANG, TENANT, TOPOLOGY_KEY, GPU_SPEC, INDEX_LABEL)
+# More topology domains than any cluster has; see `_density_limits`.
 _MANY_DOMAINS: Final = 2**31 - 1
 # No pod requests memory in a pool, but scores divide by the capacity.
 _POOL_MEMORY_BYTES: Final = 2**40
@@ -65,6 +71,7 @@ class ListedPods:
         rows = rows[np.argsort(job[rows], kind="stable")]
         pods = self.workload.take(rows)
         assert pods.duration_ns is not None
+        # `Trace.cleaned` may have shortened a job, which it marks as imputed. The job's pods are shortened with it.
         is_cut = jobs["imputed"].to_numpy()[job[rows]]
         cut_ns = np.minimum(pods.duration_ns, nanoseconds(jobs["duration_s"].to_numpy()[job[rows]]))
         duration_ns = np.where(is_cut, cut_ns, pods.duration_ns)
@@ -72,13 +79,19 @@ class ListedPods:
 
 
 def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | None, bytes_per_core: int) -> Workload:
-    """Return the pods of each job. See `Trace.workload`."""
+    """Return the pods of each job. See `Trace.workload`.
+
+    cores          : the most processors in one pod, if the trace counts processors
+    gpus           : the most GPUs in one pod if the trace states totals, or None for the default
+    bytes_per_core : the memory to assume for a job that states none
+    """
     jobs = trace.jobs
     notices = []
     groups, job = pod_groups(trace)
     cpu, memory, gpu = (groups[name].to_numpy() for name in REQUESTS)
     nodes = None if cluster is None else NodeSizes.of(cluster)
-    # Each group is divided into `units` equal parts, and a pod takes up to `width` of the parts.
+    # Each group is divided into `units` equal parts, and a pod takes up to `width` of the parts. For example, 40
+    # processors with a width of 16 give pods of 16, 16 and 8. These arrays, and `cpu` to `gpu`, are indexed by group.
     if trace.has_totals:
         stated_cpu = cpu if trace.states_cpu else np.zeros_like(cpu)
         known = np.stack([stated_cpu, np.nan_to_num(memory), gpu], axis=1).astype(np.int64)
@@ -95,11 +108,14 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     def share(amounts: Ints) -> Ints:
         """Return each pod's share, given each group's amount: a total with `has_totals`, and otherwise per unit."""
         if not trace.has_totals:
+            # Each pod takes `width` units, and the last pod takes the remaining units.
             return np.asarray(amounts[group] * np.minimum(width[group], units[group] - nth * width[group]))
         # A full pod gets ceil(amounts * width / units). Dividing first keeps the products small.
         full = (amounts // units * width - (-(amounts % units) * width // units))[group]
+        # Each pod gets that amount until the total is used up.
         return np.asarray(np.clip(amounts[group] - nth * full, 0, full))
 
+    # The requests of each pod. Where the trace states no CPU or memory, they are assumed.
     pod_gpu = share(gpu)
     pod_cpu = share(cpu) if trace.states_cpu else cpu[group]
     if nodes is not None:  # an assumed request must not be what keeps a pod from a node
@@ -109,8 +125,12 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     assumed = np.ceil(pod_cpu / 1000 * bytes_per_core).astype(np.int64)
     pod_memory = np.where(np.isnan(memory)[group], assumed, share(np.nan_to_num(memory).astype(np.int64)))
     gpu_resource = GPU if nodes is None else nodes.gpu_resource
+
+    # From here on, `job` is indexed by pod. `sizes` has the number of pods of each job.
     job = job[group]
     sizes = np.bincount(job, minlength=len(jobs))
+
+    # Report the assumed and changed requests. In each entry, `rows` has the affected jobs, possibly repeated.
     is_split = trace.has_totals & (sizes > jobs["nodes"].fillna(1).to_numpy())
     is_rounded = pod_gpu % MILLI_PER_UNIT[gpu_resource] > 0
     assumes_cpu = not trace.states_cpu and bool(gpu.any())
@@ -129,6 +149,7 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     if gpus is not None and trace.has_totals:
         changes += (f"gave each pod at most {counted(gpus, 'GPU')}",)
     card = replace(trace.card, notices=(*trace.card.notices, *notices), changes=trace.card.changes + changes)
+
     identifiers = jobs["job"].tolist()
     parts = np.arange(len(job)) - (np.cumsum(sizes) - sizes)[job]  # The position of each pod within its job.
     names = Names([f"job-{identifiers[row]}-{part}" for row, part in zip(job.tolist(), parts.tolist(), strict=True)])
@@ -136,6 +157,7 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
     pods = _pods_of(jobs, card, job, names, [pod_cpu, pod_memory, pod_gpu], gpu_resource)
     pods = _with_other_columns(pods, groups, group)
 
+    # These labels and specs are indexed by job, and `take(job)` repeats them for the pods.
     labels = {
         GANG: _encode(jobs["job"].where(sizes > 1)),
         TOPOLOGY_KEY: _encode(jobs["topology_key"].where(sizes > 1)),
@@ -146,6 +168,7 @@ def split_jobs(trace: Trace, cluster: Cluster | None, cores: int, gpus: int | No
         labels[_APP] = _encode(jobs["tenant"].fillna("default"))
     used = {key: column.take(job) for key, column in labels.items() if column.values}
     pods = replace(pods, labels={**pods.labels, **used}, specs=specs.take(job))
+    # If the trace counts processors, so does its minimum, which is converted to pods here.
     min_count = np.minimum(np.ceil(jobs["min_count"].to_numpy() / (cores if trace.counts_processors else 1)), sizes)
     if np.isnan(min_count).all():
         return pods
@@ -166,6 +189,7 @@ def pool_jobs(trace: Trace, processors: int | None, gpus: int | None) -> tuple[C
     pods = _pods_of(jobs, trace.card, rows, names, [cpu, np.zeros_like(cpu), gpu], GPU)
     workload = _with_other_columns(pods, jobs, rows)
 
+    # The order is that of the schema: CPU, memory, pods, and GPUs if there are any.
     capacity = [(size.processors or 0) * 1000, _POOL_MEMORY_BYTES, limits.PODS.maximum]
     described = []
     if size.processors:

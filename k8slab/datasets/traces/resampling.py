@@ -50,6 +50,8 @@ def with_jobs_at(trace: Trace, rows: Ints, submit_s: Floats, copies: Ints | None
         for column in jobs.columns.intersection(["job", PARENTS]):
             renamed = _renamed(jobs[column].astype(object).where(jobs[column].notna(), None).tolist(), suffixes)
             jobs[column] = jobs[column].mask(jobs[column].notna(), renamed)
+
+    # Tasks and listed pods refer to their job by its line. They are selected, repeated and shifted with their job.
     lines = jobs["line"].to_numpy()
     old_lines = trace.jobs["line"].to_numpy()[rows]
     if trace.tasks is not None:
@@ -73,7 +75,13 @@ def with_jobs_at(trace: Trace, rows: Ints, submit_s: Floats, copies: Ints | None
 
 
 def _members(member_lines: Ints, job_lines: Ints) -> tuple[Ints, Ints]:
-    """Return the rows of the tasks or pods of each job, and the position of each one's job."""
+    """Return the rows of the members of each job, and for each member the position of its job in `job_lines`.
+
+    The members are tasks or pods, and `member_lines` has the line of each member's job. A job may be repeated. For
+    example, the members [7, 5, 7] and the jobs [7, 5, 7] give the rows [0, 2, 1, 0, 2] and the jobs [0, 0, 1, 2, 2].
+    `Blocks.draw` finds the jobs of each block in the same way.
+    """
+    # In `order`, the members of a job are adjacent: `counts` of them, from position `first` on.
     order = np.argsort(member_lines, kind="stable")
     first = np.searchsorted(member_lines[order], job_lines, side="left")
     counts = np.searchsorted(member_lines[order], job_lines, side="right") - first
@@ -125,7 +133,11 @@ class Draw(NamedTuple):
 class Blocks:
     """A trace that is cut into blocks of equal length, from which samples are drawn with replacement.
 
+    trace    : the whole trace
+    block_ns : the length of a block in the trace's original time
     length_s : the length of a block in the trace's current time, which `Trace.with_load` may have changed
+    start_s  : the start of the first block
+    count    : the number of complete blocks
     numbers  : int64[jobs]  the block of each job; `count` or more for the jobs that are left out
     """
 
@@ -161,11 +173,13 @@ class Blocks:
         return cls(trace, block_ns, length_s, start_s, count, numbers)
 
     def draw(self, seed: int) -> Draw:
-        """Return the jobs of as many blocks, each drawn from all of them."""
+        """Draw `count` blocks with replacement, put them one after another, and return their jobs."""
+        # A slot is a position in the sample. `drawn` has the block in each slot, and `slots` has the slot of each job.
         drawn = np.random.default_rng(seed).integers(self.count, size=self.count)
         rows, slots = _members(self.numbers, drawn)
         if not len(rows):
             raise InputError(f"{self.trace.card.file}: the sample of seed {seed} has no jobs. Choose a longer block")
+        # Each job moves by the distance between its slot and the original position of its block.
         submit_s = self.trace.jobs["submit_s"].to_numpy()[rows] + (slots - drawn[slots]) * self.length_s
         return Draw(rows, np.maximum(submit_s, 0.0), slots)
 
@@ -192,6 +206,7 @@ class Blocks:
         return [Notice(DOUBTFUL_BLOCKS, f"{self.trace.card.file}: {text}") for text in texts]
 
     def _correlation(self, work: Floats) -> float:
+        """Return the correlation between the total work of consecutive blocks, given the work of each job."""
         totals = np.bincount(self.numbers, work, self.count)[: self.count]
         deviations = totals - totals.mean()
         return float(deviations[1:] @ deviations[:-1] / (deviations @ deviations)) if deviations.any() else 0.0
@@ -206,9 +221,12 @@ def _first_of_group(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> Float
     from scipy.sparse.csgraph import connected_components
 
     submit_s = jobs["submit_s"]
+    # A job starts a session if it is its tenant's first, or follows a pause. The running count numbers the sessions.
     is_first = ~(submit_s.groupby(jobs["tenant"]).diff() < gap_s)
     sessions = submit_s.groupby([jobs["tenant"], is_first.groupby(jobs["tenant"]).cumsum()])
     is_short = sessions.transform("max") - sessions.transform("min") <= longest_s
+
+    # Link each job to the previous job of its session, and to its parents. A link is a pair of rows.
     previous = jobs.index.to_series().groupby(jobs["tenant"]).shift()
     follows = previous[is_short & ~is_first]
     links = list(zip(follows.index, follows.astype(np.int64), strict=True))
@@ -216,6 +234,8 @@ def _first_of_group(jobs: pd.DataFrame, gap_s: float, longest_s: float) -> Float
         row_of = {name: row for row, name in enumerate(jobs["job"])}
         for row, parents in jobs[PARENTS].dropna().items():
             links += [(row, row_of[name]) for name in parents.split(SEPARATOR) if name in row_of]
+
+    # The groups are the connected components of these links.
     ends = np.array(links, dtype=np.int64).reshape(-1, 2).T
     graph = coo_array((np.ones(len(links)), (ends[0], ends[1])), shape=(len(jobs), len(jobs)))
     groups = connected_components(graph, directed=False)[1]

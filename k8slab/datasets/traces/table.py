@@ -52,6 +52,7 @@ class TraceTable:
             column = self.frame.iloc[:, position]
             if isinstance(column.get(column.first_valid_index()), list | tuple | np.ndarray):
                 self.frame.isetitem(position, column.map(_list_text, na_action="ignore").to_numpy())
+        # The positions of the columns that `cells` has handed out without `keep`. `other_columns` returns the rest.
         self._used: set[int] = set()
         self._cells: dict[int, Cells] = {}
         if not len(frame):
@@ -68,6 +69,8 @@ class TraceTable:
         # Identifiers in the first column are read much faster as integers, if the conversion loses no text.
         is_plain = not is_numeric(header.cells[0]) and _has_integer_keys(text, header)
         parsed = read_rows(text, file, header, lambda cell: is_numeric(cell) or (is_plain and cell == header.cells[0]))
+
+        # The rows that are not data, by kind. Each entry is a line number and a text.
         skipped = {"title": header.titles, **find_text_rows(parsed.frame, headings, parsed.frame.index)}
         skipped.pop("footnote", None)  # in a log, a last line of text is more likely a damaged row
         labels = parsed.frame[0].tail(1).dropna()
@@ -148,6 +151,7 @@ class TraceTable:
                 name += "_"
             try:
                 is_number = not is_text(heading) and self.holds_numbers(position)
+                # A column that already has a numeric or boolean NumPy type is kept as it is.
                 is_typed = isinstance(column.dtype, np.dtype) and column.dtype.kind in "ifb" and not is_text(heading)
                 if is_typed:
                     others[name] = column
@@ -155,7 +159,7 @@ class TraceTable:
                     others[name] = cells.numbers()
                 else:
                     others[name] = as_labels(cells)
-            except InputError:
+            except InputError:  # Some cells are no numbers, so the column is kept as text.
                 others[name] = column.astype(str).where(column.notna())
         return others
 

@@ -35,6 +35,8 @@ _SNIFFED_BYTES: Final = 4096
 _GOOGLE_FIELDS: Final = ("start", "end", "job_id", "task_index", "machine_id", "cpu", "memory")
 # The size of the largest machine, as the reader of task events assumes it.
 _GOOGLE_MACHINE: Final = {CPU: 64, MEMORY: 256 * 2**30}
+# How a file of each format starts: with a JSON object, with at least 19 numeric fields, with a heading for usage, or
+# with a line of 18 numbers after any comments.
 _STARTS: Final = {
     "prometheus": re.compile(r"\s*(?:\[\s*)?\{"),
     "google-2011": re.compile(r"\s*(?:\d+,){5}(?:[-+.eE\d]*,){13}"),
@@ -64,6 +66,7 @@ def read_opendc(path: Path) -> UsageSamples:
     codes, names = distinct_names(fragments.cells("id"))
     task_codes, task_names = distinct_names(tasks.cells("id"))
     row_of_task = dict(zip((task_names[code] for code in task_codes.tolist()), range(len(task_codes)), strict=True))
+    # The row in `tasks` of each fragment's task, or -1 if the task is unknown.
     task = np.array([row_of_task.get(name, -1) for name in names])[codes]
     fragments.cells("id").reject(task < 0, f"a task of {tasks_file.name}")
     amounts = {}
@@ -71,6 +74,7 @@ def read_opendc(path: Path) -> UsageSamples:
     resources = (CPU, GPU) if has_gpus else (CPU,)
     for resource in resources:
         used_mhz = _not_negative(fragments.cells(f"{resource}_usage"))
+        # A task's capacity is the MHz of all its `count` cores or GPUs together. Both are indexed by fragment here.
         count, mhz = (_not_negative(tasks.cells(f"{resource}_{name}"))[task] for name in ("count", "capacity"))
         # `~(mhz > 0)` also holds for NaN, which stands for an empty cell.
         fragments.cells(f"{resource}_usage").reject((used_mhz > 0) & ~(mhz > 0), "0, as its task has no capacity")
@@ -132,6 +136,7 @@ def _consecutive(
     """Return samples that each last `seconds`, and follow one another from the start of their job."""
     import pandas as pd
 
+    # A sample starts after the total duration of the earlier samples of its job.
     age_s = pd.Series(seconds).groupby(codes).cumsum().to_numpy() - seconds
     lasts = seconds > 0
     if not lasts.any():

@@ -34,9 +34,9 @@ _LAYOUT: Final = Layout(
     },
     ("instance_type", "time", PRICE, "zone"),
 )
-# The list in the AWS CLI's JSON and YAML. In upper case, it begins each line of its text output.
+# The key of the list of prices in the AWS CLI's JSON and YAML. In upper case, it begins each line of the text output.
 _AWS_KEY: Final = "SpotPriceHistory"
-# That output has no header. Its fields are in alphabetical order, and older versions lack the zone's ID.
+# The text output has no header. Its fields are in alphabetical order, and older versions lack the zone's ID.
 _AWS_FIELDS: Final = ("AvailabilityZone", "AvailabilityZoneId", "InstanceType", "ProductDescription", "SpotPrice")
 _LINUX: Final = r"(?i)linux(?:/unix)?(?: \(amazon vpc\))?"
 
@@ -91,6 +91,7 @@ def read_price_history(source: str | PathLike[str] | pd.DataFrame) -> PriceHisto
 
 
 def _file_table(source: str | PathLike[str]) -> Table:
+    """Read a file as the AWS CLI's text output, as an ordinary table, or as JSON or YAML, whichever its start shows."""
     import pandas as pd
 
     name = source_name(source)
@@ -112,6 +113,7 @@ def _file_table(source: str | PathLike[str]) -> Table:
 def _aws_text_table(text: str, name: str) -> Table:
     """Read the AWS CLI's text output, by dropping the first field of each line and adding a header."""
     lines = [line.partition("\t")[2] for line in text.splitlines() if not line.startswith("NEXTTOKEN")]
+    # The timestamp is one more field, so a line with all of `_AWS_FIELDS` has as many tabs as there are such fields.
     has_zone_ids = max(line.count("\t") for line in lines) == len(_AWS_FIELDS)
     fields = [field for field in _AWS_FIELDS if has_zone_ids or field != "AvailabilityZoneId"]
     table = parse_table("\n".join(["\t".join([*fields, "Timestamp"]), *lines]), _LAYOUT, name)

@@ -25,6 +25,7 @@ _ADDRESSES_EACH: Final = "ips_per_interface"
 _ADDRESSES: Final = "max_ips"
 COLUMNS: Final = (REGION, ZONES, BURSTABLE, _ARCH, _INTERFACES, _ADDRESSES_EACH, _ADDRESSES)
 
+# The end of a cell such as "2 vCPUs for a 1h 12m burst".
 _BURST: Final = re.compile(r"\s+for\s+an?\s[\w\s.]*burst\s*")
 _NOT_OFFERED: Final = re.compile(r"\s*(?:unavailable|not available|n/a)\b.*", re.IGNORECASE)
 _ZERO: Final = re.compile(r"[0.,]+")
@@ -60,7 +61,9 @@ def _has_on_demand_prices(table: Table) -> bool:
 def may_have_gaps(table: Table) -> bool:
     """Return whether an empty size or a price of 0 means that a type is not offered.
 
-    A user's own catalog may have a zone or a region too, and its price of 0 is meant. It lists each type once.
+    This is so in a provider's list. A user's own catalog may have a zone or a region too, but its price of 0 is meant.
+    Without a column of on-demand prices, a table with zones or regions counts as a provider's list in two cases: it has
+    both columns and a price heading other than the standard one, or it repeats a type or leaves a needed cell empty.
     """
     if _has_on_demand_prices(table):
         return True
@@ -101,10 +104,10 @@ def drop_unavailable(table: Table, *, has_gaps: bool) -> None:
     absent = []
     for cells in needed.to_numpy(dtype=object):
         name, price, *size = ((cell_text(cell) or "").strip() for cell in cells)
-        is_gap = any(text.lower() in NO_VALUE for text in (name, price, *size)) or _ZERO.fullmatch(
-            split_price(price)[0]
-        )
-        absent.append(any(map(_NOT_OFFERED.fullmatch, (price, *size))) or bool(has_gaps and is_gap))
+        has_empty_cell = any(text.lower() in NO_VALUE for text in (name, price, *size))
+        is_gap = has_empty_cell or _ZERO.fullmatch(split_price(price)[0])
+        is_not_offered = any(map(_NOT_OFFERED.fullmatch, (price, *size)))
+        absent.append(is_not_offered or bool(has_gaps and is_gap))
     if absent and all(absent):
         raise InputError(f"{table.origin}: no instance type is available. Download the list for another region.")
     _report(table, "skipped-rows", absent, "skipped {0} without a price or size")
@@ -156,7 +159,8 @@ def with_standard_cells(row: Row) -> Row:
     if interfaces := _count(given[_INTERFACES]):
         each = _count(given[_ADDRESSES_EACH]) or _count(given[_ADDRESSES]) // interfaces
         if each and not cells.get(PODS):
-            # The first address of each interface is the node's. aws-node and kube-proxy need none.
+            # The pod limit of the Amazon VPC CNI. Each pod needs an IP address, and the first address of each
+            # interface is the node's. The 2 further pods, aws-node and kube-proxy, use the node's address.
             cells[PODS] = str(interfaces * (each - 1) + 2)
     return Row(row.where, cells)
 
@@ -230,6 +234,7 @@ def _count(text: str) -> int:
 
 
 def _report(table: Table, code: str, rows: list[bool], message: str) -> None:
+    """Add a notice about the instance types in the marked rows. `message` has "{0}" for their number."""
     if any(rows):
         names = list(dict.fromkeys(cell_text(cell) or "no name" for cell in table.frame[table.layout.key][rows]))
         text = message.format(counted(len(names), "instance type"))

@@ -1,4 +1,7 @@
-"""Read the spot prices of a catalog. A cell has one price, or ZONE=PRICE pairs that commas separate."""
+"""Read the spot prices of a catalog. A cell has one price, or ZONE=PRICE pairs that commas separate.
+
+A *plain* cell has its prices per hour, as numbers without a currency or thousands separators.
+"""
 
 from __future__ import annotations
 

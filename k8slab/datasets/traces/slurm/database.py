@@ -99,6 +99,7 @@ def _requested_mebibytes(table: TraceTable, cores: Numbers, nodes: Numbers) -> N
     """Return each job's total memory from mem_req, which is per core if it has a flag, and otherwise per node."""
 
     def parse(text: str, per_core: bool) -> float:
+        """Return the MiB in a cell, or NaN unless the cell is of the wanted kind: per core or per node."""
         value = int(text.removesuffix(".0"))
         flag = next((flag for flag in _PER_CORE_FLAGS if value >= flag), 0)
         # Without the flag, the 32-bit NO_VAL and INFINITE are 2**31 - 2 and 2**31 - 1. They are no amounts.
@@ -119,6 +120,7 @@ def _gpus(table: TraceTable) -> Numbers:
     gpus = _first_positive(*(_tres(table, "tres_alloc", identifier) for identifier in _USUAL_GPU_TRES))
     remedy = "If they are something else at this site, use --column gpu= to ignore them"
     rows.impute(gpus > 0, f"read TRES 1001, or else 1002, as the GPUs of {{}}. {remedy}")
+    # Report the other resources that the site has defined.
     listed = {key for text in table.texts("tres_alloc")[rows.kept].dropna().unique() for key in _parse_tres(text)}
     others = sorted(key for key in listed if key >= _FIRST_SITE_TRES and key not in _USUAL_GPU_TRES)
     if others:

@@ -17,21 +17,30 @@ from k8slab.errors import InputError
 if TYPE_CHECKING:
     import pandas as pd
 
-# Other tables have some of these words too, but not with these capitals.
+# Recognizes the headings of sacct, joined with "|": one heading that is typical of sacct, or JobID together with a
+# time. Other tables have some of these words too, but not with these capitals.
 MARKER: Final = (
     r"\|(?:(?i:(?:alloc|req)[tg]res|(?:jobid|elapsed|timelimit)raw)|NCPUS|NNodes|(?:Alloc|Req)(?:CPUS|Nodes)|ReqMem)\|"
     r"|^(?=.*\|JobID\|).*\|(?:Submit|Start|Elapsed)\|"
 )
+# A number, a binary suffix, and "c" or "n" for an amount per core or per node.
 _AMOUNT: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)([KMGTP]?)([cn?]?)")
 _NO_LIMIT: Final = ("Partition_Limit", "INVALID", "NOT_SET")
+# The states of a job that has not ended, in full and abbreviated.
 _UNFINISHED: Final = "RUNNING|SUSPENDED|R$|S$"
 _NOT_CUT: Final = "a cell that is not cut off. Run sacct with --parsable2"
 
 
 def job_records(table: TraceTable) -> dict[str, Any]:
-    """Drop steps and jobs that did not run to an end, and return the run times, the limits and the totals."""
+    """Drop steps and jobs that did not run to an end, and return the run times, the limits and the totals.
+
+    The user chooses the columns of sacct, so any column may be missing. TRES are Slurm's trackable resources, in a list
+    such as "cpu=4,mem=8G". GRES are its generic resources, in a list such as "gpu:2".
+    """
     rows = table.rows
     fields = {}
+
+    # Drop the steps, and the jobs that never started or had not ended.
     if heading := table.find("JobID", "JobIDRaw"):
         # The ID of a step has a dot, as in "123.batch". sacct ends a cell with "+" if it cuts the cell off.
         rows.drop(_matches(table, heading, r"[^.]*\."), "of job steps, which are parts of jobs", "row")
@@ -45,11 +54,15 @@ def job_records(table: TraceTable) -> dict[str, Any]:
     running = _is_missing(table, "End", "Unknown") | _matches(table, "State", _UNFINISHED)
     rows.drop(running, "that had not ended")
     rows.note(_matches(table, "JobID", r"\d+\+\d"), "{} of heterogeneous jobs start independently", noun="component")
+
+    # Read the run times and the time limits.
     if heading := table.find("Elapsed", "ElapsedRaw"):
         fields["duration"] = _seconds(table, heading, "s")
     if heading := table.find("Timelimit", "TimelimitRaw"):
         is_raw = table.cells(heading).heading.lower().endswith("raw")
         fields["estimate"] = _seconds(table, heading, "min" if is_raw else "s")
+
+    # Read the totals of each job. ReqMem and the GRES columns fill in what the TRES columns lack.
     for heading in filter(table.find, ("AllocTRES", "ReqTRES")):
         table.cells(heading).reject(_matches(table, heading, r".*\+$"), _NOT_CUT)
     nodes = _first_known(table, "node", "NNodes", "AllocNodes", "ReqNodes")
@@ -102,6 +115,7 @@ def sacct_usage(table: TraceTable) -> pd.DataFrame:
         elif not np.isnan(memory).all():
             message = "without NTasks, a job's memory is that of its largest task. Add NTasks to the --format of sacct"
             table.rows.notices.append(Notice("assumed-usage", f"{table.rows.file}: {message}"))
+    # The memory of a job is the largest among its steps.
     peaks = pd.Series(memory, jobs.to_numpy()).groupby(level=0).max()
     names = jobs.to_numpy()[~is_step]
     return pd.DataFrame({"cpu": cores[~is_step], "memory": peaks[names].to_numpy()}, names)
