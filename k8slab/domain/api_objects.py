@@ -77,8 +77,9 @@ class ApiObjects:
         return {(controller.namespace, controller.owner): controller for controller in self.controllers}
 
     def with_controller(self, added: Controller) -> ApiObjects:
-        """Return the objects with one more controller. Its index is a copy, which is much faster than a new one."""
+        """Return the objects with one more controller."""
         extended = replace(self, controllers=(*self.controllers, added))
+        # Fill the cached property of the copy. Copying the dictionary is much faster than building it again.
         vars(extended)["controllers_by_owner"] = self.controllers_by_owner | {(added.namespace, added.owner): added}
         return extended
 

@@ -122,6 +122,7 @@ class Codes(Generic[V]):
 
     def compact(self) -> Codes[V]:
         """Drop the unused values if there are far more values than rows, as for a few pods of a large state."""
+        # With at most 64 more values than rows, the column is small enough as it is.
         if len(self.values) <= 64 + len(self.codes):
             return self
         # Appending -1 makes the missing value the first entry of `used`, even if no row lacks a value.
@@ -166,7 +167,8 @@ def label_codes(labels: Mapping[str, Codes[str]], row: int) -> dict[str, int]:
 class Names(Sequence[str]):
     """Unique names by row: an explicit list, or "prefix-0", "prefix-1", ... generated on access.
 
-    Generated names take no time or memory until they are read.
+    Generated names take no time or memory until they are read. An instance has one of three forms: `_listed` holds
+    the names, or `_picked` selects rows of other names, or both are None and the names are generated.
     """
 
     def __init__(self, names: Iterable[str] | None = None, *, prefix: str = "", count: int = 0) -> None:
@@ -175,6 +177,7 @@ class Names(Sequence[str]):
         self._count = count if self._listed is None else len(self._listed)
         # For the result of `take`: the names that were selected from, and the selected rows.
         self._picked: tuple[Names, npt.NDArray[Any]] | None = None
+        # The row of each name. The first call of `row` builds it, unless the names are generated.
         self._rows: dict[str, int] | None = None
 
     @classmethod
@@ -199,6 +202,7 @@ class Names(Sequence[str]):
         if self._listed is not None:
             return self._listed[row % self._count]
         if self._picked is not None:
+            # The first item is the names that were selected from, and the second is the selected rows.
             return self._picked[0][int(self._picked[1][row])]
         return f"{self._prefix}{row % self._count}"
 
@@ -226,6 +230,7 @@ class Names(Sequence[str]):
         """Return a name that occurs more than once, or None."""
         if len(self) < 2:
             return None
+        # Generated names never repeat, and neither do distinct rows of names that are unique.
         if self._listed is None:
             if self._picked is None:
                 return None
@@ -460,6 +465,7 @@ class NodeColumns:
         return replace(self._select(node_rows, node_rows), bound=None, bound_specs=(), nominated=None)
 
     def _select(self, index: slice | Ints, node_rows: Ints) -> NodeColumns:
+        """Select nodes. `index` and `node_rows` name the same nodes, but only a slice gives views of the arrays."""
         offset = self.usage_offset
         return replace(
             self,

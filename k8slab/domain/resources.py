@@ -64,6 +64,7 @@ def likely_resource(name: str, present: Iterable[str]) -> str | None:
     >>> likely_resource("gpu", ["cpu", "memory"])
     """
     others = [other for other in present if other != name and is_scalar(other)]
+    # First, look for the same device under another vendor's prefix, ignoring case and a plural "s".
     device = name.rpartition("/")[2].casefold().removesuffix("s")
     for other in others:
         if other.rpartition("/")[2].casefold().removesuffix("s") == device:

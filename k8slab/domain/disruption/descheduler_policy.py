@@ -38,11 +38,19 @@ EARLIER_INIT_RESTARTS: Final = "k8slab.io/init-restarts"
 class Protections:
     """The pods that the DefaultEvictor keeps from all strategies of a profile.
 
-    priority       : pods of at least this priority; None protects none
-    selector       : pods that do not match it
-    prefer_no_eviction : pods with that annotation
-    node_fit       : pods that fit on no other node that matches `fit_nodes`
-    namespace_selector : pods in a namespace that does not match it
+    bare               : pods without a controller
+    daemon_sets        : the pods of DaemonSets
+    local_storage      : pods with local storage
+    volume_claims      : pods with PersistentVolumeClaims
+    resource_claims    : pods with resource claims
+    without_budget     : pods that no PodDisruptionBudget covers
+    priority           : pods of at least this priority; None protects none
+    selector           : pods that do not match this selector
+    min_replicas       : pods whose owner has fewer replicas than this
+    min_age_ns         : pods that have run for less than this time
+    prefer_no_eviction : pods with the annotation prefer-no-eviction
+    node_fit           : pods that fit on no other node that matches the selector `fit_nodes`
+    namespace_selector : pods in a namespace that does not match this selector
     """
 
     bare: bool = True
@@ -80,13 +88,14 @@ class Strategy:
     protections: Protections = Protections()
     scope: PodScope = PodScope()
     # The utilization strategies. Thresholds and targets are percentages, or with `deviation` offsets from the mean.
+    # `number_of_nodes` is the argument numberOfNodes, and `max_per_node` is evictionLimits.node.
     thresholds: Mapping[str, float] = field(default_factory=dict)
     targets: Mapping[str, float] = field(default_factory=dict)
     deviation: bool = False
     number_of_nodes: int = 0
     max_per_node: int | None = None
     only_thresholded_resources: bool = False
-    # Topology spread.
+    # Topology spread. With `needs_room`, which is topologyBalanceNodeFit, a pod is evicted only if it fits elsewhere.
     hard_constraints: bool = True
     soft_constraints: bool = False
     needs_room: bool = True

@@ -32,7 +32,8 @@ class _Attempt(NamedTuple):
 class PastScheduler:
     """A scheduler with the usage of an earlier time, and its unfinished workloads by number.
 
-    `seek` is cheapest in order of time.
+    It replays the log of `final`, the scheduler at the end of the run. `scheduler` and `workloads` show the time of
+    the latest `seek`. Seeking an earlier time replays the log from its start.
     """
 
     def __init__(self, final: KueueScheduler) -> None:
@@ -42,7 +43,9 @@ class PastScheduler:
     def _rewind(self) -> None:
         self.scheduler = KueueScheduler(self._final.config)
         self.workloads: dict[int, Workload] = {}
+        # When each workload was last evicted, by number.
         self._evicted_ns: dict[int, int] = {}
+        # The events and, below, the failed placements that `seek` has not yet applied.
         self._events = deque(self._final.log)
         misfits = [
             _Attempt(at_ns, pod_sets, misfit)
@@ -109,6 +112,8 @@ def flavor_text(flavors: Flavors | None) -> str:
 def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[str] | Mapping[int, str]) -> str:
     """Return the reasons why a pending workload has no quota, in full sentences. `names` is indexed by number."""
     queue = workload.queue
+    # Try the admission again, from the first flavor. `entry.mode` says whether the workload fits, fits after
+    # preemption, or has no victims that would make it fit.
     entry = assign(replace(workload, resume=()), scheduler.config.fair_strategies)
     sentences = []
     head = scheduler.pending[queue].head() if queue.config.is_strict else workload
@@ -132,6 +137,7 @@ def why_pending(scheduler: KueueScheduler, workload: Workload, names: Sequence[s
 def latest_misfits(scheduler: KueueScheduler, workload: Workload) -> list[Misfit]:
     """Return why the latest attempts have found no placement, for each flavor that they have tried."""
     history = scheduler.misfits.get(workload.pod_sets, [])
+    # Each entry is a time and a misfit. The latest attempts are those with the time of the last entry.
     by_flavor = {misfit.flavor: misfit for since_ns, misfit in history if since_ns == history[-1][0]}
     return [misfit for misfit in by_flavor.values() if misfit.text]
 
@@ -144,6 +150,7 @@ def _shortfalls(entry: Assignment) -> Iterator[str]:
         yield from _pod_set_shortfalls(queue, pod_set, earlier)
         for resource, flavor in entry.flavors.get(pod_set.name, {}).items():
             slot = queue.slots[flavor, resource]
+            # The resource "pods" is not among the requests. Its amount is the size of the pod set.
             earlier[slot] = earlier.get(slot, 0) + dict(pod_set.requests).get(resource, pod_set.size)
 
 

@@ -10,7 +10,7 @@ from k8slab.domain.kueue.quota import PodSet, Queue, Workload
 
 
 class Entry(NamedTuple):
-    """A pending workload after its sort key, which is unique."""
+    """A pending workload. The first three fields are its sort key, which is unique."""
 
     minus_priority: int
     queued_ns: int
@@ -18,12 +18,13 @@ class Entry(NamedTuple):
     workload: Workload
 
 
-# The pending workloads of one shape, sorted. Shapes compare as their first workloads do.
+# A *shape* is the sorted list of the pending workloads that have the same priority and pod sets, and so fit or fail
+# alike. Lists compare by their first items, so shapes are ordered as their first workloads are.
 Shape = list[Entry]
 
 
 class PendingWorkloads:
-    """Orders workloads by priority and then by `queued_ns`. Those of equal priority and pod sets have one shape.
+    """The pending workloads of one ClusterQueue, grouped into shapes and ordered by priority and then by `queued_ns`.
 
     A shape that does not fit is parked as a whole until quota is released, so the cost of a release does not grow with
     the number of equal jobs. Each shape that is not empty is either in `active`, which is sorted, or in `parked`.
@@ -38,6 +39,7 @@ class PendingWorkloads:
         self.parked: list[Shape] = []
         self.sticky: Workload | None = None
         self._shape_of: dict[Workload, Shape] = {}
+        # All shapes by priority and pod sets, including the shapes that have become empty.
         self._shapes: dict[tuple[int, tuple[PodSet, ...]], Shape] = {}
 
     def __contains__(self, workload: Workload) -> bool:
@@ -79,6 +81,7 @@ class PendingWorkloads:
     def park_first(self, count: int) -> None:
         """Set aside the first shapes, as after failed attempts. No sticky workload may be active."""
         for shape in self.active[:count]:
+            # The next attempt of the shape's first workload starts at the first flavor again.
             shape[0].workload.resume = ()
             self.parked.append(shape)
         del self.active[:count]
@@ -93,6 +96,7 @@ class PendingWorkloads:
         active = self.active
         if active and active[0] is shape:
             return 0
+        # A list of only the first entry sorts just before the whole shape.
         position = bisect_left(active, shape[:1])
         return position if position < len(active) and active[position] is shape else -1
 
@@ -105,7 +109,7 @@ class PendingWorkloads:
 
 
 def leading_failures(queue: Queue, shapes: list[Shape], is_fair: bool) -> int:
-    """Count the first shapes of a queue for whose heads `assign` surely finds no room, victims or resume position.
+    """Count the first shapes of a queue whose first workloads surely fail in all flavors, even with preemption.
 
     This is much faster than `assign`, and may stop early.
     """
@@ -117,7 +121,11 @@ def leading_failures(queue: Queue, shapes: list[Shape], is_fair: bool) -> int:
 
 
 def lacks_quota(workload: Workload, available: dict[int, int], is_fair: bool) -> bool:
-    """Return whether one of a workload's resource groups fits no flavor. `available` caches the amounts by slot."""
+    """Return whether one of a workload's resource groups fits no flavor.
+
+    `available` caches the available quota by slot, which is the index of a pair of flavor and resource.
+    """
+    # `options` has one entry for each flavor of a resource group: the amounts that the workload would use there.
     for options in workload.demand.usages:
         for usage in options:
             for slot, amount in usage:
@@ -128,7 +136,7 @@ def lacks_quota(workload: Workload, available: dict[int, int], is_fair: bool) ->
             else:
                 break  # The group may fit this flavor.
         else:
-            return True
+            return True  # No flavor fits this group.
     return False
 
 

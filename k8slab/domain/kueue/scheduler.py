@@ -3,6 +3,11 @@
 A cycle takes the head of each ClusterQueue, and assigns flavors and victims to all heads against the same usage. It
 then goes through the heads in order, and admits each head that still fits or evicts the head's victims. A preemptor
 gets no reservation: it competes again in a later cycle.
+
+The *head* of a queue is its first pending workload, and an *entry* is the `Assignment` that a head gets in a cycle. A
+workload that fails in all flavors is *parked*: it is not tried again until quota is released. The other pending
+workloads are *active*. A workload's `resume` holds the flavors at which its next attempt starts, and () means the first
+flavors. A *tree* is a root cohort with all cohorts and queues below it.
 """
 
 from __future__ import annotations
@@ -80,7 +85,9 @@ class KueueScheduler:
         self.pending = {queue: PendingWorkloads(queue) for queue in self.queues.values()}
         self.log: list[Event] = []
         self._delay_ns = eviction_delay_ns
+        # The victims that still hold their quota, as pairs of the eviction time and the victim, in order of time.
         self._evictions: deque[tuple[int, Workload]] = deque()
+        # The number of cycles so far, including the skipped cycles.
         self._cycle = 0
         self._demand_of = cache(demand_of)
         # By the root of a tree: how often each (preemptor, victim) has occurred, and the preemptors that are stopped.
@@ -144,9 +151,11 @@ class KueueScheduler:
 
     def run(self, now_ns: int) -> None:
         """Run cycles until no workload is active, or the state repeats without an admission or a preemption."""
+        # The states before the cycles that have changed nothing, since the last cycle that logged an event.
         seen: set[tuple[object, ...]] = set()
         queues: Iterable[PendingWorkloads] = self.pending.values()
         while True:
+            # Complete the evictions that are due. The released quota can make any queue active again.
             while self._evictions and self._evictions[0][0] <= now_ns:
                 _, victim = self._evictions.popleft()
                 if victim.is_evicting:  # It may have finished meanwhile.
@@ -155,6 +164,8 @@ class KueueScheduler:
             queues = self._skip_failing_cycles([pending for pending in queues if pending.active])
             if not queues:
                 return
+
+            # Take the heads. `state` identifies this cycle by the heads, their next flavors and the queue lengths.
             state: list[object] = []
             heads_by_tree: dict[Node | None, list[Workload]] = {}
             for pending in queues:
@@ -164,6 +175,7 @@ class KueueScheduler:
                 heads_by_tree.setdefault(None if self.nodes else head.queue.root, []).append(head)
             if seen and tuple(state) in seen:
                 return
+
             self._cycle += 1
             logged = len(self.log)
             for heads in heads_by_tree.values():
@@ -202,6 +214,7 @@ class KueueScheduler:
     def _run_cycle(self, heads: list[Workload], now_ns: int) -> None:
         """Decide on heads that compete, and park the heads that have failed in all flavors."""
         entries = []
+        # The number of entries that fit or have victims. The modes are ordered, and FIT is above PREEMPT.
         viable = 0
         for head in heads:
             if len(heads) > 1 and self._fails_without_effect(head):
@@ -232,6 +245,7 @@ class KueueScheduler:
         return lacks_quota(head, {}, is_fair=False)
 
     def _record_misfit(self, entry: Assignment, now_ns: int) -> None:
+        """Append to `misfits` if the reason for not fitting in a topology has changed. An empty `Misfit` is none."""
         misfit = entry.misfit or Misfit("", "")
         history = self.misfits.get(entry.workload.pod_sets, [])
         if misfit != (history[-1][1] if history else Misfit("", "")):
@@ -244,6 +258,7 @@ class KueueScheduler:
         # busy queue reaches its later flavors at all.
         if self._cycle - workload.resume_cycle > 1 and workload.resume_generation != queue.generation:
             workload.resume = ()
+        # The memo keeps an assignment until the usage of the tree changes.
         key = workload, workload.resume
         entry: Assignment | None = queue.root.memo.get(key)
         if entry is None:
@@ -279,6 +294,7 @@ class KueueScheduler:
                 usage = entry.usage
                 accepted.append(entry)
                 victims.update(entry.victims)
+            # After the last viable entry, no later entry can be accepted, so nothing needs to be set aside.
             if nominated.mode >= PREEMPT:
                 viable -= 1
                 if not viable:
@@ -287,6 +303,8 @@ class KueueScheduler:
                 entry.workload.queue.add(usage)
                 entry.workload.queue.add_nodes(entry.placement)
                 set_aside.append((entry, usage))
+
+        # The usage was added only for the later entries to see. The caller admits the accepted entries.
         for entry, usage in set_aside:
             entry.workload.queue.add(usage, -1)
             entry.workload.queue.add_nodes(entry.placement, -1)
@@ -321,10 +339,13 @@ class KueueScheduler:
 
 def _failing_cycles(queues: list[PendingWorkloads], *, is_fair: bool) -> int:
     """Return a number of cycles in which the heads of all these queues surely fail. Each failure parks one shape."""
+    # Start with the cycles that would park all shapes of the longest queue. A StrictFIFO queue never parks its head.
     cycles = 0
     for pending in queues:
         if len(pending.active) > cycles and not pending.queue.config.is_strict:
             cycles = len(pending.active)
+    # Reduce that number to the cycles before any queue reaches a shape that may fit. A sticky workload, which has
+    # preempted others, is tried out of order, so no cycle is skipped then.
     for pending in queues:
         if not cycles or (pending.sticky and pending.head() is pending.sticky):
             return 0

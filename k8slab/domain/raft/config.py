@@ -124,7 +124,8 @@ class RaftConfig:
 
     def _check_timer(self, in_ticks: str, as_duration: str) -> None:
         """Check that a timer is given once, and move a duration from the field for ticks to its own."""
-        ticks, duration = getattr(self, in_ticks), getattr(self, as_duration)
+        ticks = getattr(self, in_ticks)
+        duration = getattr(self, as_duration)
         default = getattr(RaftConfig, in_ticks)
         if duration is not None and ticks != default:
             raise InputError(f"RaftConfig got both {in_ticks} and {as_duration}; expected one of them")

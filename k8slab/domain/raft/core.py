@@ -39,6 +39,7 @@ _HANDLERS: Final[Mapping[Role, Mapping[str, Handler]]] = {
     "candidate": CANDIDATE_HANDLERS,
     "leader": LEADER_HANDLERS,
 }
+# A change without members leaves a joint configuration.
 _LEAVE_JOINT: Final = MembershipChange(())
 
 
@@ -75,7 +76,7 @@ class Raft:
         The target of the leadership transfer in progress, or "".
     log : Log
         The entries and the commit and applied indices.
-    tracker : Tracker
+    tracker : ProgressTracker
         The membership, the replication progress of each member and the votes received.
 
     Raises
@@ -122,17 +123,25 @@ class Raft:
         self.leader: MemberId = NO_MEMBER
         self.transferee: MemberId = NO_MEMBER
         self.tracker = ProgressTracker(self.config)
+        # On a leader, no further membership change is accepted until the entry at this index is applied.
         self.pending_change_index = 0
+        # On a leader, the payload that is proposed but not yet applied. `replication` limits and updates it.
         self.uncommitted_bytes = 0
+        # The ticks since each timer was reset, and the election timeout in ticks that `_reset` has drawn.
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.election_timeout = 0
+        # On a leader, the reads that wait for a majority to answer a heartbeat, and the read requests that wait for
+        # the first commit of its term.
         self.reads = PendingReads()
         self.early_reads: list[Message] = []
+        # The output that the next `ready` returns and clears. Unlike `messages`, `replies` may be sent only after the
+        # state is durable.
         self.read_states: list[ReadState] = []
         self.messages: list[Message] = []
         self.replies: list[Message] = []
         self._timeouts = ElectionTimeouts(self.config.seed, member_id)
+        # The batch that `ready` has returned and `advance` has not acknowledged. Always None with `async_storage`.
         self._outstanding: Ready | None = None
         membership = members if isinstance(members, Membership) else Membership.of(members)
         self.tracker.set_membership(membership, (), self.log.last_index)
@@ -189,12 +198,14 @@ class Raft:
         if kind in RESPONSES and message.source not in self.tracker.progress:
             # A removed member still receives its self-addressed responses. Ignore them without rejecting.
             return message.source == self.member_id
+        # A message with the term 0, such as a proposal, belongs to no term.
         if message.term and not self._check_term(message):
             return True
         if kind in ("vote", "pre_vote"):
             election.handle_vote_request(self, message)
             return True
         handler = _HANDLERS[self.role].get(kind)
+        # A handler rejects a message by returning False. A message without a handler in this role is ignored.
         return handler is None or handler(self, message) is not False
 
     def propose(self, *data: Any) -> bool:
@@ -217,6 +228,7 @@ class Raft:
             If a payload exceeds `RaftConfig.max_entry_bytes`.
         """
         replication.check_entry_sizes(self.config, data)
+        # The leader assigns the index and the term of each entry.
         return self.step(Message("propose", self.member_id, entries=tuple(Entry(0, 0, payload) for payload in data)))
 
     def propose_change(self, changes: Iterable[Change], transition: Transition = "auto") -> bool:
@@ -393,7 +405,7 @@ class Raft:
             self.messages
             or self.replies
             or self.read_states
-            or log.storing < log.base_index + len(log.entries)
+            or log.storing < log.base_index + len(log.entries)  # Some entries have not been returned for storing.
             or log.committed != previous.commit
             or self.term != previous.term
             or self.vote != previous.vote
@@ -425,7 +437,8 @@ class Raft:
         replies, self_replies = self._split_replies() if self.replies else ((), ())
         # Positional arguments are faster, and this call takes a tenth of the time of a commit.
         ready = Ready(
-            state if state != previous else None,
+            state if state != previous else None,  # hard_state
+            # must_sync: more than the commit index has changed.
             bool(entries) or snapshot is not None or state.term != previous.term or state.vote != previous.vote,
             snapshot,
             entries,
@@ -501,6 +514,7 @@ class Raft:
         return not self.config.async_storage
 
     def _store_token(self, snapshot: Snapshot | None) -> StoreToken:
+        """Return what `stored` will mark as durable. The index 0 stands for no entries, or for no snapshot."""
         log = self.log
         last = log.base_index + len(log.entries)
         if log.stable < last:
@@ -508,6 +522,7 @@ class Raft:
         return StoreToken(self.term, 0, 0, snapshot.index if snapshot else 0)
 
     def _accept_ready(self, ready: Ready, state: HardState) -> None:
+        """Record that a batch has been handed out, so that the next batch does not repeat its content."""
         if self.messages:
             self.messages = []
         if self.replies:

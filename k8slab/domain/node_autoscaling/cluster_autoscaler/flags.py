@@ -44,6 +44,7 @@ def _boolean(text: str) -> bool:
 
 
 def _duration(text: str) -> str:
+    """Check a Go duration, and return it as text for `ClusterAutoscaler`."""
     configured_duration_ns(text)
     return "0s" if text.endswith("0") else text  # Only zero may lack a unit.
 
@@ -162,6 +163,7 @@ _OTHER_OPTIONS: Final = (
     "balancing-ignore-label", "balancing-label", "cloud-provider", "namespace", "nodes", "status-config-map-name",
 )  # fmt: skip
 KNOWN_FLAGS: Final = (*_SETTINGS, *_UNMODELED, *_SWITCHES_WITHOUT_EFFECT, *_OPTIONS_WITHOUT_EFFECT, *_OTHER_OPTIONS)
+# The flags that need no value: "--flag" means "--flag=true".
 _SWITCHES: Final = frozenset(
     [name for name, (_, parser) in _SETTINGS.items() if parser is _boolean]
     + [name for name, (parser, _) in _UNMODELED.items() if parser is _boolean]

@@ -45,6 +45,7 @@ def within_budgets(pool: Ints, allowed: Mapping[int, int]) -> Mask:
     >>> within_budgets(np.array([0, 0, 1, 0]), {0: 2, 1: 0}).tolist()
     [True, True, False, False]
     """
+    # The limit of each pool, indexed by the pool's number.
     limits = np.array([allowed.get(number, 0) for number in range(max(allowed, default=-1) + 1)], dtype=np.int64)
     return np.asarray(_rank_in_pool(pool) < limits[pool])
 
@@ -70,7 +71,8 @@ def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
     6
     """
     best = None
-    low, high = 2, count
+    low = 2
+    high = count
     while low <= high:
         # As upstream, bisect on the index of the prefix's last candidate and not on its length.
         middle = (low - 1 + high - 1) // 2 + 1
@@ -78,7 +80,8 @@ def largest_prefix(count: int, attempt: Callable[[int], T | None]) -> T | None:
         if result is None:
             high = middle - 1
         else:
-            best, low = result, middle + 1
+            best = result
+            low = middle + 1
     return best
 
 
@@ -124,6 +127,7 @@ def spot_options(
     if len(removed_spot) > 1:
         return spot_only, ""
     kind = np.arange(len(options)) if kind is None else kind
+    # The distinct instance types of the spot options, cheapest first.
     by_price = list(dict.fromkeys(kind[spot_only][np.argsort(price[spot_only], kind="stable")].tolist()))
     count = len(by_price)
     if count < MIN_SPOT_TYPES:

@@ -20,7 +20,13 @@ MIN_REPEATS: Final = 3
 
 
 class _Consolidation(NamedTuple):
-    """The last consolidation that moved a workload's pods, and how many in a row were undone before it."""
+    """The last consolidation that moved a workload's pods.
+
+    at_ns         : when it began to evict pods
+    savings       : the cost per hour that it saves
+    undone_before : how many consolidations in a row were undone before it
+    is_undone     : whether a launch has undone it
+    """
 
     at_ns: int
     savings: float
@@ -49,7 +55,7 @@ class LoopDetector:
     def launched(self, workloads: Collection[int], price: float, now_ns: int) -> bool:
         """Record a launch for pods of these workloads, and return whether it continues a loop.
 
-        It undoes a recent consolidation if the node costs at least what that has saved.
+        A launch undoes a recent consolidation if the new node costs at least as much as the consolidation has saved.
         """
         is_loop = False
         for workload in workloads:
