@@ -1,4 +1,10 @@
-"""Manifests, which record the inputs and settings needed to reproduce a result exactly."""
+"""Manifests, which record the inputs and settings needed to reproduce a result exactly.
+
+A manifest here is the manifest.json of a result, and not a Kubernetes manifest. An *entry* is the part of it that
+describes one policy or one plugin. Built-in plugins are rebuilt from their entries. Of a custom plugin, the entry has
+only a hash of the code, so the caller must pass the policy again. A *shipped* score comes with k8slab, but is written
+and recorded like a custom plugin, and is recognized by its hashes.
+"""
 
 from __future__ import annotations
 
@@ -178,10 +184,11 @@ def _at_recorded_release(policy: Policy, entry: Mapping[str, Any]) -> Policy:
         plugins = {plugin["name"]: plugin for plugin in _plugins(recorded)}
 
         def is_recorded(plugin: Any) -> bool:
+            """Return False for a plugin of a later release that the entry lacks."""
             return plugin.name in plugins or not isinstance(plugin, NodeDeclaredFeatures | PreferredDevices)
 
         scores = [(_recorded_version(score, plugins), weight) for score, weight in profile.scores if is_recorded(score)]
-        # The recorded ImageLocality did not count image volumes.
+        # An entry without this key is from a release whose ImageLocality did not count image volumes.
         if "sums_volumes" not in plugins.get(ImageLocality.name, ()):
             scores = [(ImageLocality() if type(score) is ImageLocality else score, weight) for score, weight in scores]
         filters = tuple(filter(is_recorded, profile.filters))

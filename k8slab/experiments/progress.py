@@ -17,7 +17,9 @@ from k8slab.kernels._numba import compile_notice
 SHOW_DELAY_S: Final = 2.0
 REDRAW_S: Final = 0.25
 _WIDTH: Final = 30
+# Whether this process has already reported that kernels are being compiled.
 _compilation_announced = False
+# True within `hidden_progress`.
 _hidden = ContextVar("hidden", default=False)
 
 
@@ -44,9 +46,11 @@ class ProgressBar:
         self._announce = announce
         self._percent = percent
         self._owner = threading.current_thread()
+        # The text after the label, which `show_compilation` sets.
         self._compiling = ""
         self._done = 0
         self._started = time.monotonic()
+        # None until `_open` first draws the bar, and again after `close`.
         self._renderer: _Renderer | None = None
         # A worker thread may announce a compilation while the caller opens or closes the bar.
         self._lock = threading.RLock()

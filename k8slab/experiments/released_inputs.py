@@ -81,6 +81,8 @@ def recorded_inputs(manifest: Mapping[str, Any], cluster: Cluster, workload: Wor
 
 def _recorded_form(data: Input, sha256: str, parts: list[AddedPart]) -> tuple[Input, list[str]]:
     """Return the form of an input that has this hash, or else the input, and the titles of what was removed."""
+    # Try the input without each combination of the added parts, the smallest combinations first. For each of these
+    # forms, also try the forms that release 0.1.0 would have read.
     for count in range(len(parts) + 1):
         for removed in combinations(parts, count):
             form = data
@@ -114,7 +116,7 @@ def _released_cluster(cluster: Cluster) -> Cluster:
 
 
 def _released_pods(pods: Workload) -> Workload:
-    """Return the pods without claims, and without the job columns that no reader of the release produced."""
+    """Return the pods without claims, and without the job columns that no reader of release 0.1.0 produced."""
     return replace(
         _with_specs(pods, lambda spec: replace(spec, claims=None)),
         labels={key: column for key, column in pods.labels.items() if key not in _NEWER_COLUMNS},
@@ -123,7 +125,11 @@ def _released_pods(pods: Workload) -> Workload:
 
 
 def _released_workloads(workload: Workload) -> Iterator[Workload]:
-    """Yield the forms that the workload may have had. Whether the release read a column depends on its heading."""
+    """Yield the forms that the workload may have had in release 0.1.0.
+
+    That release may have dropped the jobs without run time. Whether it read the job, arrival and duration columns
+    depends on their headings, so each is tried with and without its values.
+    """
     pods = _released_pods(workload)
     if pods.duration_ns is not None and not pods.duration_ns.all():
         yield pods.take(np.flatnonzero(pods.duration_ns))

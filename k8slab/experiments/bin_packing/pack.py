@@ -102,7 +102,7 @@ def pack(
     notices: tuple[Notice, ...] = ()
     if isinstance(sizes, Workload):
         requests, allocatable, dimensions, notices = pod_items(sizes, capacity)
-        items, room = checked_arrays(requests, allocatable)
+        items, room = checked_arrays(requests, allocatable)  # `room` is the capacity of a bin.
         emit_warnings(notices)
     else:
         items, room = checked_arrays(sizes, capacity)  # type: ignore[arg-type]
@@ -123,6 +123,7 @@ def _solve(
     """Return the assignment and the number of iterations."""
 
     def report(done: int) -> None:
+        # The search ends at the limit of iterations or of time, so the bar shows whichever is nearer.
         bar.set_completed(min(100, int(100 * max(done / steps, (time.perf_counter() - started) / limit_s))))
 
     if not len(instance):

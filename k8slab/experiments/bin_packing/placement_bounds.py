@@ -1,6 +1,8 @@
 """Bounds on the metrics of any placement of a workload on a cluster.
 
 They consider only resources. Every other constraint can only make a placement worse, so they hold for every policy.
+A pod *class* is the pods with equal requests, and a node *shape* is the nodes with equal free capacity. `shape_lp`
+solves a linear program (LP) over these. A *staying* pod is a pod of the workload that does not depart before the end.
 """
 
 from __future__ import annotations
@@ -149,6 +151,7 @@ def bound_for_runs(
     known = [*_NODE_COUNTS, "placed", "placed_percent", *allocations]
     if metric not in known:
         raise UnknownName("metric with a bound", metric, known)
+    # A pod that never departs has a negative entry in `departures`.
     staying = np.ones(len(workload), dtype=np.bool_) if departures is None else departures < 0
     problem = _Relaxation(cluster, workload, [profile for policy in policies for profile in policy.profiles])
     if metric in _NODE_COUNTS:
@@ -163,7 +166,20 @@ def bound_for_runs(
 
 
 class _Relaxation:
-    """Pods and nodes, reduced to resources. Running pods that a policy might preempt are optional."""
+    """Pods and nodes, reduced to resources. Running pods that a policy might preempt are optional.
+
+    With N nodes, B running pods, P pods of the workload, R resources and C checked resources:
+
+    _checked        : bool[R]      the resources whose capacity every policy respects
+    _bound          : the B running pods
+    _fixed          : bool[B]      the running pods that cannot be preempted
+    _fixed_nodes    : the node of each fixed pod
+    _optional_nodes : the node of each other running pod
+    _used           : int64[N, R]  the requests of the fixed pods, plus usage that belongs to no pod
+    _free           : int64[N, C]  the capacity that `_used` leaves
+    _held           : int64[P, R]  what each pod of the workload adds to its node's requests
+    _sizes          : int64[P, C]  the least free capacity that each pod of the workload takes
+    """
 
     def __init__(self, cluster: Cluster, workload: Workload, profiles: Sequence[Policy]) -> None:
         self._workload = workload
@@ -187,6 +203,7 @@ class _Relaxation:
 
     def most_allocated(self, staying: Mask, resource: int) -> int:
         """Return the most that can be requested of a resource at the end."""
+        # Preemptible pods compete with the workload for the free capacity. A pod's value is its amount of the resource.
         preemptible = _held(self._bound)[~self._fixed]
         sizes = np.vstack([self._sizes[staying], preemptible[:, self._checked]])
         values = np.concatenate([self._held[staying, resource], preemptible[:, resource]])
@@ -197,6 +214,8 @@ class _Relaxation:
 
     def _most_value(self, sizes: Ints, values: Ints, least_free: Ints | int = 0) -> int:
         """Bound the total value of the pods that fit. Each node counts as having at least `least_free` free."""
+        # Each row of `distinct` is a class of pods: its value in column 0, and then its size. `group` has the class of
+        # each pod.
         distinct, group = distinct_rows(np.column_stack([values, sizes])[values > 0])
         if not len(distinct) or not len(self._free):
             return 0
@@ -217,15 +236,19 @@ class _Relaxation:
         else:
             counting = staying & ~is_per_node(self._workload)
             in_use[self._fixed_nodes[~is_per_node(self._bound)[self._fixed]]] = True
+        # A pod that does not make its node count is assumed to be placed, so only the remaining pods need nodes.
         required = placed - int((~counting).sum())
         if required <= 0:
             return int(in_use.sum())
+
+        # Keep the classes of pods that fit on some node.
         sizes, group = distinct_rows(self._sizes[counting])
         groups = shape_lp.group_nodes(self._free, in_use)
         # The row of zeros keeps the shape of the result if there are no groups.
         fitting = np.any([np.zeros(len(sizes), dtype=np.bool_), *(nodes.fits(sizes) for nodes in groups)], axis=0)
         sizes = sizes[fitting]
         counts = np.bincount(group)[fitting]
+
         nodes = math.inf
         if counts.sum() >= required:
             by_lp = shape_lp.fewest_nodes(groups, sizes, counts, required)
@@ -242,6 +265,8 @@ class _Relaxation:
         """Fill the largest nodes first, one resource at a time. Unlike the LP, this merges no shapes."""
         added = 0
         for demand, free in zip(sizes.T.astype(np.float64), self._free.T.astype(np.float64), strict=True):
+            # `missing` is what the smallest `required` pods need beyond the nodes in use, and `supply[k]` is the free
+            # amount of the k largest other nodes.
             missing = shape_lp.cheapest_total(demand, counts, required) * (1 - _TOLERANCE) - free[in_use].sum()
             supply = np.cumsum(np.append(0, np.sort(free[~in_use])[::-1]))
             added = max(added, int(np.searchsorted(supply, missing)))

@@ -131,9 +131,11 @@ class Packing(TextFromAnswer):
         import pandas as pd
 
         if self.pods is None:
-            frame, columns = pd.DataFrame({"item": np.arange(len(self.sizes))}), self.dimensions
+            frame = pd.DataFrame({"item": np.arange(len(self.sizes))})
+            columns = self.dimensions
         else:
-            frame, columns = pd.DataFrame({"pod": self.pods.to_array()}), tuple(map(column_of, self.dimensions))
+            frame = pd.DataFrame({"pod": self.pods.to_array()})
+            columns = tuple(map(column_of, self.dimensions))
         return frame.assign(bin=self.assignment, **dict(zip(columns, self.sizes.T, strict=True)))
 
     def plot(self, ax: Axes | None = None) -> Axes:

@@ -1,4 +1,9 @@
-"""`k8slab/Autoscaling-v0`, and the custom controller that asks an agent."""
+"""`k8slab/Autoscaling-v0`, and the custom controller that asks an agent.
+
+An episode is a simulation in which `AgentController` scales a Deployment. The user's autoscaler runs beside it as the
+baseline, but `_Proposals` only records what that autoscaler asks for. `SimulatedEnvironment` runs the simulation: it
+calls `_prepare` at the start of an episode, and `_observe` at each decision and at the end.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +56,7 @@ def noisy_deployment(seed: int, minutes: int) -> Deployment:
     """Return the default Deployment. Its load is a 6-hour cosine around 20 cores, with autocorrelated noise."""
     rng = Streams(seed).generator("autoscaling-load")
     wave = 1 + 0.6 * np.cos(2 * np.pi * (np.arange(minutes) / 360 + rng.random()))
+    # Each minute's noise is a sum over the 60 latest random shocks, whose weights decay by 0.9 per minute.
     noise = np.convolve(rng.normal(0, 0.04, minutes + 59), 0.9 ** np.arange(60), "valid")
     cores = 20 * wave * np.exp(noise)
     load = RecordedLoad(pd.Series(cores, index=pd.date_range("2026-01-05", periods=minutes, freq="1min")))
@@ -81,6 +87,7 @@ def _check_requests(name: str, requests: Mapping[str, Any], default: Cluster | N
         raise InputError(f"Deployment {name!r} requests no CPU; the observations and the reward need a CPU request")
     if default is not None:
         offered = dict(zip(default.schema.names, default.allocatable, strict=True))
+        # Combine one mask for each resource, of the nodes that offer enough of that resource.
         if not np.any(reduce(np.logical_and, (offered.get(key, 0) >= value for key, value in amounts.items()))):
             raise InputError(f"the pods of Deployment {name!r} fit no node of the default cluster; pass cluster=")
 
@@ -89,11 +96,15 @@ class AgentController:
     """A custom controller in which an agent sets the replicas of the target of an autoscaler, at the same period."""
 
     def __init__(self, agent: Agent, like: _Autoscaler, name: str, sha256: str = "") -> None:
-        self.name, self.deployment = name, like.deployment
-        self.min_replicas, self.max_replicas = like.min_replicas, like.max_replicas
+        self.name = name
+        self.deployment = like.deployment
+        self.min_replicas = like.min_replicas
+        self.max_replicas = like.max_replicas
         self.period = _period(like)
         self.code_sha256 = sha256
         self._ask = agent
+        # The Deployment and its relative usage at the latest `reconcile`, or None before the first call.
+        # `AutoscalingEnv._observe` reads `_status`.
         self._status: WorkloadStatus | None = None
         self._usage: float | None = None
 
@@ -102,10 +113,14 @@ class AgentController:
         return copy(self)
 
     def reconcile(self, cluster: ClusterView, actions: ClusterActions) -> None:
+        """Build the observation, ask the agent, and scale the Deployment."""
         self._status = web = cluster.workload(self.deployment)
-        request, most = max(web.cpu_request_milli, 1), self.max_replicas
+        request = max(web.cpu_request_milli, 1)
+        most = self.max_replicas
+        # The usage is a share of the requests of the most replicas. Without a sample, the previous usage is kept.
         usage = (self._usage or 0.0) if web.cpu_usage_milli is None else web.cpu_usage_milli / (most * request)
-        change, self._usage = 0.0 if self._usage is None else usage - self._usage, usage
+        change = 0.0 if self._usage is None else usage - self._usage
+        self._usage = usage
         angle = 2 * math.pi * cluster.time_s / _DAY_S
         features = [
             web.replicas / most,
@@ -113,7 +128,7 @@ class AgentController:
             web.pending / most,
             usage,
             change,
-            usage * most / max(web.ready, 1) / 2,
+            usage * most / max(web.ready, 1) / 2,  # The utilization of the ready pods, where 1 stands for 200 %.
             math.sin(angle),
             math.cos(angle),
         ]
@@ -125,6 +140,7 @@ class AgentController:
 class _Proposals:
     """Stands in for the workload controller, and keeps the replicas that an autoscaler asks for."""
 
+    # None if the autoscaler has asked for nothing since `AutoscalingEnv._observe` last read and reset this.
     replicas_asked: int | None = None
 
     def __init__(self, workloads: object) -> None:
@@ -176,6 +192,7 @@ class AutoscalingEnv(SimulatedEnvironment):
     the environment has no episode, and needs a reset.
     """
 
+    # The latest observation and action mask, which the last step repeats.
     _last: tuple[Any, Mask]
 
     def __init__(
@@ -191,11 +208,14 @@ class AutoscalingEnv(SimulatedEnvironment):
     ) -> None:
         if not isinstance(autoscaler, _Autoscaler | None):
             raise InputError(f"autoscaler is {autoscaler!r}; expected a HorizontalAutoscaler or a ThresholdAutoscaler")
+        # The default load has one sample per minute, and reaches beyond the end of the episode.
         minutes = duration_ns(until, "until", least_ns=1) // (60 * SECOND_NS) + 2
         workload = (lambda seed: noisy_deployment(seed, minutes)) if workload is None else workload
         most = 50 if autoscaler is None else autoscaler.max_replicas
         nodes = Cluster.synthetic(most) if cluster is None else cluster
         super().__init__(most + 1, nodes, workload, until, settings, reward, render_mode)
+
+        # Find the Deployment to scale, and check that the agent can scale it.
         inputs = self._inputs(0)
         names = [part.name for part in inputs.parts if isinstance(part, Deployment) and part.load is not None]
         if not names:
@@ -256,7 +276,8 @@ class AutoscalingEnv(SimulatedEnvironment):
         -------
         Simulation
         """
-        inputs, scaler = self._inputs(seed), self.autoscaler if scaler is None else scaler
+        inputs = self._inputs(seed)
+        scaler = self.autoscaler if scaler is None else scaler
         if hasattr(scaler, "reconcile"):
             return inputs.replaced(controllers=[*inputs.controllers, scaler])
         return inputs.replaced(autoscalers=[*inputs.autoscalers, scaler])
@@ -265,7 +286,9 @@ class AutoscalingEnv(SimulatedEnvironment):
         return self.simulation(seed, AgentController(handoff.ask, self.autoscaler, "agent"))
 
     def _prepare(self, world: World) -> None:
-        self._proposals, self._time_ns = _Proposals(world.workloads), 0
+        """Add the baseline autoscaler to a new episode. It runs just before the agent, and changes nothing."""
+        self._proposals = _Proposals(world.workloads)
+        self._time_ns = 0  # The time of the previous `_observe`.
         scaler = self.autoscaler
         replicas = world.workloads.spec(world.workloads.owner(scaler.deployment)).replicas
         is_in_bounds = scaler.min_replicas <= replicas <= scaler.max_replicas
@@ -273,23 +296,37 @@ class AutoscalingEnv(SimulatedEnvironment):
         workloads: Any = self._proposals
         parts = Parts(lives=world.parts.lives)
         baseline: Any = self.autoscaler.build(replace(world, workloads=workloads, sink=EventLog(), parts=parts))
-        baseline.name, baseline.rank = "baseline-autoscaler", Rank.AUTOSCALING - 1
+        baseline.name = "baseline-autoscaler"
+        baseline.rank = Rank.AUTOSCALING - 1
         world.calendar.add(baseline)
 
     def _observe(self, question: Any) -> tuple[Any, Mask, float, dict[str, Any]]:
-        world, web = self._world, self._world.controllers["agent"]._status
+        """Return the observation, the mask, the default reward and the info.
+
+        `question` is the observation and the mask that `AgentController` has passed, or None at the end.
+        """
+        world = self._world
+        web = self._world.controllers["agent"]._status
         if web is None:
             raise InputError(f"until={self.until!r} leaves no decision, because the store committed none")
         if question is None:
             web = self._final_status()
         self._last = observation, mask = question or self._last
-        asked, self._proposals.replicas_asked = self._proposals.replicas_asked, None
+
+        # The baseline action is the autoscaler's proposal, or else the current replicas. The actions are 0 to the most
+        # replicas, so `self._actions - 1` is the most replicas.
+        asked = self._proposals.replicas_asked
+        self._proposals.replicas_asked = None
         self._baseline = min(web.replicas if asked is None else asked, self._actions - 1)
-        now_ns, owner = world.clock.now(), world.workloads.owner(web.name)
+
+        # The cost is measured in replicas, and is charged for the periods since the previous step.
+        now_ns = world.clock.now()
+        owner = world.workloads.owner(web.name)
         demand = int(world.usage.loads_by_owner[owner].at(np.array([now_ns]))[0])
         unserved = max(demand - web.ready * web.cpu_request_milli, 0)
         cost = web.replicas + _UNSERVED_COST * unserved / max(web.cpu_request_milli, 1)
-        periods, self._time_ns = (now_ns - self._time_ns) / self._period_ns, now_ns
+        periods = (now_ns - self._time_ns) / self._period_ns
+        self._time_ns = now_ns
         info = {
             "time_s": now_ns / SECOND_NS,
             "replicas": web.replicas,

@@ -1,4 +1,9 @@
-"""`k8slab/JobQueue-v0`, and the queue that asks an agent."""
+"""`k8slab/JobQueue-v0`, and the queue that asks an agent.
+
+The agent sees the first waiting jobs, one in each *slot*. An action is the number of a slot, and the action `slots`
+starts no job. `SimulatedEnvironment` runs the simulation: it calls `_prepare` at the start of an episode, and
+`_observe` at each decision and at the end.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +39,7 @@ if TYPE_CHECKING:
     from k8slab.simulation.runtime.world import World
 
 _HOUR_NS: Final = 3600 * SECOND_NS
+# The observation "free" predicts the free capacity at these times from now.
 _HORIZONS_NS: Final = np.array([0, 60, 300, 900, 3600, 4 * 3600, 24 * 3600]) * SECOND_NS
 _JOB_FEATURES: Final = 9
 _DEFAULT_JOBS: Final = 256
@@ -62,16 +68,29 @@ def _squashed(values: Any, half: float) -> Floats:
 
 
 def _observation(candidates: Candidates, slots: int) -> dict[str, Any]:
-    (parts, inputs, jobs, fits, proposed), observation = candidates, _blank(slots)
-    state, table, running, names = parts.state, parts.table, parts.tracker.running, parts.state.schema.names
+    """Return the observation for one decision. `JobQueueEnv` describes its entries."""
+    # `jobs` has the job in each slot, `fits` says which of them can start, and `proposed` is the baseline's choice.
+    parts, inputs, jobs, fits, proposed = candidates
+    observation = _blank(slots)
+    state = parts.state
+    table = parts.table
+    running = parts.tracker.running
+    names = parts.state.schema.names
+
+    # `units`, float[3, R], converts amounts of the R resources to CPU, memory and GPUs. `shares`, float[R, 3], converts
+    # them to fractions of the cluster's capacity of these three.
     units = np.array([[name == CPU for name in names], [name == MEMORY for name in names], milli_units(names)], float)
     capacity = units @ state.allocatable[:, state.node_alive].sum(axis=1, dtype=np.float64)
     shares = units.T / np.maximum(capacity, 1)
+
+    # The free capacity at a horizon is what is free now, plus the requests of the pods expected to end by then.
     free = (state.allocatable - state.requested)[:, state.node_alive].sum(axis=1, dtype=np.float64)
     # A job that has exceeded its estimate is expected to end at any moment, but has not ended yet.
     left_ns = np.maximum(parts.expected_ends(inputs) - inputs.now_ns, 1)
+    # The mask of ends is [horizons, running pods], so `released` is [horizons, R].
     released = (left_ns <= _HORIZONS_NS[:, None]) @ state.pod_request[[*running]].astype(np.float64)
     observation["free"][:] = np.clip((free + released) @ shares, 0, 1).T
+
     done_ns = 0 if inputs.progress is None else inputs.progress.done_ns[jobs]
     estimate_ns = np.maximum(table.estimate_ns[jobs] - done_ns, 0)
     observation["jobs"][: len(jobs)] = np.column_stack(
@@ -85,16 +104,22 @@ def _observation(candidates: Candidates, slots: int) -> dict[str, Any]:
             _squashed(table.priority[jobs].astype(np.float64), 1000),
         ]
     ).clip(-1, 1)
+
     observation["waiting"][:] = _squashed(len(parts.tracker.waiting), slots)
     observation["action_mask"][: len(jobs)] = fits
-    # On an idle cluster, no event might ever follow.
+    # On an idle cluster, no event might ever follow. Starting no job is then valid only if the baseline starts none.
     observation["action_mask"][slots] = bool(running) or proposed == NO_JOB
     return observation
 
 
 def _select(choose: Callable[[Any, Mask, int], int], slots: int, candidates: Candidates) -> int:
-    """Return the job for the action that `choose` returns. A masked one means "none", if that is valid."""
-    observation, jobs = _observation(candidates, slots), candidates.jobs.tolist()
+    """Return the job for the action that `choose` returns, or `NO_JOB`.
+
+    `choose` takes the observation, the action mask and the baseline's action. A masked action starts no job if that is
+    valid, and is otherwise replaced by the baseline's action.
+    """
+    observation = _observation(candidates, slots)
+    jobs = candidates.jobs.tolist()
     mask = observation["action_mask"] > 0
     baseline = slots if candidates.proposed == NO_JOB else jobs.index(candidates.proposed)
     action = choose(observation, mask, baseline)
@@ -177,10 +202,12 @@ class JobQueueEnv(SimulatedEnvironment):
     ) -> None:
         if workload is None:
             cluster = example_trace(1).pool()[0] if cluster is None else cluster
-            workload, settings = example_jobs, {"load_factor": _DEFAULT_LOAD_FACTOR, **settings}
+            workload = example_jobs
+            settings = {"load_factor": _DEFAULT_LOAD_FACTOR, **settings}
         elif cluster is None:
             raise InputError("got a workload without a cluster; pass both, such as those of trace.pool()")
-        self.queue, self.slots = as_queue(queue), check_integer(slots, "slots", 1)
+        self.queue = as_queue(queue)
+        self.slots = check_integer(slots, "slots", 1)
         if self.queue.allocate is not None:
             raise InputError(f"queue {self.queue.name!r} has allocate; expected one that starts jobs one by one")
         super().__init__(self.slots + 1, cluster, workload, until, settings, reward, render_mode)
@@ -201,6 +228,7 @@ class JobQueueEnv(SimulatedEnvironment):
     def baseline_action(self) -> int:
         """Return the slot of the job that `queue` starts, or `slots`. Following it gives the result of `simulation`."""
         self._check_running()
+        # The question is the observation, the mask and the baseline's action; see `_select`.
         return self.slots if self._question is None else int(self._question[2])
 
     def as_queue(self, agent: Agent, name: str = "agent") -> QueuePolicy:
@@ -245,37 +273,59 @@ class JobQueueEnv(SimulatedEnvironment):
         return self.simulation(seed, self._queue(handoff.ask, "agent", ""))
 
     def _prepare(self, world: World) -> None:
-        self._seen, self._waited_s, self._is_reset = 0, 0.0, True
+        """Reset the state that `_observe` keeps between the steps of an episode."""
+        self._seen = 0  # The number of journal rows that have been read.
+        self._waited_s = 0.0  # The total wait of all jobs that earlier steps have charged.
+        self._is_reset = True  # Whether the next `_observe` is that of `reset`.
+        # The first start of each job, or NEVER.
         self._start_ns = np.zeros(0, dtype=np.int64)
 
     def _observe(self, question: Any) -> tuple[Any, Mask, float, dict[str, Any]]:
-        world, scheduler = self._world, self._world.scheduler
+        """Return the observation, the mask, the default reward and the info.
+
+        The reward is minus the hours that all jobs have waited since the previous step. `question` holds the arguments
+        that `_select` passes to `choose`, or is None at the end.
+        """
+        world = self._world
+        scheduler = self._world.scheduler
         assert isinstance(scheduler, JobScheduler)
-        table, now_ns = scheduler.parts.table, world.clock.now()
+        table = scheduler.parts.table
+        now_ns = world.clock.now()
+
+        # Add the new jobs, and record the starts from the bindings in the new rows of the journal.
         if len(self._start_ns) < table.count:
             self._start_ns = np.append(self._start_ns, np.full(table.count - len(self._start_ns), NEVER))
         journal = world.state.journal.columns(copy=False)
         event_type, pods, at_ns = (journal[name][self._seen :] for name in ("verb", "pod_row", "time_ns"))
         self._seen += len(pods)
-        jobs, at_ns = table.jobs_of(pods[event_type == BOUND_EVENT]), at_ns[event_type == BOUND_EVENT]
+        jobs = table.jobs_of(pods[event_type == BOUND_EVENT])  # Negative for a pod that belongs to no job.
+        at_ns = at_ns[event_type == BOUND_EVENT]
         np.minimum.at(self._start_ns, jobs[jobs >= 0], at_ns[jobs >= 0])
+
+        # A job waits from its submission until its start, or until now.
         waits_ns = np.maximum(np.minimum(self._start_ns, now_ns) - table.submit_ns[: table.count], 0)
         waits_ns[self._jobs_that_cannot_start(scheduler)] = 0
         # A reset has no reward, so the first step includes the waits before the first decision.
         total_s = 0.0 if self._is_reset else float(waits_ns.sum(dtype=np.float64)) / SECOND_NS
-        previous_s, self._waited_s, self._is_reset = self._waited_s, total_s, False
-        waited_s, observation = self._waited_s - previous_s, _blank(self.slots) if question is None else question[0]
+        previous_s = self._waited_s
+        self._waited_s = total_s
+        self._is_reset = False
+        waited_s = self._waited_s - previous_s
+
+        observation = _blank(self.slots) if question is None else question[0]
         info = {"time_s": now_ns / SECOND_NS, "waited_s": waited_s, "waiting": len(scheduler.parts.tracker.waiting)}
         return observation, observation["action_mask"] > 0, -waited_s / 3600, info
 
     def _jobs_that_cannot_start(self, scheduler: JobScheduler) -> Ints:
         """Return the jobs that no action can start, as far as that is known yet. They have no wait time."""
         has_not_started = self._start_ns == NEVER
-        if self._run is not None:
+        if self._run is not None:  # The episode has ended, so the outcome of each job is known.
             statuses = [outcomes.TOO_LARGE, outcomes.INCOMPLETE_GANG, outcomes.REJECTED]
             if self._run.to_completion:  # in a run of fixed length, the parents may still be running
                 statuses.append(outcomes.BLOCKED)
             return np.flatnonzero(has_not_started & np.isin(self._run.frames.job_outcomes.status, statuses))
+        # During the episode, only a job that exceeds the empty cluster is known never to start. Even such a job can
+        # start if the cluster can grow, or if the policy does not check capacity (`force`).
         parts = scheduler.parts
         if self._world.has_node_autoscaler or parts.force:
             return np.zeros(0, dtype=np.int64)

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.scheduling.placement import Placement
     from k8slab.policies import Policy
 
+# The step limit of an episode that is never truncated.
 _NO_LIMIT: Final = 2**62
 
 
@@ -88,6 +89,7 @@ class PlacementEnv(Environment):
         self.cluster = task.cluster
         self.workload = task.workload
         self.resources = task.observer.resources
+        # `Episodes` holds a batch of episodes. This environment has a batch of one, which has the index 0.
         self._episodes = new_episodes(task, 1)
         self.observation_space = _observation_space(self._episodes)
         self._action = np.zeros(1, dtype=np.int64)
@@ -111,6 +113,7 @@ class PlacementEnv(Environment):
         pod = episodes.pods.item()
         node = episodes.nodes.item()
         observation = self._observe()
+        # An action is invalid if there was a pod and it got no node.
         info = {"pod": pod, "node": node, "invalid_action": node < 0 <= pod}
         if self._reward is None:
             reward = episodes.task.gain.item(pod) if node >= 0 else 0.0
@@ -203,6 +206,8 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         self.single_action_space = spaces.Discrete(len(task.cluster))
         self.observation_space = batch_space(self.single_observation_space, self.num_envs)
         self.action_space = batch_space(self.single_action_space, self.num_envs)
+        # By copy: the generator of its episodes' seeds, which the first `reset` creates; the steps of its current
+        # episode; and whether that episode has ended, so that the next step starts a new one.
         self._rngs: dict[int, np.random.Generator] = {}
         self._steps = np.zeros(self.num_envs, dtype=np.int64)
         self._has_ended = np.zeros(self.num_envs, dtype=np.bool_)
@@ -269,6 +274,7 @@ class PlacementVectorEnv(VectorEnv[Any, Any, Any]):
         nodes = episodes.nodes.copy()
         observation = self._observe()
         info = {"pod": pods, "node": nodes, "invalid_action": (nodes < 0) & (pods >= 0)}
+        # The gain of the pod -1 is 0.
         rewards = episodes.task.gain[pods] * (nodes >= 0)
         if self._reward is not None:
             for k in stepped.nonzero()[0].tolist():

@@ -46,7 +46,9 @@ def default_inputs() -> tuple[Cluster, Workload]:
 class Observer:
     """Computes observations. Amounts are divided by `scale`, float64[R], and limited to 1.
 
-    devices : the largest number of GPUs of a node, or 0 if devices are not tracked
+    resources : the names of the R resources of an observation
+    scale     : the largest allocatable amount of each resource on any node
+    devices   : the largest number of GPUs of a node, or 0 if devices are not tracked
     """
 
     resources: tuple[str, ...]
@@ -55,7 +57,8 @@ class Observer:
 
     def nodes(self, snapshot: SchedulingSnapshot) -> dict[str, Any]:
         """Return the entries that describe the nodes."""
-        nodes, devices = snapshot.nodes, snapshot.devices
+        nodes = snapshot.nodes
+        devices = snapshot.devices
         entries = {
             "allocatable": self._scaled(snapshot, nodes.allocatable),
             "free": self._scaled(snapshot, nodes.allocatable - nodes.requested),
@@ -63,6 +66,7 @@ class Observer:
         if self.devices:
             entries["gpus"] = np.zeros((2, len(nodes)), dtype=np.float32)
         if self.devices and devices is not None:
+            # `devices.free` is [nodes, GPUs], and `devices.size` is the capacity of one GPU on each node.
             size = np.maximum(devices.size, 1)
             idle = devices.free == size[:, None]
             # The share of GPUs that are idle, and the largest free fraction of a GPU that is partly used.
@@ -75,6 +79,7 @@ class Observer:
         return self._scaled(snapshot, snapshot.pods.requests[pod, :, None])[:, 0].copy()
 
     def _scaled(self, snapshot: SchedulingSnapshot, amounts: Ints) -> Any:
+        """Convert amounts, int64[the snapshot's resources, K], to float32[R, K] between 0 and 1."""
         names = snapshot.nodes.schema.names
         if names != self.resources:
             # Another cluster may offer its GPUs under another name.
@@ -106,11 +111,14 @@ class AgentScore:
 
 @dataclass(frozen=True, eq=False)
 class _AgentChoice:
+    """Chooses a node by asking an agent."""
+
     agent: Agent
     observer: Observer
 
     def __call__(self, decision: Decision) -> int:
-        snapshot, mask = decision.snapshot, decision.feasible
+        snapshot = decision.snapshot
+        mask = decision.feasible
         observation = self.observer.nodes(snapshot)
         observation |= {"request": self.observer.request(snapshot, decision.pod), "action_mask": mask.astype(np.int8)}
         node = ask(self.agent, observation, mask)
@@ -124,6 +132,8 @@ class _AgentChoice:
 
 @dataclass(frozen=True, eq=False)
 class _RecordedChoice:
+    """Repeats the choices of an episode. `node_of` has the row of each pod's node by the pod's name, or -1."""
+
     node_of: dict[str, int]
 
     def __call__(self, decision: Decision) -> int:
@@ -151,6 +161,7 @@ class PlacementTask:
         self._order = order
         self._has_daemons = bool(is_per_node(workload).any())
         self._nodes, self._pods = build_columns(cluster, workload)
+        # `_base` is the policy before it is specialized for these pods and nodes. Agents' policies are built from it.
         chosen = following_cluster(as_policy(policy), cluster.objects)
         self._base = effective_policy(chosen, "devices", cluster, workload)
         self.policy = self._base.for_pods(self._pods).for_nodes(self._nodes)
@@ -162,6 +173,7 @@ class PlacementTask:
         devices = self.initial.snapshot.devices
         scale = np.maximum(allocatable.max(axis=1), 1).astype(np.float64)
         self.observer = Observer(schema.names, scale, 0 if devices is None else devices.free.shape[1])
+        # A pod's reward is its request, in percent of the cluster's capacity of the dominant resource.
         row = schema.index(dominant_resource(cluster, workload))
         self.gain = np.append(100 * (self._pods.requests[:, row] / max(allocatable[row].sum(), 1)), 0.0)
 

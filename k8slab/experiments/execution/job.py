@@ -43,9 +43,11 @@ class Job:
         return self.serialize()
 
     def _serialize_including(self, names: Iterable[str]) -> bytes:
+        """Pickle the job with the code of these modules, so that a worker need not import them."""
         import cloudpickle
 
         with _REGISTRY_LOCK, ExitStack() as cleanup:
+            # Modules that others have registered stay registered. A name that is an alias of a module is skipped.
             modules = set(names) - cloudpickle.list_registry_pickle_by_value()
             for module in (sys.modules[name] for name in modules if sys.modules[name].__name__ == name):
                 cloudpickle.register_pickle_by_value(module)
@@ -69,7 +71,8 @@ class ReceivedJob:
         """Run one task."""
         with self._lock:
             if self._job is None:
-                self._job, self._payload = self._unpickle(), b""
+                self._job = self._unpickle()
+                self._payload = b""  # Frees the memory.
         return self._job.run(index)
 
     def _unpickle(self) -> Job:
@@ -97,6 +100,7 @@ class Product(Sequence[Any]):
         return math.prod(map(len, self._factors))
 
     def __getitem__(self, index: Any) -> tuple[Any, ...]:
+        # Indexing a range checks the bounds, and converts a negative index.
         index = range(len(self))[index]
         items = []
         for factor in reversed(self._factors):

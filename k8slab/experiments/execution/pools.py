@@ -49,7 +49,7 @@ def checkpoint(*_progress: object) -> None:
         raise _Cancelled
 
 
-# A task that waits for kernels ends after the current one.
+# A task that waits for kernels to compile ends after the current kernel.
 compile_notice.progress_listeners.append(checkpoint)
 
 
@@ -60,6 +60,7 @@ class ThreadPool:
         self._job = job
         self._workers = workers
         self._stop = threading.Event()
+        # Each thread starts by setting its `_worker.stop` to this pool's event, which `checkpoint` reads.
         self._threads = ThreadPoolExecutor(workers, "k8slab-worker", setattr, (_worker, "stop", self._stop))
 
     def capacity(self) -> int:
@@ -82,7 +83,9 @@ class ProcessPool:
     def __init__(self, job: Job, workers: int) -> None:
         self._payload = job.serialize()
         self._workers = workers
+        # Nothing is sent through this pipe. The workers watch its reading end to notice that the parent has gone.
         self._pipe_ends = Pipe(duplex=False)
+        # The latest task of each executor, by its position in `_executors`, which is called its slot.
         self._last_task: dict[int, Future[Any]] = {}
         self._executors = [self._new_executor() for _ in range(workers)]
 

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from k8slab.analysis.runtime.record import RunRecord
     from k8slab.experiments.scheduling.explanation import Explanation
 
-# The journal events that are compared, as predicates. The name of the node follows a trailing space.
+# The journal events that are compared, each as the predicate of a sentence. If a predicate ends in a space, the name of
+# the node is appended.
 _PREDICATES: Final = {
     "POD_ADDED": "arrived",
     "BOUND": "was bound to ",
@@ -32,7 +33,9 @@ _PREDICATES: Final = {
     "NODE_STATE": "changed its state",
     "NODE_REMOVED": "was removed",
 }
+# The columns that identify an event. The first three give its time and its subject.
 _KEYS: Final = ["time_ns", "kind", "name", "predicate"]
+# The search first covers the time of this many journal rows, and then of `_SEARCH_GROWTH` times as many, and so on.
 _FIRST_ROWS: Final = 4096
 _SEARCH_GROWTH: Final = 8
 _EVENTS_LISTED: Final = 10
@@ -47,6 +50,7 @@ def first_difference(runs: Mapping[str, RunRecord]) -> RunExplanation:
     at_ns = first["time_ns"]
     kind = first["kind"]
     name = first["name"]
+    # A *side* is the name of a run. `events` has each side's first differing event about the same subject and time.
     same_subject = differing[(differing[_KEYS[:3]] == [at_ns, kind, name]).all(axis=1)]
     events = {row["side"]: row for row in same_subject.drop_duplicates("side").to_dict("records")}
     subject = f"{kind} {name}"
@@ -85,6 +89,11 @@ def _events(run: RunRecord, until_ns: int) -> pd.DataFrame:
 
 
 def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
+    """Return the compared events of the journal up to a time, with the columns `_KEYS` and two more.
+
+    order       : the position of the event within its time step
+    journal_row : for a binding, its row in the journal, and otherwise -1
+    """
     state = run.world.state
     journal = state.journal.columns(copy=False)
     rows = np.arange(journal["time_ns"].searchsorted(until_ns, side="right"))
@@ -94,12 +103,15 @@ def _journal_events(run: RunRecord, until_ns: int) -> pd.DataFrame:
     is_nomination_cleared = (event == EVENT_TYPES.index("NOMINATED")) & (node < 0)
     is_termination_cleared = (event == EVENT_TYPES.index("LEAVING")) & (value == 0)
     is_undone = is_nomination_cleared | is_termination_cleared
+    # `rows` starts as all rows from 0, so the kept rows also index `predicates`, `event` and `node`.
     rows = rows[(predicates != "") & ~is_undone]
     predicates = predicates[rows]
     pod = journal["pod_row"][rows]
     time_ns = journal["time_ns"][rows]
+
     # An event without a node has the row -1, which selects the appended "".
     names = np.append(state.node_names.to_array(), "")[node[rows]]
+    # Append the node to the predicates that name one. The subject is the pod if the event has one, and else the node.
     names_node = np.array([text.endswith(" ") for text in predicates], dtype=np.bool_)
     predicates[names_node] += names[names_node]
     names[pod >= 0] = state.pod_names.take(pod[pod >= 0]).to_array()
@@ -139,6 +151,7 @@ def _reasons(runs: Mapping[str, RunRecord], first: Mapping[Any, Any], events: Ma
     reasons = []
     decisions = {}
     for side, run in runs.items():
+        # A binding is explained by its scores. Otherwise, the run explains the subject, if the subject exists there.
         if side in events and events[side]["journal_row"] >= 0:
             decisions[side], text = placement_of(run.diagnosis, events[side]["journal_row"])
             reasons.append(f"Under {side}: {text}")

@@ -1,4 +1,8 @@
-"""Explain why a node was launched, kept or removed."""
+"""Explain why a node was launched, kept or removed.
+
+A `Lease` records the launch and the end of a node in a node group. A *stay* is an interval in which a pod was bound to
+a node. `node` is always the row of the node in the state.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +69,7 @@ def _origin(diagnosis: Diagnosis, node: int, lease: Lease | None) -> tuple[str, 
     by = f" by {launches['autoscaler'].iloc[0]}" if len(launches) else ""
     details = [f"It joined at {format_duration(lease.joined_ns)}, in group {group}."]
     spans = diagnosis.spans
+    # The pods that were bound to the node, and whose wait for that binding had begun by the launch.
     waited = spans.pod[(spans.node == node) & (spans.start_ns - spans.wait_ns <= lease.launched_ns)]
     if len(waited):
         names = listed(world.state.pod_names.take(waited).to_array())
@@ -112,6 +117,7 @@ def _rejected_eviction(diagnosis: Diagnosis, node: int, at_ns: int) -> str:
     steps = rows[rows["action"].isin(list(_DRAIN_STEPS))]
     if not len(steps) or steps["action"].iloc[-1] != "drain":
         return ""
+    # The drain is held up by the pods whose latest eviction was refused.
     latest = rows.drop_duplicates("pod", keep="last")
     rejected = latest[latest["action"] == "refuse"]
     if not len(rejected):

@@ -1,4 +1,9 @@
-"""The events of a pod or a job in words, and the events that ended a wait."""
+"""The events of a pod or a job in words, and the events that ended a wait.
+
+A *span* is an interval in which a pod was pending or on one node, and a *stay* is a span on a node. A span has the node
+-1 while the pod is pending. Its `first` and `last` are the journal rows that begin and end it, and `last` is -1 if the
+run ended first.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +48,7 @@ _NODE_FAULTS: Final = {SPOT_WARNING: "got the warning of a spot interruption", E
 def pod_events(diagnosis: Diagnosis, pods: Ints, stays: Spans) -> list[Event]:
     """Return the history of some pods in order of time. Equal events of several pods are merged."""
     arrived_ns = diagnosis.run.history.arrived_ns[pods]
+    # One event for each distinct time of arrival, with the number of pods that arrived then.
     events = [
         (at_ns, "arrived" if len(pods) == 1 else f"{counted(count, 'pod')} arrived")
         for at_ns, count in np.column_stack(np.unique(arrived_ns[arrived_ns < NEVER], return_counts=True)).tolist()
@@ -99,11 +105,12 @@ def _successors(diagnosis: Diagnosis, stays: Spans) -> str:
     """Name the other jobs that got the nodes of some stays in the time step of their end."""
     spans = diagnosis.spans
     outcomes = diagnosis.run.frames.job_outcomes
+    # The spans are sorted by their start, so those that began at the end of these stays are one range.
     bounds = spans.start_ns.searchsorted([stays.end_ns[0], stays.end_ns[0] + 1])
     started = spans.take(np.arange(*bounds))
-    jobs = np.setdiff1d(
-        diagnosis.units_of(started.pod[np.isin(started.node, stays.node)]), diagnosis.units_of(stays.pod)
-    )
+    # `units_of` gives the job of each pod, and a negative number for a pod without a job.
+    started_there = diagnosis.units_of(started.pod[np.isin(started.node, stays.node)])
+    jobs = np.setdiff1d(started_there, diagnosis.units_of(stays.pod))
     return f"; job {listed(outcomes.names(jobs[jobs >= 0]))} started there" if (jobs >= 0).any() else ""
 
 
@@ -130,6 +137,7 @@ def _kueue_events(diagnosis: Diagnosis, pod: int) -> Iterator[Event]:
     job = diagnosis.job_of(pod)
     if kueue is None:
         return
+    # Only the first `applied` events of Kueue's log have taken effect in the simulation.
     for event in kueue.kueue.log[: kueue.applied]:
         if event.workload.number != job:
             continue
@@ -154,11 +162,15 @@ def wait_end(diagnosis: Diagnosis, stays: Spans) -> str:
     at_ns = stays.start_ns.item(0)
     state = run.world.state
     journal = state.journal.columns(copy=False)
+    # The journal rows of this time step before the first binding, without the rows about the bound pods themselves.
     rows = np.arange(journal["time_ns"].searchsorted(at_ns), stays.first.item(0))
     rows = rows[~np.isin(journal["pod_row"][rows], stays.pod)]
     nearby = rows[np.isin(journal["node_row"][rows], stays.node)]
     clauses = [text for time_ns, text in _kueue_events(diagnosis, stays.pod.item(0)) if time_ns == at_ns]
     clauses += _changes(diagnosis, nearby) or _changes(diagnosis, rows)
+
+    # Name the jobs that had waited too, and were bound earlier in this time step. A pod without a job has a negative
+    # number.
     bound = journal["pod_row"][rows[journal["verb"][rows] == BOUND]]
     jobs = np.unique(diagnosis.units_of(bound[run.history.arrived_ns[bound] < at_ns]))
     if (jobs >= 0).any():
@@ -168,11 +180,12 @@ def wait_end(diagnosis: Diagnosis, stays: Spans) -> str:
 
 
 def _changes(diagnosis: Diagnosis, rows: Ints) -> list[str]:
-    """Describe the journal rows that can make room."""
+    """Describe the journal rows that can free capacity or make a node usable."""
     state = diagnosis.run.world.state
     journal = state.journal.columns(copy=False)
     # The names of the pods or nodes by verb. Each inner dict is an ordered set.
     subjects: dict[str, dict[str, None]] = defaultdict(dict)
+    # The first column of the journal is the time, which is not needed here.
     for event, pod, node, value in np.column_stack([journal[key][rows] for key in list(journal)[1:]]).tolist():
         match EVENT_TYPES[event]:
             case "FINISHED" if node >= 0:

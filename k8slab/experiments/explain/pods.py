@@ -1,4 +1,9 @@
-"""Explain a pod or a job: its history, the causes of its waits, and its placement."""
+"""Explain a pod or a job: its history, the causes of its waits, and its placement.
+
+A *wait* is an interval in which the pod or job had no node, and a *stay* is an interval in which a pod was on one node.
+The arguments `wait` and `stay` are positions in `PodStory._waits` and `PodStory._stays`. The cause of a wait is found
+by running the scheduler's checks at chosen *moments* of the wait.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +61,8 @@ class PodStory:
         self._waits = waits
         spans = diagnosis.spans
         self._stays = spans.take(np.isin(spans.pod, pods) & (spans.node >= 0))
+        # One row for each checked moment, in order of time: `at_ns`, the `end_ns` of its wait, its `cause`, and the
+        # `weight_ns` of waiting that it stands for.
         self._checked = with_causes(diagnosis, moments(diagnosis, waits, default_samples(diagnosis) // 2), for_one=True)
 
     def explain(self, at_ns: int | None) -> RunExplanation:
@@ -70,6 +77,7 @@ class PodStory:
         return replace(result, history=history_frame([*events, *self._wait_events()]), waits=self._periods())
 
     def _result(self, answer: str, details: list[str], stay: int | None) -> RunExplanation:
+        """Return an explanation. With a stay, it includes the scores of the binding that began that stay."""
         if stay is None:
             return RunExplanation(self._kind, self._name, answer, tuple(details))
         placement, text = placement_of(self._diagnosis, self._stays.first.item(stay))
@@ -77,6 +85,7 @@ class PodStory:
 
     def _without_wait(self, events: list[Event]) -> RunExplanation:
         if not len(self._stays.pod):
+            # An event is a time and a text.
             latest = f" At {format_duration(events[-1][0])}: {events[-1][1]}." if events else ""
             return self._result(f"{self._subject} neither waited nor ran.{latest}", [], None)
         nodes = listed(dict.fromkeys(self._run.world.state.node_names.take(self._stays.node).to_array()))
@@ -84,6 +93,7 @@ class PodStory:
         return self._result(answer, [], 0)
 
     def _all_waits(self) -> RunExplanation:
+        """Explain the waiting as a whole. The answer has the main cause, and the details have the largest causes."""
         waits = self._waits
         totals = totals_frame(self._checked)
         lengths_ns = waits.end_ns - waits.start_ns
@@ -92,9 +102,11 @@ class PodStory:
         when = self._span(longest) if len(lengths_ns) == 1 else f"in {len(lengths_ns):,} waits"
         share = f"For {totals['wait_percent'][0]:.0f} % of that time, it" if len(totals) > 1 else "It"
         answer = f"{self._subject} waited {format_duration(lengths_ns.sum())}, {when}. {share} waited because "
+
+        # The details: a typical moment of each large cause, and what ended the longest wait.
         details = []
         for cause, wait_s in totals[["cause", "wait_s"]].head(_CAUSES_DESCRIBED).to_numpy():
-            moment = typical_moment(self._checked, cause)
+            moment = typical_moment(self._checked, cause)  # The pod, the time, and the end of the wait.
             heading = f"{cause.capitalize()}, for {format_duration(round(wait_s * SECOND_NS))}."
             details.append(f"{heading} At {format_duration(moment[1])}: {describe(self._diagnosis, *moment).detail}")
         if len(totals) > _CAUSES_DESCRIBED:
@@ -102,6 +114,8 @@ class PodStory:
         details.append(self._ending(longest, "The wait" if len(lengths_ns) == 1 else "The longest wait"))
         if self._checked["sampled"].any():
             details.append(f"The split by cause is estimated from {len(self._checked):,} moments of the waiting.")
+
+        # The answer: the main cause, and what else held the pod back at a typical moment of that cause.
         pod, at_ns, end_ns = typical_moment(self._checked, main)
         finding = self._diagnosis.find(pod, at_ns, end_ns).for_one()
         sentences = [f"{answer}{MEANINGS[main]}."]
@@ -121,6 +135,8 @@ class PodStory:
         waits = self._waits
         stays = self._stays
         start = f"At {format_duration(at_ns)}, {self._kind} {self._name}"
+
+        # It was waiting. The first wait that covers the time gives the answer.
         is_open = np.array([self._is_open(wait) for wait in range(len(waits.pod))], dtype=np.bool_)
         for wait in np.flatnonzero((waits.start_ns <= at_ns) & ((at_ns < waits.end_ns) | is_open)).tolist():
             pod = waits.pod.item(wait)
@@ -131,12 +147,16 @@ class PodStory:
             answer = f"{start} was waiting because {MEANINGS[cause]}. {second}".rstrip()
             result = self._result(answer, [finding.detail, ending], self._stay_after(wait))
             return replace(result, cause=cause.value, rejection=self._rejection(cause, pod, at_ns))
+
+        # It was on a node. A stay whose `last` is negative lasted until the end of the run.
         (current,) = ((stays.start_ns <= at_ns) & ((at_ns < stays.end_ns) | (stays.last < 0))).nonzero()
         if len(current):
             nodes = listed(dict.fromkeys(self._run.world.state.node_names.take(stays.node[current]).to_array()))
             since = format_duration(stays.start_ns[current].max())
             answer = " ".join([f"{start} was on {nodes}, since {since}.", *self._troubles(current, at_ns)])
             return self._result(answer, [], current.item(0))
+
+        # It had not yet arrived, or it neither waited nor ran. An event is a time and a text.
         earlier = [event for event in events if event[0] <= at_ns]
         if not earlier:
             arrival = f" It arrived at {format_duration(events[0][0])}." if events else ""
@@ -174,7 +194,8 @@ class PodStory:
 
     def _ending(self, wait: int, subject: str) -> str:
         """Say what ended a wait, and how many later arrivals started during it."""
-        start_ns, end_ns = self._waits.start_ns.item(wait), self._waits.end_ns.item(wait)
+        start_ns = self._waits.start_ns.item(wait)
+        end_ns = self._waits.end_ns.item(wait)
         if self._is_open(wait):
             text = f"{subject} had not ended when the run did."
         elif self._stay_after(wait) is None:
@@ -204,6 +225,7 @@ class PodStory:
 
     def _wait_events(self) -> list[Event]:
         """Return an event for the start of each wait, with its causes."""
+        # The causes of each wait, largest first. The end of a wait identifies the wait.
         by_end: dict[int, list[str]] = defaultdict(list)
         weights = self._checked.groupby(["end_ns", "cause"])["weight_ns"].sum().sort_values(ascending=False)
         for end_ns, cause in weights.index:
@@ -216,11 +238,13 @@ class PodStory:
     def _periods(self) -> pd.DataFrame:
         """Return one row for each period of waiting with a single cause."""
         checked = self._checked
+        # `first` has the first checked moment of each period: a moment of a new wait, or with a new cause.
         is_new_wait = checked["end_ns"] != checked["end_ns"].shift()
         first = checked[is_new_wait | (checked["cause"] != checked["cause"].shift())]
         # A sampled period is extended to the start of its wait, or to the next sample with another cause.
         wait_start_ns = self._waits.start_ns[self._waits.end_ns.searchsorted(first["end_ns"])]
         start_ns = np.where(is_new_wait[first.index], wait_start_ns, first["at_ns"])
+        # A period ends with its wait, or at the start of the next period.
         end_ns = np.minimum(first["end_ns"].to_numpy(), np.append(start_ns[1:], NEVER)[: len(first)])
         return pd.DataFrame(
             {"start_s": start_ns / SECOND_NS, "end_s": end_ns / SECOND_NS, "cause": first["cause"].to_numpy(object)}

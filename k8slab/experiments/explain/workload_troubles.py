@@ -30,6 +30,7 @@ def condition_changes(diagnosis: Diagnosis, owner: int) -> list[ConditionChange]
 class Troubles:
     """The troubles of one workload at a time.
 
+    owner   : the number of the workload
     desired : the workload's desired replicas at `at_ns`, or None if its kind has no such number
     """
 
@@ -43,6 +44,7 @@ class Troubles:
         self._changes = [change for change in condition_changes(diagnosis, owner) if change.time_ns <= at_ns]
         state.seek(at_ns)
         pods = np.flatnonzero(state.pod_owner == owner)
+        # The rows of the workload's pods that were on a node and not terminating, and of its pending pods.
         self._bound = pods[(state.pod_node[pods] >= 0) & (state.pod_leaving[pods] == 0)]
         self._pending = pods[state.is_pending(pods)]
 
@@ -67,7 +69,8 @@ class Troubles:
         if not failure:
             return ""
         if self._at_ns < self._run.until_ns:
-            # The run has only the last state of a Job. It had failed earlier if no pod and no deadline was to come.
+            # The run has only the last state of a Job. The Job had already failed at this time if it had no pods, got
+            # none later, and had no deadline in the rest of the run.
             arrived_ns = self._run.history.arrived_ns[self._run.world.state.pod_owner == owner]
             has_pods = len(self._bound) or len(self._pending) or (arrived_ns > self._at_ns).any()
             if has_pods or self._at_ns < spec.job_rules.deadline_ns <= self._run.until_ns:
@@ -135,6 +138,7 @@ class Troubles:
         return f"had an unfinished {rollout}"
 
     def _unready(self) -> str:
+        """Count the bound pods that were not serving, by reason."""
         if not len(self._bound):
             return ""
         world = self._run.world
@@ -181,6 +185,7 @@ class Troubles:
             return ""
         pod = self._pending.item(0)
         waits = pod_waits(self._diagnosis)
+        # The end of the pod's current wait, or the end of the run.
         end_ns = int(waits.end_ns[(waits.pod == pod) & (waits.end_ns > self._at_ns)].min(initial=self._run.until_ns))
         cause = self._diagnosis.find(pod, self._at_ns, end_ns).cause
         name = self._state.pod_name(pod)

@@ -1,4 +1,10 @@
-"""Explain the replicas of a workload: the inputs and arithmetic of its autoscaler, and what kept pods from running."""
+"""Explain the replicas of a workload: the inputs and arithmetic of its autoscaler, and what kept pods from running.
+
+`owner` is the number of a workload. A row of `frames.scaling` is one decision: `replicas` is the count before it,
+`proposed` is the count that the metric asks for, and `desired` is the count after it. `able`, `active` and `limited`
+are the reasons of the HPA's conditions. The column `autoscaler` names the *writer*, which may also be a controller or
+a manual action.
+"""
 
 from __future__ import annotations
 
@@ -41,6 +47,8 @@ def explain_workload(diagnosis: Diagnosis, owner: int, at_ns: int | None) -> Run
         _status(diagnosis, owner, when_ns, desired),
     ]
     answer = f"At {when}, {run.world.workloads.spec(owner).kind} {name} {'. It '.join(predicates)}."
+
+    # `shown` is the decision to explain: for a whole run, the rescale to the most replicas, and else the latest one.
     if at_ns is None and len(rescales):
         low, high = (function(rescales[["replicas", "desired"]].to_numpy()) for function in (np.min, np.max))
         answer += f" It was rescaled {counted(len(rescales), 'time')}, between {low:,} and {high:,} replicas."
@@ -109,6 +117,7 @@ def _change(row: dict[Any, Any]) -> str:
 
 def _hpa(diagnosis: Diagnosis, name: str) -> HorizontalPodAutoscaler | None:
     """Return the HPA with this name, or None if the autoscaler is not an HPA."""
+    # A controller in the calendar may be a wrapper, whose `loop` is the real controller.
     controllers = (getattr(controller, "loop", controller) for controller in diagnosis.run.world.calendar.controllers)
     autoscalers = (
         autoscaler

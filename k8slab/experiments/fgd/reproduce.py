@@ -164,6 +164,7 @@ class Journal:
 
     def __init__(self, folder: Path, read: dict[str, Trace]) -> None:
         self._path = folder / JOURNAL
+        # For each trace, the text that a line's "inputs" must equal for the line to be current.
         self._inputs = {name: f"{__version__} {trace.digest}" for name, trace in read.items()}
         self.finished: dict[Key, Finished] = {}
         self._log = AppendLog(self._path, "".join(self._load_valid_lines()))
@@ -205,6 +206,7 @@ def _traces(folder: Path | None, names: Iterable[str] | None) -> list[str]:
 
 def _policies(given: Iterable[PolicyLike] | None) -> dict[str, str | Policy]:
     """Return the arguments of `run_fgd` by name: the study's policies in the published order, and then the others."""
+    # Maps both names of each of the study's policies, such as "06-FGD" and "fgd", to the published name.
     published_names = {name: label for label, k8slab_name in POLICIES.items() for name in (label, k8slab_name)}
     chosen = set()
     others = dict[str, Policy]()

@@ -71,6 +71,7 @@ class Reproduction(TextFromAnswer):
     def of(self, runs: Sequence[Mapping[str, Any]]) -> Reproduction:
         """Return a copy that holds these runs."""
         results = pd.DataFrame([run["row"] for run in runs])
+        # A curve has one value for each whole percent of load, from 0 on. Each run gets one row for each load.
         loads = len(runs[0]["allocation"])
         curves = results[_KEY].loc[results.index.repeat(loads)].reset_index(drop=True)
         curves["load"] = np.tile(np.arange(loads), len(runs))
@@ -99,10 +100,12 @@ class Reproduction(TextFromAnswer):
         rows = []
         for policy, part in merged.groupby("policy", sort=False):
             for name in CURVES:
-                reproduced, reference = part[name].to_numpy(), part[f"{name}_published"].to_numpy()
+                reproduced = part[name].to_numpy()
+                reference = part[f"{name}_published"].to_numpy()
                 # Two missing values count as equal.
                 error = np.where(np.isnan(reproduced) & np.isnan(reference), 0.0, np.abs(reproduced - reference))
                 gap, spread = _gap(part[part["load"] == 100], name)
+                # The first five of `columns`.
                 row = (policy, name, len(part.drop_duplicates(_KEY)), len(error), int((error == 0).sum()))
                 rows.append((*row, float(np.nanmax(error)), gap, spread))
         return pd.DataFrame(rows, columns=columns)
@@ -126,7 +129,8 @@ class Reproduction(TextFromAnswer):
         exact = self.differences[self.differences["policy"] != RANDOM]
         if len(exact) == 0:
             return "No published values were available for comparison."
-        compared, equal = int(exact["compared"].sum()), int(exact["equal"].sum())
+        compared = int(exact["compared"].sum())
+        equal = int(exact["equal"].sum())
         if compared == equal:
             return f"All {compared:,} published values of the deterministic policies match to the last digit."
         return f"{equal:,} of {compared:,} published values of the deterministic policies match."
@@ -212,6 +216,7 @@ def short_name(policy: str) -> str:
 def _gap(at_100: pd.DataFrame, name: str) -> tuple[float, float]:
     """Return the difference of the means and its standard error over traces and seeds."""
     gap = at_100[name].mean() - at_100[f"{name}_published"].mean()
+    # The variance over seeds, averaged over the traces, and added for the reproduced and the published values.
     within = at_100.groupby("trace")[[name, f"{name}_published"]].var(ddof=1).mean().sum()
     return float(gap), float(np.sqrt(within / len(at_100)))
 

@@ -1,4 +1,8 @@
-"""The sentences that answer a replay: the ranking or the mean job completion times, and their caveats."""
+"""The sentences that answer a replay: the ranking or the mean job completion times (JCT), and their caveats.
+
+With `resample`, each seed runs on a *sample* that is drawn from the blocks of the trace, and `trials.blocks` is set.
+The queues are then also run on the trace itself, and `own_summary` has these results to check the samples against.
+"""
 
 from __future__ import annotations
 
@@ -62,6 +66,7 @@ def answer(result: QueueComparison) -> str:
 
 def _wins(ranks: list[Rank]) -> str:
     """Say in how many samples each queue beat the baseline, and by what ratio."""
+    # `lower` and `higher` count the samples in which a queue's mean was below and above the baseline's.
     ties = [rank.queue for rank in ranks if not rank.lower and not rank.higher]
     sentences = [f"In every sample, {joined(ties)} tied with {ranks[0].baseline}."] if ties else []
     if len(ties) < len(ranks):

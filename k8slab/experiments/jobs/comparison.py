@@ -1,4 +1,8 @@
-"""The result of `replay`: the runs of one trace under several queue policies."""
+"""The result of `replay`: the runs of one trace under several queue policies.
+
+With `resample`, each seed runs on a *sample* that is drawn from the trace. A queue's *own* run is its run on the trace
+itself, against which the intervals from the samples are checked. A metric is a pair of a value and a unit.
+"""
 
 from __future__ import annotations
 
@@ -129,9 +133,12 @@ class QueueComparison(TrialResult):
     @cached_property
     def trials(self) -> Trials:
         """The runs by queue policy and seed."""
+        # The number of seeds after which a mean is exact, if all of them give equal runs.
         exact = 1 if self._about["deterministic"] else statistics.seeds_needed(1)
+        # The metrics follow the columns `queue` and `seed`.
         trials = Trials.by_name(self.frame, "queue", list(self.metrics), self.frame.columns[2:], exact)
         blocks = self._about.get("blocks")
+        # A mean over samples of the trace is never exact.
         return replace(trials, blocks=blocks, exact=[False] * len(self.metrics)) if blocks else trials
 
     @property
@@ -140,6 +147,7 @@ class QueueComparison(TrialResult):
         unfinished = ["jobs_unfinished"] if self.frame["jobs_unfinished"].any() else []
         used = [name for name in self.frame.filter(regex="(^cpu|^gpu|/gpu)_utilization$") if self.frame[name].count()]
         custom = self._about.get("custom_metrics", ())
+        # The metrics of overcommitment, such as OOM kills, are shown only if they occurred.
         harm = [name for name in overcommit.METRICS if name in self.frame and name not in custom]
         harm = [name for name in harm if self.frame[name].any()]
         return ["jct_mean", *unfinished, mean_wait(self.frame), "bounded_slowdown_mean", *used, *harm, *custom]
@@ -167,6 +175,7 @@ class QueueComparison(TrialResult):
     def kueue_frames(self) -> dict[str, pd.DataFrame]:
         """The Kueue frames of `runs` by name, with the first column `queue`. `kueue_queues` omits the warm-up."""
         runs = {name: run.frames for name, run in self.runs.items() if run.simulation.kueue is not None}
+        # `frames` is keyed by the name of the frame, and then by the name of the queue.
         frames = {key: {name: tables[key] for name, tables in runs.items()} for key in KUEUE_FRAMES if runs}
         for name, tables in runs.items():
             frames["kueue_queues"][name] = queues_frame(after_warmup(tables["kueue_jobs"], self.warmup_ns))
@@ -523,6 +532,7 @@ class QueueComparison(TrialResult):
         """What the statistics and the report need to know about the simulation. A saved result keeps it."""
         run = next(iter(self.runs.values()))
         simulation = run.simulation
+        # Whether the seed affects the inputs, such as the arrivals or the usage.
         has_draws = draws_ahead(simulation) or not all(isinstance(part, Workload) for part in simulation.parts)
         has_draws |= is_drawn(simulation.usage)
         # With one node and a fixed trace, only a policy that chooses among GPUs can use the seed.

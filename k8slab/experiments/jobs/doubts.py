@@ -20,9 +20,11 @@ from k8slab.domain.arrays import Floats, Ints
 from k8slab.experiments.statistics import Interval
 
 MEDIAN_WAIT: Final = "wait_p50"
+# The rules about long jobs examine the share of this many of the longest jobs.
 _LONGEST_JOBS: Final = 5
 # Among exponential run times, the longest jobs exceed their expected share by this factor in about one trace of 50.
 _TAIL_FACTOR: Final = 1.5
+# Below this share of the squared run times, the longest jobs make no heavy tail, whatever the shape.
 _LEAST_TAIL_SHARE: Final = 0.05
 # From this shape on, run times have no third moment, so the mean wait of a trace has no finite variance.
 _HEAVY_SHAPE: Final = 1 / 3
@@ -30,12 +32,15 @@ _HEAVY_SHAPE: Final = 1 / 3
 _OUTLIER_SHARE: Final = 0.4
 # Above this share of all run time, the longest jobs determine the load, and with it even the median wait.
 _DOMINANT_SHARE: Final = 1 / 8
+# The doubt FEW_BACKLOGS applies if so many backlogs carry more than this share of the wait.
 _LARGEST_BACKLOGS: Final = 3
 _LARGEST_BACKLOGS_SHARE: Final = 3 / 4
-# A limit that flags only 30 % of the traces at a load of 0.9 raises the missed intervals at 0.95 from 1 % to 12 %.
+# The doubt LONG_BACKLOGS applies above this share of the wait in backlogs that outlast a block. A limit that flags only
+# 30 % of the traces at a load of 0.9 would raise the missed intervals at a load of 0.95 from 1 % to 12 %.
 _LONG_BACKLOG_SHARE: Final = 1 / 3
 # If waiting is a smaller part of the mean completion time, the doubts about waits do not extend to completion times.
 _LEAST_WAIT_SHARE: Final = 0.05
+# The samples disagree with the trace if their means differ by more than this factor.
 _DISAGREEMENT_FACTOR: Final = 2.0
 _WAIT_METRICS: Final = ("wait_", "total_wait_", "jct_", "bounded_slowdown_", "finish_time_fairness_")
 
@@ -105,9 +110,15 @@ def wait_doubts(submit_s: Floats, wait_s: Floats, duration_s: Floats, block_s: f
 
 
 def _backlogs(submit_s: Floats, wait_s: Floats) -> _Backlogs:
+    """Merge the overlapping waits of jobs into backlogs.
+
+    For example, waits from 0 to 5, from 3 to 9 and from 20 to 21 make one backlog of 9 s and one of 1 s.
+    """
     order = np.argsort(submit_s, kind="stable")
     submit_s, wait_s = submit_s[order], wait_s[order]
+    # For each job, the time by which it and all earlier jobs have started.
     cleared_s = np.maximum.accumulate(submit_s + wait_s)
+    # The first and the last job of each backlog. A job begins a backlog if all earlier jobs had started before it came.
     first = np.flatnonzero(np.append(True, submit_s[1:] > cleared_s[:-1]))
     last = np.append(first[1:], len(submit_s)) - 1
     return _Backlogs(cleared_s[last] - submit_s[first], np.add.reduceat(wait_s, first), last - first + 1)
@@ -128,6 +139,7 @@ def _tail_shape(duration_s: Floats) -> float:
     """
     longer_s = np.sort(duration_s)[len(duration_s) // 2 :]
     excess_s = longer_s - longer_s[0]
+    # The second L-moment weights the sorted values evenly from -1 to 1.
     l_scale = np.mean(excess_s * np.linspace(-1, 1, len(excess_s)))
     return float(2 - excess_s.mean() / l_scale) if l_scale > 0 else 0.0
 
@@ -140,6 +152,7 @@ def _longest_dominate(duration_s: Floats, power: int, least_share: float) -> boo
     values = np.sort(duration_s**power)
     # With a mean of 1, the k-th longest exponential run time is about log(count / (k - 1/2)).
     longest = np.log(count / (np.arange(_LONGEST_JOBS) + 0.5))
+    # The mean of `run time ** power` is then the factorial of `power`.
     exponential_share = (longest**power).sum() / (math.factorial(power) * count)
     limit = max(_TAIL_FACTOR * exponential_share, least_share)
     return bool(values[-_LONGEST_JOBS:].sum() > limit * values.sum())

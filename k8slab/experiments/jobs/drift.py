@@ -18,6 +18,7 @@ import numpy as np
 from k8slab.datasets.traces.resampling import Blocks, work_seconds
 from k8slab.domain.arrays import Floats
 
+# Each block is cut into this many parts.
 _PARTS: Final = 4
 # The correlation time of the drift, in blocks.
 _MEMORY: Final = 3
@@ -30,13 +31,19 @@ _SEGMENT_BLOCKS: Final = 40
 
 
 class _Spectrum(NamedTuple):
-    """The eigendecomposition of a model's covariance, without the mean of each part of a block."""
+    """The eigendecomposition of a model's covariance, without the mean of each part of a block.
+
+    values  : float64[K]                  the variance of the level along each eigenvector
+    vectors : float64[blocks * parts, K]  the eigenvectors
+    """
 
     values: Floats
     vectors: Floats
 
     def log_likelihoods(self, sums: Floats, variances: Floats) -> Floats:
         """Return the log-likelihood of standardized sums for each variance of the level, up to a constant."""
+        # Along the eigenvectors, the sums are independent and normal. `totals`, float64[variances, K], has their
+        # variances: 1 for the noise of the arrivals, plus the variance of the level.
         totals = 1 + variances[:, None] * self.values
         return np.asarray(-0.5 * (np.log(totals) + (sums @ self.vectors) ** 2 / totals).sum(axis=1))
 
@@ -50,9 +57,11 @@ class _Models(NamedTuple):
 
 def load_drifts(blocks: Blocks) -> bool:
     """Return whether the number or the size of the jobs may drift over the blocks of a trace."""
+    # The submit time of each job, in blocks. The jobs after the last complete block are not used.
     position = (blocks.trace.jobs["submit_s"].to_numpy() - blocks.start_s) / blocks.length_s
     is_used = position < blocks.count
     position = position[is_used]
+    # Each series has one value per job: 1 to count the jobs, and the deviation of the size for CPUs and for GPUs.
     series = [np.ones(len(position))]
     for work in work_seconds(blocks.trace).values():
         # The square root keeps a few huge jobs from hiding a change in all others.
@@ -77,6 +86,7 @@ def _standardized_sums(position: Floats, values: Floats, count: int) -> Floats:
 
 def _log_bayes_factor(sums: Floats) -> float:
     """Return the logarithm of the evidence for a drift, against a steady or an independent level at equal odds."""
+    # The log-likelihood of each model, for each variance of the level. A steady level has the variance 0.
     drifting = np.zeros(len(_VARIANCES))
     independent = np.zeros(len(_VARIANCES))
     steady = 0.0
@@ -85,24 +95,30 @@ def _log_bayes_factor(sums: Floats) -> float:
         drifting += models.drifting.log_likelihoods(segment.ravel(), _VARIANCES)
         independent += models.independent.log_likelihoods(segment.ravel(), _VARIANCES)
         steady += models.independent.log_likelihoods(segment.ravel(), np.zeros(1))[0]
+    # Average each model over its variances, and the two valid models with each other.
     return _log_mean(drifting) - _log_mean(np.array([steady, _log_mean(independent)]))
 
 
 def _log_mean(logarithms: Floats) -> float:
+    """Return the logarithm of the mean of some numbers, given their logarithms."""
     return float(np.logaddexp.reduce(logarithms) - np.log(len(logarithms)))
 
 
 @lru_cache(maxsize=_SEGMENT_BLOCKS)
 def _models(count: int) -> _Models:
-    times = np.arange(count * _PARTS) / _PARTS
-    # A cycle within the blocks is no drift, so only the contrasts between blocks count.
+    """Return both models for a segment of `count` blocks."""
+    times = np.arange(count * _PARTS) / _PARTS  # The start of each part, in blocks.
+    # A cycle within the blocks is no drift, so only the contrasts between blocks count. The eigenvectors of the
+    # centering matrix, without the first and constant one, are an orthonormal basis of these contrasts.
     between_blocks = np.linalg.eigh(np.eye(count) - 1 / count)[1][:, 1:]
+    # The same contrasts for each of the parts of a block.
     contrasts = np.kron(between_blocks, np.eye(_PARTS))
 
     def spectrum(covariance: Floats) -> _Spectrum:
         values, vectors = np.linalg.eigh(contrasts.T @ covariance @ contrasts)
         return _Spectrum(values, contrasts @ vectors)
 
+    # The correlation of two parts decays with their distance, or else is 1 within a block and 0 between blocks.
     return _Models(
         drifting=spectrum(np.exp(-np.abs(times[:, None] - times) / _MEMORY)),
         independent=spectrum(np.equal.outer(times // 1, times // 1).astype(np.float64)),

@@ -33,10 +33,13 @@ InputsOf = Callable[[Trace | Workload], tuple[Cluster, Workload]]
 class QueueRunner:
     """Simulates one trace under any queue and seed. Workers receive a copy, so it holds no finished runs.
 
+    source    : the jobs
     inputs_of : returns the nodes and pods of the trace, or of a sample
     settings  : the arguments of `Simulation` that all runs share
     blocks    : the blocks from which each seed draws a sample, or None to run the trace itself
     kueue_of  : the Kueue configuration of each queue that has one, by the queue's name
+    warmup    : the period that the metrics leave out
+    until     : the end of each run
     """
 
     def __init__(
@@ -60,6 +63,8 @@ class QueueRunner:
         self._warmup = warmup
         if isinstance(source, Trace) and not duration_ns(warmup):
             self._warmup = source.warmup_s / self._base.load_factor  # A window of a trace has its own warm-up.
+        # With `blocks`, `_prepare_samples` sets these: how the samples are drawn, the length of a block in simulated
+        # seconds, and whether the load of the trace may drift.
         self._resampling: Resampling | None = None
         self._block_s = 0.0
         self._load_drifts = False

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from k8slab.experiments.jobs.comparison import QueueComparison
     from k8slab.experiments.trials import Trials
 
-# At the usual 0.05, up to a tenth of the traces of the benchmark put equal queues in an order.
+# The level of the test. At the usual 0.05, up to a tenth of the traces of the benchmark put equal queues in an order.
 _LEVEL: Final = 0.015
 # Samples of a drifting load vary too little.
 _LEVEL_WITH_DRIFT: Final = 0.005
@@ -60,8 +60,10 @@ class Rank(NamedTuple):
 def order_doubt(pair: Floats, own: Floats, blocks: int, *, drifts: bool) -> OrderDoubt | None:
     """Return why the order of the means of two queues is in doubt, or None. Queues that always tie raise no doubt.
 
-    pair : float64[2, samples]  a metric under the queue and under its baseline
-    own  : float64[2]  the two values on the trace itself; NaN if the trace was not replayed
+    pair   : float64[2, samples]  a metric under the queue and under its baseline
+    own    : float64[2]  the two values on the trace itself; NaN if the trace was not replayed
+    blocks : the number of blocks in the trace
+    drifts : whether the load of the trace may drift
     """
     gaps = _gaps(pair)
     if gaps.any() and not _samples_agree(pair, blocks, drifts):
@@ -80,6 +82,7 @@ def _samples_agree(pair: Floats, blocks: int, drifts: bool) -> bool:
     is_unanimous = len(gaps) >= _UNANIMOUS_SAMPLES and bool((gaps < 0).all() or (gaps > 0).all())
     if is_unanimous and larger >= _LARGE_FACTOR * smaller and not drifts:
         return True
+    # Each sample's difference, as a share of the sum of its two values.
     relative = np.divide(gaps, np.abs(pair).sum(axis=0), out=np.zeros(len(gaps)), where=gaps != 0)
     if relative.mean() * gaps.mean() <= 0:  # one queue wins most samples, but loses more in the others
         return False
@@ -103,6 +106,7 @@ def deciding_metric(trials: Trials, metric: str, queue: int, baseline: int) -> s
         return metric
     names = [f"{other}_{statistic}" for other in _NESTED_TIMES]
     gaps = {name: _gaps(trials.values(name)[[queue, baseline]]) for name in names if name in trials.metrics}
+    # Take the first of the nested times that has the same differences. At the latest, that is `metric` itself.
     return next(name for name in gaps if np.allclose(gaps[name], gaps[metric], 1e-9, _ROUNDING_S, equal_nan=True))
 
 
@@ -113,16 +117,17 @@ def ranking(result: QueueComparison, baseline: str | None, metric: str) -> pd.Da
     queues = list(result.metrics)
     if baseline is not None and baseline not in queues:
         raise UnknownName("queue", baseline, queues)
-    result.trials.select(metric)
+    result.trials.select(metric)  # Raises UnknownName for an unknown metric.
     first = 0 if baseline is None else queues.index(baseline)
     rows = [_rank(result, metric, [number, first]) for number in range(len(queues)) if number != first]
     return pd.DataFrame(rows, columns=list(Rank._fields)).sort_values("ratio", kind="stable", ignore_index=True)
 
 
 def _rank(result: QueueComparison, metric: str, numbers: list[int]) -> Rank:
-    """Compare the first of two queues with the second."""
+    """Compare a queue with the baseline. `numbers` has the positions of these two among the queues."""
     trials = result.trials
     queue, baseline = (list(result.metrics)[number] for number in numbers)
+    # `values` and `pair` are float64[2, samples]. `pair` has only the samples in which both queues have a value.
     values = trials.values(metric)[numbers]
     is_paired = ~np.isnan(values).any(axis=0)
     deciding = deciding_metric(trials, metric, *numbers)
@@ -130,6 +135,7 @@ def _rank(result: QueueComparison, metric: str, numbers: list[int]) -> Rank:
     unfinished = trials.values("jobs_unfinished")[numbers]
     # A queue that leaves its slowest jobs unfinished would seem faster.
     covers_other_jobs = _gaps(unfinished)[is_paired].any() and not metric.startswith("jobs_")
+    # The order is tested only if both queues have comparable results. Otherwise, the doubt is OMISSIONS.
     doubt: OrderDoubt | None = OrderDoubt.OMISSIONS
     if is_paired.any() and trials.omissions(metric).ranked[numbers].all() and not covers_other_jobs:
         drifts = any(Doubt.DRIFT in run.doubts for run in result._own_runs.values())

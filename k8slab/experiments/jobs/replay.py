@@ -168,6 +168,7 @@ def replay(
     configurations = kueue_inputs.configurations(kueue or (), has_cluster=cluster is not None)
     policies, kueue_of = _queues_with_kueue(queues, configurations)
 
+    # Without a cluster, Kueue runs on a pool of the size of its quotas.
     inputs_of: InputsOf
     if configurations and cluster is None and cores_per_pod is None:
         inputs_of = partial(kueue_inputs.quota_pool, variants=configurations, processors=processors, gpus=gpus)

@@ -40,6 +40,8 @@ def nodes_and_pods(
         return cluster, trace
     if cluster is None:
         return trace.pool(processors, gpus)
+    # Totals are split into pods that fit the present nodes, or the nodes that autoscalers can add. Processors are
+    # split by the cores of the present nodes, and the autoscalers' nodes count only if the cluster is empty.
     nodes = _at_full_size(cluster, groups) if groups and not trace.counts_processors else cluster
     if cores_per_pod is None:
         cores_per_pod = _common_cores(_at_full_size(cluster, groups) if groups and not len(cluster) else cluster)
@@ -52,9 +54,12 @@ def _at_full_size(cluster: Cluster, groups: Sequence[NodeGroup]) -> Cluster:
     """Return the free capacity of the nodes, and the nodes that autoscalers can add. Pods are sized for both."""
     schema = ResourceSchema.of([*cluster.schema.names, *(name for g in groups for name in g.instance_type.resources)])
     present = cluster.with_schema(schema)
+    # The state 0 is "ready".
     free = np.maximum(present.allocatable - present.requested(), 0)[:, present.states == 0]
     added = [min(group.max_size - group.first_size, _MAX_ADDED_NODES) for group in groups]
-    sizes = np.hstack([free, np.stack([g.instance_type.vector(schema) for g in groups], axis=1).repeat(added, axis=1)])
+    # One column for each group, which is then repeated for each node that the group can add.
+    group_sizes = np.stack([g.instance_type.vector(schema) for g in groups], axis=1)
+    sizes = np.hstack([free, group_sizes.repeat(added, axis=1)])
     return Cluster.of([f"node-{at}" for at in range(sizes.shape[1])], sizes, schema)
 
 
@@ -62,5 +67,6 @@ def _common_cores(cluster: Cluster) -> int:
     """Return the most common number of free cores, among the nodes that their pods do not fill."""
     total, used = (amounts[cluster.schema.index(CPU)] for amounts in (cluster.allocatable, cluster.requested()))
     free = (total - used) // 1000
+    # An empty node counts even if it has less than one core.
     cores, nodes = np.unique(free[(free > 0) | (used == 0)], return_counts=True)
     return int(np.clip(cores[nodes.argmax()], 1, _MAX_CORES_PER_POD)) if len(cores) else _MAX_CORES_PER_POD

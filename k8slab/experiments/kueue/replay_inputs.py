@@ -25,6 +25,7 @@ from k8slab.simulation.kueue.settings import Kueue, as_kueue
 
 KueueLike = Kueue | Source
 _CONSTRAINT_LABELS: Final = (TOPOLOGY_KEY, SPEC_LABEL, INDEX_LABEL)
+# The largest capacity of the pool. float64 counts exactly up to here.
 _LARGEST_TOTAL: Final = 2**53
 QUOTA_POOL_SOURCE: Final = "one pool of the size of all quotas"
 _UNCONSTRAINED: Final = Notice(
@@ -58,6 +59,7 @@ def quota_pool(
     """
     pods = trace.workload(memory_per_core=0) if isinstance(trace, Trace) else trace
     names = pods.schema.names
+    # A request that was only assumed needs no quota, so it is set to 0.
     pods = replace(pods, requests=np.where(np.isin(names, pods.imputed_resources), 0, pods.requests))
     labels = {key: column for key, column in pods.labels.items() if key not in _CONSTRAINT_LABELS}
     constrained = any(spec.node_selector or spec.node_required or spec.spread for spec in pods.specs.values)
@@ -88,6 +90,7 @@ def _total_quota(pods: Workload, variants: Sequence[Kueue]) -> Ints:
         for quota in kueue.config.quotas:
             totals[quota.resource] += quota.nominal
         sizes = unlimited.copy()
+        # `resource.column` is the position in the pods' schema, and `resource.unit` converts the quota to its unit.
         for resource in quota_resources(names, kueue.config):
             if totals[resource.name] and resource.name not in pods.imputed_resources:
                 sizes[resource.column] = min(totals[resource.name] * resource.unit, _LARGEST_TOTAL)

@@ -58,6 +58,7 @@ Autoscalers = Any | Sequence[Any]
 
 
 _REPLICA_SCALERS = (HorizontalAutoscaler, ThresholdAutoscaler)
+# The columns of a backtest itself. A reporter's metric with one of these names is left out.
 _OWN_COLUMNS = ("autoscaler", "seed", *UNITS)
 
 
@@ -153,6 +154,9 @@ def backtest(
     slo_ns = duration_ns(slo, "slo")
     variants = _named_variants(autoscalers)
     chosen_seeds = seed_list(seeds)
+
+    # These three are keyed by the name of the variant: all its autoscalers and controllers, their node groups, and
+    # its simulation. Without any node group, the cluster is fixed. A relocated variant starts on its groups' nodes.
     scalers = {name: _merged_autoscalers(simulation, variant) for name, variant in variants.items()}
     groups = {name: _node_groups(items) for name, items in scalers.items()}
     is_fixed = not any(groups.values())
@@ -162,6 +166,7 @@ def backtest(
     setups = {
         name: _setup(simulation, name, scalers[name], groups[name] if name in relocated else None) for name in variants
     }
+
     tasks = [(name, seed) for seed in chosen_seeds for name in setups]
     described = {key: value for key, value in simulation.manifest().items() if key != "seed"}
     described["variants"] = {name: _autoscalers_of(setup.manifest()) for name, setup in setups.items()}
@@ -203,6 +208,7 @@ def _remarks(runs: Sequence[_Outcome], variant_count: int, relocated: Sequence[s
         remarks["custom_units"] = custom_units
     if assumptions := list(dict.fromkeys(sentence for run in runs for sentence in run.assumptions)):
         remarks["assumptions"] = assumptions
+    # The runs are ordered by seed, so the first `variant_count` runs have the first seed.
     of_first_seed = {run.row["autoscaler"]: run.input_sentences for run in runs[:variant_count]}
     remarks["input_sentences"] = merged_sentences(of_first_seed, "Under")
     remarks["cautions"] = cautions
@@ -329,11 +335,13 @@ class Backtest(TrialResult):
         """
         x, y = (self.cost_metric if metric == "cost" else metric for metric in (x, y))
         means = self.trials.ranked_means([x, y]).dropna()
+        # Convert both metrics so that lower is better.
         means *= [-1 if metric in HIGHER_IS_BETTER else 1 for metric in means]
         for metric in (x, y):
             if metric.endswith(ZERO_IS_BEST):
                 means[metric] = means[metric].abs()
         points = {str(name): (float(row[x]), float(row[y])) for name, row in means.iterrows()}
+        # A point is dominated by another point that is at least as good in both metrics.
         return [
             name
             for name, point in points.items()
@@ -425,7 +433,11 @@ def _as_tuple(autoscaler: Autoscalers) -> tuple[Any, ...]:
 
 
 def _merged_autoscalers(simulation: Simulation, autoscalers: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return the autoscalers and controllers of the simulation that a variant keeps, and then the variant's own."""
+    """Return the autoscalers and controllers of the simulation that a variant keeps, and then the variant's own.
+
+    A variant replaces the node autoscalers if it has one itself, the custom controllers with the names of its own, and
+    the horizontal autoscalers of the workloads that it scales.
+    """
     scales_nodes = any(map(_groups_of, autoscalers))
     replaced = {_name_of(item) for item in autoscalers if _is_custom(item)}
     kept = [
@@ -462,6 +474,7 @@ def _variants_on_own_nodes(cluster: Cluster, groups: Mapping[str, list[Any]]) ->
     column = cluster.labels.get(GROUP_LABEL)
     if column is None:
         return list(groups)
+    # The group of each node. A node outside any group contributes None or "".
     labels_of_nodes = set(column.to_array().tolist())
     group_names = {name: {group.name for group in node_groups} for name, node_groups in groups.items()}
     # Nodes outside any group cost nothing, so the comparison is fair only if all variants have them, or none.

@@ -71,6 +71,7 @@ class Soak(SuggestsNames):
     helped: int
     broken: tuple[BrokenRule, ...]
 
+    # The fields keep their released names. These aliases are the documented names.
     operator_repairs = alias_of("helped")
     violations = alias_of("broken")
 

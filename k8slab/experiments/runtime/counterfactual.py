@@ -36,7 +36,10 @@ if TYPE_CHECKING:
     from k8slab.experiments.runtime.simulation import Simulation
     from k8slab.experiments.runtime.supervision import Progress
 
+# The metrics of the base run and of the other run, for one seed. Each metric is a value and a unit, so
+# `pairs[0][0][name][1]` is the unit of a metric in the base run of the first seed.
 Pair = tuple["Metrics", "Metrics"]
+# The columns of the pods whose differences `pods` reports.
 _DIFFERENCES: Final = ("pending_s", "restarts", "evictions")
 # Among equally certain changes, these metrics come first.
 _LEADING: Final = ("jobs_unfinished", "jct_mean", "cost", "pending_p95", "pods_never_placed", "unavailable_mean")
@@ -68,6 +71,7 @@ def run_counterfactual(
     queues_differ = base.simulation.queue != alternative.queue
     span = span_of(base)
     label = f"simulating {run_count} runs of" if run_count > 1 else "simulating the alternative for"
+    # Two tasks for each further seed: the base and then the alternative. Each side keeps the offset of its own seed.
     tasks = [
         (side, side.seed + seed - first_seed) for seed in chosen_seeds[1:] for side in (base.simulation, alternative)
     ]
@@ -81,6 +85,7 @@ def run_counterfactual(
 
     with progress_bar(f"{label} {format_duration(until_ns)}", run_count * until_ns, show=progress, percent=True) as bar:
         other = repeat(alternative, span, bar.set_completed)
+        # The metrics of the finished tasks, by their position in `tasks`.
         results: dict[int, Metrics] = {}
 
         def collect() -> Counterfactual:
@@ -181,6 +186,7 @@ class Counterfactual(TrialResult):
         """
         names = list(self.trials.metrics)
         tests = self.differences().set_index("metric").reindex(names)
+        # Each has one row per metric and one column per seed.
         base, other = (pd.DataFrame([self.trials.values(name)[side] for name in names]) for side in (0, 1))
         return pd.DataFrame(
             {
@@ -207,7 +213,9 @@ class Counterfactual(TrialResult):
         def rank(row: Any) -> tuple[Any, ...]:
             """Sort significant changes first, minor metrics last, and then by `_LEADING` and by relative size."""
             size = np.nan_to_num(abs(row.difference) / np.max(np.abs([row.base, row.other])), nan=1.0)
+            # A metric that is not in `_LEADING` gets the position after its end.
             leading_position = (*_LEADING, row.metric).index(row.metric)
+            # The metrics that end in "_told" are the row counts of the event frames.
             is_minor = row.metric.endswith("_told") or row.metric in partial_waits
             return row.verdict not in ("higher", "lower"), is_minor, leading_position, -size
 
@@ -333,8 +341,10 @@ class Counterfactual(TrialResult):
     def from_saved(cls, reader: ResultReader) -> Counterfactual:
         """Reverse `write_tables`. Use `k8slab.load` instead."""
         saved = reader.attributes
+        # A loaded result has no runs, so skip `__init__`, and fill the cached properties that would need the runs.
         result = cls.__new__(cls)
         rows = reader.frame("runs").to_dict("records")
+        # The rows alternate between the base run and the other run of each seed.
         runs = [{name: (row[name], unit) for name, unit in saved["units"].items()} for row in rows]
         vars(result).update(
             pairs=list(zip(runs[::2], runs[1::2], strict=True)),

@@ -162,13 +162,15 @@ class Run(RunRecord, RunExplanations):
         """
         from k8slab.analysis.jobs.job_frames import job_metrics
 
-        frames, weights = self.frames, self.simulation.tenant_weights
+        frames = self.frames
+        weights = self.simulation.tenant_weights
         return MetricDict(job_metrics(frames.job_outcomes, frames.jobs, duration_ns(warmup, "warmup"), weights))
 
     @property
     def allocator(self) -> Any:
         """This run's copy of the object in the queue's `allocate`, with its final state. None without `allocate`."""
         allocator = self.world.parts.allocator
+        # If `allocate` is a bound method, the object is its `__self__`.
         return None if allocator is None else getattr(allocator.function, "__self__", allocator.function)
 
     def explain_job(self, job: str, at: str | float | None = None) -> str:
@@ -366,12 +368,14 @@ class Run(RunRecord, RunExplanations):
 
         state = self.world.state
         table = self.world.sink.columns("healing")
+        # For "pod" and "node": the column of row numbers, and the function that gives the name of a row.
         names = {"pod": (table["pod_row"], state.pod_name), "node": (table["node_row"], state.node_name)}
         count = len(table["time_ns"])
         first = 0 if limit is None else max(0, count - limit)
         events = []
         for event_row in range(first, count):
             row = {name: column[event_row] for name, column in table.items()}
+            # Add the names of the pod and the node. An event without one has the row -1, and gets "".
             row |= {
                 kind: name(int(rows[event_row])) if rows[event_row] >= 0 else "" for kind, (rows, name) in names.items()
             }

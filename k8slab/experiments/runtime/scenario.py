@@ -1,4 +1,9 @@
-"""Scenario files: TOML descriptions of simulations. Every error names the file, the key and the value."""
+"""Scenario files: TOML descriptions of simulations. Every error names the file, the key and the value.
+
+Most tables are built directly into a dataclass, whose fields are the allowed keys. `where` is always the location of a
+value in the file, for error messages. To *adopt* a dump is to continue it with its controllers, as
+`Simulation.from_kubernetes` does. A *part* is a source of pods: a trace, a stream or a workload.
+"""
 
 from __future__ import annotations
 
@@ -144,6 +149,8 @@ def build_scenario(
     base_folders = {key: reader.folder if overrides.get(key) is None else Path() for key in ("policy", "queue")}
     chosen_policy = reader.checked("policy", _policy, settings.get("policy", "kube-default"), base_folders["policy"])
     _load_settings(reader, settings, queue_folder=base_folders["queue"], reads_usage=overrides.get("usage") is None)
+
+    # Read the cluster and the sources of pods.
     reader = replace(reader, schedulers=tuple(dict.fromkeys((*scheduler_names([chosen_policy]), *schedulers))))
     adoption = reader.adoption(settings)
     if adoption is None:
@@ -154,6 +161,8 @@ def build_scenario(
     parts = [*(adoption.parts if adoption else ()), *traces, *reader.parts(settings, cluster)]
     if not parts and not cluster.bound:
         raise InputError(f"{source}: nothing to run; expected at least one trace, stream, {', '.join(WORKLOADS)}")
+
+    # Read the other sections, and build the simulation.
     until = settings.get("until", "1d")
     if until != "completion":
         reader.checked("until", duration_ns, until, "", least_ns=1)
@@ -210,7 +219,12 @@ def _continue_dump(adoption: Adoption, cluster: Cluster, parts: list[Any], **set
 
 @dataclass(frozen=True)
 class _Reader:
-    """Builds objects from TOML tables, and adds the location to every error."""
+    """Builds objects from TOML tables, and adds the location to every error.
+
+    source     : the name of the scenario, for messages
+    folder     : the folder against which relative paths are resolved
+    schedulers : the schedulers whose pending pods are read from Kubernetes objects
+    """
 
     source: str
     folder: Path
@@ -245,6 +259,8 @@ class _Reader:
         position = 0
         for table, where in self.tables(settings, "trace"):
             paths = self.paths(table["file"], f"{where} file") if table.keys() == {"file"} else []
+            # A [[trace]] is read by itself unless its `file` names Kubernetes objects. The first result of `classify`
+            # says whether a file is a table.
             if all(self.checked(f"{where} file", classify, path)[0] for path in paths):
                 traces.append(self.trace(table, where))
             else:
@@ -277,6 +293,7 @@ class _Reader:
         if "nodes" not in table:
             hint = 'expected nodes = 100 or file = "nodes.csv"'
             raise InputError(f"{self.source}, [cluster]: no nodes are specified; {hint}")
+        # An autoscaled cluster may start without nodes. It still has the resources of the autoscalers' nodes.
         if table == {"nodes": 0} and "autoscaler" in settings:
             schema = self.initial_cluster(settings).schema
             return Cluster.of([], np.zeros((len(schema), 0), dtype=np.int64), schema)
@@ -407,7 +424,7 @@ class _Reader:
                 specs=Codes.constant(template.pod_spec(), 1) if template.spec else None,
             )
         self.check_keys(table, ("classes", "pods", "seed"), where)
-        # Without initial nodes, the pods are sized for a synthetic cluster.
+        # By default there are ten pods per node. Without initial nodes, 100 pods are sized for a synthetic cluster.
         sizes = {"pods": 10 * len(cluster) or 100, "classes": 20, "seed": 0, **table}
         result: Workload = self.checked(where, Workload.synthetic, **sizes, cluster=cluster or None)
         return result
@@ -481,7 +498,11 @@ class _Reader:
         extra: tuple[str, ...] = (),
         **converters: Callable[[Any, str], Any],
     ) -> Any:
-        """Build a dataclass from the keys of a table. `converters` maps keys to functions that parse their values."""
+        """Build a dataclass from the keys of a table.
+
+        extra      : keys that the caller handles. They are only offered as suggestions for an unknown key
+        converters : by key, a function that parses the value, given the value and its location
+        """
         assert is_dataclass(kind), f"{kind} has no fields to read"
         table = self.table(value, where)
         known = {item.name: item for item in fields(kind) if item.init}
@@ -513,8 +534,9 @@ class _Reader:
         return self.checked("[spot_prices]", SpotPrices, path, start=table.get("start"))
 
     def loads(self, value: Any) -> dict[str, Any]:
-        """Read [loads]: `file` with a series per workload, and the loads of single workloads, which prevail."""
+        """Read [loads]: `file` with a series per workload, and the loads of single workloads, which take precedence."""
         table = {"file": value} if isinstance(value, str) else self.table(value, "[loads]")
+        # A nested table is the load of one workload. The other keys describe the file.
         options = {key: raw for key, raw in table.items() if not isinstance(raw, dict)}
         self.check_keys(options, ("file", "time_unit", "cpu_per_unit", "gaps"), "[loads]")
         loads = {}

@@ -144,6 +144,7 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
 
     # Simulations that were pickled without this attribute used the pooled model.
     gpu_model: GpuModel = "pooled"
+    # These defaults serve the pickles of earlier releases, and the arguments that `__init__` sets only if given.
     controllers: tuple[Controller, ...] = ()
     queue: QueuePolicy = KUBERNETES
     tenant_weights: Mapping[str, float] = {}
@@ -157,6 +158,7 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
     startups: Mapping[str, Duration] = {}
     spot_prices: SpotPrices | None = None
     usage: GivenUsage | None = None
+    # Only copies get other values, from `continuing_dump` and `with_manual_actions`.
     _continues_dump = False
     _actions: tuple[ManualActions, ...] = ()
 
@@ -206,6 +208,7 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
             from k8slab.simulation.adoption.inputs import read_autoscalers
 
             self.autoscalers, self.cluster = read_autoscalers(self.autoscalers, cluster, self.parts)
+        # An empty list needs no check, which saves the import.
         if not isinstance(controllers, tuple | list) or controllers:
             from k8slab.simulation.custom_controllers import checked_controllers
 
@@ -369,6 +372,7 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
         if until is None or until == "completion":
             from k8slab.simulation.runtime.assembly import completion_limits
 
+            # The run starts again with each later time limit, until one is late enough for it to complete.
             for limit_ns in completion_limits(self):
                 run, is_complete = self._simulate(limit_ns, progress, to_completion=True)
                 if is_complete:
@@ -495,7 +499,8 @@ class Simulation(SuggestsNames, metaclass=SuggestsConstructors):
         return manifest
 
     def __repr__(self) -> str:
-        nodes, parts = counted(len(self.cluster), "node"), counted(len(self.parts), "part")
+        nodes = counted(len(self.cluster), "node")
+        parts = counted(len(self.parts), "part")
         return f"<Simulation {self.policy.name}: {nodes}, {parts}, seed {self.seed}>"
 
     def _repr_html_(self) -> str:

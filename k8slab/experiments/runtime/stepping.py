@@ -92,6 +92,7 @@ class _CurrentView(ClusterView):
     def __init__(self, call: Call, rng: np.random.Generator) -> None:
         self._call = call
         self.rng = rng
+        # The version of the state after which `events` begin. `SteppedRun._run_to` resets it.
         self._since = call.parts().state.version
 
     @property
@@ -133,6 +134,8 @@ class SteppedRun(SuggestsNames):
         self._simulation = simulation
         self._to_completion = to_completion
         self._progress = progress
+
+        # Wrap each custom controller so that its actions are recorded for forks. Users see the unwrapped controllers.
         inputs = copy(simulation)
         inputs.controllers = tuple(
             controller if isinstance(controller, RecordedController) else RecordedController(controller)
@@ -141,17 +144,28 @@ class SteppedRun(SuggestsNames):
         self._world = world = assemble(inputs, until_ns)
         self._recorded: tuple[RecordedController, ...] = tuple(world.controllers.values())
         world.controllers = {controller.name: controller.controller for controller in self._recorded}
+
+        # The times up to which the run goes in turn: only `until_ns`, unless it runs to completion. `_target_ns` is the
+        # current one, and None once the run is done.
         self._targets = completion_targets(world) if to_completion else iter([until_ns])
         self._target_ns: int | None = next(self._targets)
+        # The manual actions that the simulation has yet to repeat.
         self._planned = deque(simulation.manual_actions)
+        # The manual actions so far. `actions` appends to `_latest`, and the next advance moves these to `_earlier`.
         self._earlier: tuple[ManualActions, ...] = ()
         self._latest: list[Action] = []
+        # The position for which `_frames` last built frames, and those frames.
         self._latest_frames: tuple[_Position, RunFrames] | None = None
+        # Why the run cannot continue, or "". `_run_to` sets it if a time step raises an exception.
         self._failure = ""
+        # The wall-clock time of all advances.
         self._seconds = 0.0
+
+        # The user's view and actions are those of a custom controller.
         sources = {name: source for controller in self._recorded for name, source in controller.metric_sources.items()}
         self._metrics = metrics_of(world, sources)
-        # Until the first action, the evictor stays out of the run, because it would rule out fast paths.
+        # Until the first action, the evictor stays out of the run, because it would rule out fast paths. It is added to
+        # a detached copy of the world instead, and `_before_action` adds it to the real world.
         detached = replace(world, calendar=Calendar(world.clock), parts=copy(world.parts))
         components = ensure_components(world if self._recorded else detached, simulation.autoscalers)
         self._call = Call(MANUAL, 0, replace(components, metrics=self._metrics))
@@ -253,6 +267,7 @@ class SteppedRun(SuggestsNames):
                     return False
                 on_step(now_ns)
                 if every_ns is None:
+                    # The next time step, or the next usage sample if that is earlier.
                     next_ns = min(world.calendar.next_ns(), (now_ns // RESOLUTION_NS + 1) * RESOLUTION_NS)
                 else:
                     next_ns = now_ns + every_ns
@@ -325,7 +340,8 @@ class SteppedRun(SuggestsNames):
 
     def _counts_text(self) -> str:
         state = self._world.state
-        nodes, pods = counted(int(state.node_alive.sum()), "node"), counted(int((state.pod_node >= 0).sum()), "pod")
+        nodes = counted(int(state.node_alive.sum()), "node")
+        pods = counted(int((state.pod_node >= 0).sum()), "pod")
         return f"{nodes}, {pods} bound, {len(state.pending_rows()):,} pending"
 
     def __reduce__(self) -> Never:
@@ -335,6 +351,7 @@ class SteppedRun(SuggestsNames):
 
     @contextmanager
     def _advancing(self, goal_ns: int) -> Iterator[Callable[[int], None]]:
+        """Yield the function to call after each time step. Show progress, count the time, and convert Ctrl-C."""
         end_ns = self._expected_end_ns if goal_ns >= self._world.until_ns else goal_ns
         started = time.perf_counter()
         try:
@@ -359,6 +376,8 @@ class SteppedRun(SuggestsNames):
             if self._latest:
                 self._earlier += (ManualActions(call.now_ns, tuple(self._latest)),)
                 self._latest.clear()
+
+            # Simulate until the goal, the current target or the next planned actions, whichever comes first.
             stop_ns = min(goal_ns, self._target_ns, planned[0].at_ns if planned else goal_ns)
             try:
                 world.calendar.run_until(stop_ns, on_step)
@@ -367,6 +386,8 @@ class SteppedRun(SuggestsNames):
                 raise
             finally:
                 call.now_ns = world.clock.now()
+
+            # Move on to the next target if this one is reached, and repeat the actions that are due.
             while self._target_ns is not None and self._target_ns <= stop_ns:
                 self._target_ns = next(self._targets, None)
             if planned and planned[0].at_ns == stop_ns and not self.is_done:
@@ -376,6 +397,7 @@ class SteppedRun(SuggestsNames):
                 return
 
     def _before_action(self) -> None:
+        """Add the components that actions need, such as the evictor, to the world. Each manual action calls this."""
         self._check_running()
         components = ensure_components(self._world, self._simulation.autoscalers)
         self._call.components = replace(components, metrics=self._metrics)

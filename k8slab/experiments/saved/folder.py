@@ -196,6 +196,7 @@ def _csv_parts(frame: pd.DataFrame) -> Iterator[bytes]:
     """Yield a table as CSV in parts, so that a large one needs little memory."""
     yield csv_bytes(frame.iloc[:_ROWS_PER_WRITE])
     for first in range(_ROWS_PER_WRITE, len(frame), _ROWS_PER_WRITE):
+        # `csv_bytes` always writes a header. Numbers as headings keep it to one line, which is then removed.
         part = frame.iloc[first : first + _ROWS_PER_WRITE].set_axis(range(frame.shape[1]), axis=1)
         yield csv_bytes(part).partition(b"\n")[2]
 

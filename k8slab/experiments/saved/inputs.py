@@ -42,14 +42,13 @@ def encode_inputs(cluster: Cluster, workload: Workload) -> dict[str, bytes]:
 
 def decode_inputs(files: Mapping[str, bytes]) -> tuple[Cluster, Workload]:
     """Reverse `encode_inputs`. Other files are ignored."""
-    with (
-        tempfile.TemporaryDirectory() as temporary,
-        collected_warnings(),
-    ):  # the result lists the notices of the original inputs
+    # The warnings are dropped, because the result lists the notices of the original inputs.
+    with tempfile.TemporaryDirectory() as temporary, collected_warnings():
         folder = Path(temporary)
         for name, content in files.items():
             (folder / Path(name).name).write_bytes(content)
-        cluster, workload = Cluster.load(folder / _CLUSTER), Workload.load(folder / _WORKLOAD)
+        cluster = Cluster.load(folder / _CLUSTER)
+        workload = Workload.load(folder / _WORKLOAD)
         for file in folder.iterdir():
             forget_input(file)
     details = json.loads(files[_DETAILS])

@@ -1,4 +1,9 @@
-"""`load`, which reopens a saved result."""
+"""`load`, which reopens a saved result.
+
+The *index*, result.json, names the kind of result and lists its files. The *archive*, inputs.zip, holds the inputs and
+the *decisions*, which are the fields of a placement. Where a result would compute a cached property by running again,
+the loader fills that property through `vars()`.
+"""
 
 from __future__ import annotations
 
@@ -201,7 +206,9 @@ def _policies(entries: list[dict[str, Any]], custom: tuple[Policy, ...]) -> tupl
 
 
 def _placement(cluster: Cluster, workload: Workload, policy: Policy, decisions: Mapping[str, Any]) -> Placement:
+    """Rebuild a placement from its fields. This reverses `writing._decisions`."""
     values: dict[str, Any] = dict(decisions["values"])
+    # JSON has turned the tuples into lists.
     values |= {name: tuple(value) for name, value in values.items() if isinstance(value, list)}
     values["evictions"] = tuple(Eviction(*eviction) for eviction in values["evictions"])
     for name, array in decisions["arrays"].items():

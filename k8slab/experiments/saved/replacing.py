@@ -50,6 +50,8 @@ def replace_earlier_result(output: OutputFolder, report: Callable[[], str]) -> N
     earlier = read_json(output.folder, INDEX)
     if not (isinstance(earlier["files"], dict) and isinstance(earlier.get(SIDE_FILES, {}), dict)):
         return  # A damaged index does not tell which files are the user's.
+    # `index` is the new index, which is still staged. `remaining` collects the checksums of the earlier result's files
+    # that the new result does not overwrite.
     index = read_json(written[INDEX].parent, INDEX)
     remaining = _side_files(output.folder, earlier)
     # The tables of another kind of result stay, because programs save two kinds into one folder.

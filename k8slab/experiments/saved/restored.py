@@ -58,6 +58,7 @@ class UnavailablePlugin:
             "Pass its policy, as in k8slab.load(path, policies=[...])"
         )
 
+    # The methods through which a score or a filter is run.
     raw = normalize = refuse = _fail
 
 
@@ -85,6 +86,8 @@ class _SavedSimulation:
 
 
 class _SavedFrames(RunFrames):
+    """The frames of a loaded result. A frame that was not saved cannot be computed."""
+
     @cached_property
     def jobs(self) -> pd.DataFrame:
         if "jobs" not in self._cache:
@@ -117,7 +120,7 @@ class SavedRun(SavedExplanations, Run):
         self.interrupted = self._manifest["interrupted"]
         self.seconds = float("nan")
         frames = {name: reader.frame(name) for name in reader.frame_names if name != "summary"}
-        # Earlier releases did not save the causes of waits.
+        # Earlier releases did not save the causes of waits. Their tables are saved as frames, and are taken out here.
         has_causes = self._attributes.get("has_wait_tables", False)
         self.wait_tables = WaitTables(*map(frames.pop, WaitTables._fields)) if has_causes else None
         checks = self._attributes.get("wait_checks")

@@ -106,6 +106,7 @@ def write_run(run: Run, output: OutputFolder, suffix: str) -> dict[str, Path]:
 
 
 def _decisions(placement: Placement) -> dict[str, Any]:
+    """Return the fields of a placement as JSON-compatible data: its arrays, and its other values."""
     values = {field.name: getattr(placement, field.name) for field in fields(placement)}
     decisions: dict[str, Any] = {"arrays": {}, "values": {}}
     for name, value in values.items():

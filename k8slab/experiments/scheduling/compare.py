@@ -239,6 +239,7 @@ def _compare_on_suite(
     from k8slab.experiments.suites.runs import run_suite
 
     if policies is None:
+        # The default policies depend on the input. Take the longest list, which includes the GPU policies if any does.
         defaults = (_default_policies(*instance(suite, name, seeds[0]), "devices") for name in suite.inputs)
         chosen = _checked_policies(max(defaults, key=len))
         subject = None
@@ -366,6 +367,7 @@ def _has_hash(result: Comparison, sha256: str) -> bool:
     """
     if result.content_hash() == sha256:
         return True
+    # Try the hash with "stepwise" as the path of each set of policies for which an older release recorded that path.
     by_devices = [policy for policy in result.policies if "GpuDevices" in policy.plugin_names]
     custom = {policy.name for policy in by_devices} - {*gpu_policy_names()}
     with_random_ties = {policy.name for policy in by_devices if policy.ties == "random"}

@@ -1,4 +1,8 @@
-"""Choose the changes to test from the causes of waiting."""
+"""Choose the changes to test from the causes of waiting.
+
+The input, `checked`, has one row for each moment at which a wait was checked. Its column `cause` has the cause, `also`
+has a second obstacle or "", and `weight_ns` has the waiting time that the moment stands for.
+"""
 
 from __future__ import annotations
 

@@ -56,6 +56,7 @@ def spread_of(pairs: Sequence[Pair]) -> Spread:
     percents = [_removed_percent(pair.before_ns, pair.after_ns) for pair in telling]
     total = _removed_percent(sum(pair.before_ns for pair in pairs), sum(pair.after_ns for pair in pairs))
     count = len(telling)
+    # The sign test: the probability of at least so many shorter waits, if each seed were a toss of a coin.
     shorter = sum(percent > 0 for percent in percents)
     p_value = sum(math.comb(count, more) for more in range(shorter, count + 1)) / 2**count
     if total < NEGLIGIBLE_PERCENT:
@@ -70,4 +71,5 @@ def spread_of(pairs: Sequence[Pair]) -> Spread:
 
 
 def _removed_percent(before_ns: float, after_ns: float) -> float:
+    """Return the share of a wait that was removed. It is minus infinity if there was no wait before."""
     return 100 * (1 - after_ns / before_ns) if before_ns else -math.inf

@@ -19,7 +19,12 @@ if TYPE_CHECKING:
 
 
 class _Original(NamedTuple):
-    """The run without a remedy, with a further seed."""
+    """The run without a remedy, with a further seed.
+
+    outcome    : its waits and its cost
+    until_ns   : when it ended
+    arrived_ns : the `first_arrival_ns` of the subject, which shows whether a name still means the same pod or job
+    """
 
     outcome: Outcome
     until_ns: int
@@ -27,9 +32,11 @@ class _Original(NamedTuple):
 
 
 class Confirmation:
-    """The runs with further seeds. Those without a remedy are shared by all remedies.
+    """Repeats a run with further seeds, with and without a remedy. All remedies share the runs without a remedy.
 
-    seeds : the number of seeds, with the run's own. They are those of `Run.counterfactual`
+    subject : whose waiting is measured
+    base    : the outcome of `run` itself
+    seeds   : the number of seeds, including that of `run`. They are the seeds that `Run.counterfactual` uses
     """
 
     def __init__(
@@ -41,6 +48,7 @@ class Confirmation:
         self._seeds = range(run.simulation.seed + 1, run.simulation.seed + seeds)
         self._workers = workers
         self._bar = bar
+        # The run without a remedy for each further seed. `_repeat` adds a seed when it first runs that seed.
         self._originals: dict[int, _Original] = {}
 
     def spread(self, change: Change, outcome: Outcome) -> Spread:
@@ -60,7 +68,9 @@ class Confirmation:
 
     def _repeat(self, change: Change, seeds: Sequence[int]) -> dict[int, Outcome]:
         """Return the outcomes with a remedy by seed. A seed with which either run fails is left out."""
-        simulation, subject, span = self._run.simulation, self._subject, span_of(self._run)
+        simulation = self._run.simulation
+        subject = self._subject
+        span = span_of(self._run)
         known = self._originals
 
         def run_pair(seed: int) -> tuple[_Original, Outcome] | None:
@@ -76,6 +86,7 @@ class Confirmation:
                 except (InputError, PluginError):
                     return None
 
+        # The results are keyed by the position of their seed. Each is the original run and the changed outcome.
         results = dict(execute(run_pair, seeds, self._workers, self._bar.tick))
         outcomes = {}
         for index, result in results.items():

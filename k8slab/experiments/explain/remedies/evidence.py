@@ -47,7 +47,12 @@ class Example(NamedTuple):
 
 
 class Evidence:
-    """The checked moments at which a cause holds."""
+    """The checked moments at which a cause holds.
+
+    `moments` has one row for each time at which a wait was checked: the `pod`, the time `at_ns`, and the `weight_ns` of
+    waiting that the moment stands for. `subject` and `setting` name what held the pod back, such as a queue or a delay.
+    The properties examine only a few of these moments, the `examples`.
+    """
 
     def __init__(self, diagnosis: Diagnosis, cause: Cause, moments: pd.DataFrame) -> None:
         self.run = diagnosis.run
@@ -91,6 +96,7 @@ class Evidence:
         is_fixed = np.ones(len(self.simulation.cluster), dtype=np.bool_)
         if (cloud := self.run.world.parts.cloud) is not None:
             is_fixed[[lease.node_row for lease in cloud.leases if 0 <= lease.node_row < len(is_fixed)]] = False
+        # Count in how many examples each set of usable nodes occurs.
         usable = (np.flatnonzero(example.matching & example.large_enough & is_fixed) for example in self.examples)
         counts = Counter(tuple(rows.tolist()) for rows in usable if len(rows))
         # The most frequent set is returned however rare it is.
@@ -120,6 +126,7 @@ class Evidence:
         """The workloads of the waiting pods, or none if any of the pods is bare or belongs to a DaemonSet."""
         world = self.run.world
         owners = np.unique(world.state.pod_owner[[example.row for example in self.examples]]).tolist()
+        # The owners are sorted, and a pod without a workload has the owner -1.
         if owners[0] < 0 or any(world.workloads.spec(owner).kind == "DaemonSet" for owner in owners):
             return []
         return [world.workloads.names[owner] for owner in owners]
@@ -146,6 +153,7 @@ class Evidence:
         """Whether each waiting pod requests a resource that no node or node group has at all."""
         world = self.run.world
         groups = [] if world.parts.cloud is None else world.parts.cloud.groups
+        # One row for each resource, and one column for each node and node group.
         amounts = np.column_stack([world.state.allocatable, *(group.template.capacity for group in groups)])
         return all(example.pod.requests[0][~amounts.any(axis=1)].any() for example in self.examples)
 
@@ -156,6 +164,7 @@ class Evidence:
         cloud = self.run.world.parts.cloud
         of_groups = [] if cloud is None else [group.node_taints() for group in cloud.node_groups]
         keys: Counter[str] = Counter()
+        # Each untolerated taint counts once for each large enough node and each node group that has it.
         for example in self.examples:
             of_nodes = [column.values[code] for code in column.codes[example.large_enough].tolist()]
             for taints, nodes in Counter([*of_nodes, *of_groups]).items():

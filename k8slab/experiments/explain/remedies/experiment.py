@@ -64,7 +64,11 @@ def find_remedies(
 
 
 class _Experiment:
-    """The remedies of one run, which are tested in rounds."""
+    """The remedies of one run, which are tested in rounds. Call `run`, then `confirm`, and then `findings`.
+
+    A candidate is a change followed by its stronger forms. Each round tests the first step of the untested candidates.
+    If a change removes too little of the wait, `_record` replaces the candidate by its remaining steps.
+    """
 
     def __init__(self, run: Run, queue: str | None, name: str | None, kind: str | None, max_runs: int) -> None:
         self._subject = find_subject(run, name, kind)
@@ -75,13 +79,16 @@ class _Experiment:
         self._run = run
         self._findings = Findings(run, queue, self._subject, measure(run, self._subject, run.until_ns))
         self._candidates = self._choose()
+        # The labels of the changes that have been run, and by label the changes that ran without an error.
         self._tested: set[str] = set()
         self._results: dict[str, tuple[Change, Outcome]] = {}
         self.most_runs = min(max_runs, sum(len(candidate.steps) for candidate in self._candidates))
         self._first_round = math.ceil(_FIRST_ROUND * max_runs)
 
     def _choose(self) -> list[Candidate]:
-        diagnosis, subject = self._run.diagnosis, self._subject
+        """Find the causes of the subject's waits, and return the candidates for them, by decreasing weight."""
+        diagnosis = self._run.diagnosis
+        subject = self._subject
         if not self._findings.base.wait_ns:
             return []
         if subject.name is None:
@@ -127,7 +134,9 @@ class _Experiment:
             bar.advance()
 
     def _test(self, batch: Sequence[Candidate], workers: int | None, bar: ProgressBar) -> None:
-        simulation, subject = self._run.simulation, self._subject
+        """Run the first step of each candidate in parallel, and record the outcomes."""
+        simulation = self._run.simulation
+        subject = self._subject
         span = span_of(self._run)
         horizon_ns = self._run.until_ns
 

@@ -56,6 +56,7 @@ class Row(NamedTuple):
 
 def shortlist(rows: Sequence[Row]) -> list[Row]:
     """Return the remedy to recommend, and if it adds cost, the best remedy that adds none. Either can be missing."""
+    # Among the remedies that help about as much as the most effective one, the cheapest is best.
     usable = [row for row in rows if row.applicable and row.seed_check != SeedCheck.CHANCE]
     helpful = [row for row in usable if row.expected_percent >= NEGLIGIBLE_PERCENT]
     if not helpful:
@@ -162,7 +163,7 @@ class Findings:
         return most if len(longer_ns) == 1 else f"{counted(len(longer_ns), unit)}, most of all {most}"
 
     def _growth(self, outcome: Outcome) -> float:
-        """Return the largest relative increase of a resource of the initial nodes, by nodes without a price."""
+        """Return the largest relative increase of a resource of the initial nodes, counting only unpriced nodes."""
         before = self.base.capacity[self.base.capacity > 0].drop(PODS, errors="ignore")
         added = (outcome.capacity - outcome.priced) - (self.base.capacity - self.base.priced)
         return float((added[before.index] / before).max()) if len(before) else 0.0
@@ -203,6 +204,9 @@ class Findings:
         named = {row.remedy for row in chosen}
         # Move the recommended remedy to the front. The sort is stable, so the others keep their order.
         rows.sort(key=lambda row: not (chosen and row is chosen[0]))
+
+        # A doubt is minor if it concerns no recommended remedy. The failed and untested remedies, the gaps, are minor
+        # if the recommended remedy suffices.
         doubts = {f"With {_quoted(sorted(labels))}: {doubt}": labels for doubt, labels in self._doubts.items()}
         gaps = sorted(self._failures)
         if untested:

@@ -1,4 +1,9 @@
-"""The remedies. Each function returns the remedies of one kind that apply to a run. The list can be empty."""
+"""The remedies. Each function returns the remedies of one kind that apply to a run. The list can be empty.
+
+`candidates` maps each cause of waiting to some of these functions. Their `Evidence` describes the pods that waited for
+that cause. A `Change` has a label, a function of `k8slab.simulation.changes`, and that function's positional and
+keyword arguments. A *pool* is the single node that stands for a whole machine in a replay.
+"""
 
 from __future__ import annotations
 
@@ -32,20 +37,27 @@ from k8slab.units import counted, duration_ns, format_duration, joined
 # A change, followed by the stronger forms that are tested if it removes too little.
 Steps = tuple[Change, ...]
 
+# The successive steps of a remedy: factors on the nodes, on a limit or quota, and on the observed overuse of memory.
 _CAPACITY_FACTORS: Final = (1.25, 2, 4)
 _LIMIT_FACTORS: Final = (2, 4, 16)
 _REQUEST_MARGINS: Final = (1, 1.25)
+# A faster boot takes the median boot time divided by this.
 _BOOT_DIVISOR: Final = 5
+# New nodes are copies of at most this many existing nodes.
 _MAX_MODELS: Final = 12
+# At most this many taints get a remedy that tolerates them.
 _MAX_TAINTS: Final = 2
 _LOWEST_PRIORITY: Final = -(2**31)
+# For each setting that can delay a scale-up, the autoscaler's arguments that shorten the delay.
 _SHORT_DELAYS: Final[dict[str, dict[str, Any]]] = {
     "new_pod_delay": {"new_pod_delay": 0},
     "scan_interval": {"scan_interval": "1s"},
     "batch_max": {"batch_idle": "100ms", "batch_max": "1s"},
 }
+# The settings after which an autoscaler gives up on a node that has not joined, and the factor that extends them.
 _TIMEOUTS: Final = ("max_node_provision_time", "registration")
 _TIMEOUT_FACTOR: Final = 4
+# The longer times for which Karpenter and cluster-autoscaler keep a node that is not needed.
 _CONSOLIDATION_DELAYS: Final = ("15m", "1h", "4h")
 _UNNEEDED_TIME: Final = "1h"
 # The nodes that are kept running, as a multiple of the most that the run had.
@@ -76,6 +88,7 @@ def _is_pool(cluster: Cluster) -> bool:
 
 
 def _more_nodes(cluster: Cluster, rows: Ints) -> Steps:
+    """Return steps that add more and more copies of the nodes in `rows`."""
     steps = []
     for count in sorted({math.ceil(len(rows) * (factor - 1)) for factor in _CAPACITY_FACTORS}):
         like = [str(cluster.names[row]) for row in _models(cluster, rows, count)]
@@ -105,6 +118,7 @@ def _features(cluster: Cluster) -> Ints:
 
 def _models(cluster: Cluster, rows: Ints, count: int) -> list[int]:
     """Choose a few of the nodes in `rows`, with about the same mix of sizes, taints and labels as all of `rows`."""
+    # `kinds` numbers the kind of each node, and `first` has the position in `rows` of the first node of each kind.
     _, first, kinds = np.unique(_features(cluster)[:, rows], axis=1, return_index=True, return_inverse=True)
     size = min(count, _MAX_MODELS)
     # Sort the nodes by kind, cut them into `size` equal parts, and take the kind in the middle of each part.
@@ -140,6 +154,7 @@ def more_nodes_for_memory(evidence: Evidence) -> list[Steps]:
     """Add nodes like the nodes that ran short of memory, or let the autoscaler add more."""
     memory = evidence.run.world.memory
     cluster = evidence.simulation.cluster
+    # The initial nodes that had memory pressure.
     rows = np.unique([pressure.node for pressure in memory.pressures if pressure.node < len(cluster)] if memory else [])
     if evidence.run.world.parts.cloud is not None:
         return higher_maximum(evidence) if any(example.is_at_limit for example in evidence.examples) else []
@@ -244,6 +259,7 @@ def faster_boot(evidence: Evidence) -> list[Steps]:
     cloud = evidence.run.world.parts.cloud
     if cloud is None or not node_autoscalers(evidence.simulation):
         return []
+    # The boot of a node that never joined counts until the end of its lease or of the run.
     launched = [lease for lease in cloud.leases if lease.joined_ns > 0]
     boots_ns = [min(lease.joined_ns, lease.ended_ns, evidence.run.until_ns) - lease.launched_ns for lease in launched]
     seconds = max(int(np.median(boots_ns or [0]) / SECOND_NS / _BOOT_DIVISOR), 1)
@@ -373,6 +389,7 @@ def _kueue_config(evidence: Evidence) -> KueueConfig:
 
 
 def _higher_quota(evidence: Evidence, along_with: str, **keywords: Any) -> Steps:
+    """Return steps that multiply the quota. `along_with` names what `keywords` enlarge as well, or is ""."""
     # A queue without a quota of its own borrows all that it uses.
     owners = _kueue_config(evidence).cluster_queues
     queues = [name for name in evidence.frequent("subject") if any(quota.nominal for quota in owners[name].quotas)]
@@ -483,6 +500,7 @@ def arrival_order(evidence: Evidence) -> list[Steps]:
 
 
 def _queues(evidence: Evidence, *names: str) -> list[Steps]:
+    """Return one remedy for each of these queue policies, except the run's own, which switches to that policy."""
     queue = evidence.simulation.queue
     others = [name for name in names if name != queue.name]
     # A queue that has a topology keeps it, and only its order changes.
