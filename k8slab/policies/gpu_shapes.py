@@ -1,4 +1,8 @@
-"""GPU request shapes in the kernels' format, and the target workload against which fragmentation is measured."""
+"""GPU request shapes in the kernels' format, and the target workload against which fragmentation is measured.
+
+A shape is what matters of a pod's request: its CPU, its GPUs and the GPU models that it accepts. The target workload,
+which the code calls `typical`, is the most frequent shapes with their numbers of pods.
+"""
 
 from __future__ import annotations
 
@@ -99,17 +103,14 @@ def counted_shapes(typical: Any) -> tuple[ShapeCount, ...]:
 
 def _checked_shape(cpu: int, milli: int, devices: int, models: str | None, pods: int) -> ShapeCount:
     row = (int(cpu), int(milli), int(devices), "|".join(accepted_models(models or "")), int(pods))
-    # The row is a ShapeCount: mCPU, milli per device, devices, models and pods.
-    no_gpu = row[1] == row[2] == 0
-    is_shared_gpu = 0 < row[1] < MILLI_PER_GPU and row[2] == 1
-    if (
-        row[0] < 0
-        or row[4] < 1
-        or not (no_gpu or is_shared_gpu or (row[1] == MILLI_PER_GPU and 0 < row[2] <= MAX_DEVICES))
-    ):
+    cpu, milli, devices, _, pods = row
+    no_gpu = milli == devices == 0
+    is_shared_gpu = 0 < milli < MILLI_PER_GPU and devices == 1
+    is_whole_gpus = milli == MILLI_PER_GPU and 0 < devices <= MAX_DEVICES
+    if cpu < 0 or pods < 1 or not (no_gpu or is_shared_gpu or is_whole_gpus):
         raise InputError(
-            f"typical: invalid row of {row[0]:,} mCPU, {row[1]:,} milli per GPU, {counted(row[2], 'GPU')} and "
-            f"{counted(row[4], 'pod')}; expected at least 1 pod, with no GPU, a share of one GPU "
+            f"typical: invalid row of {cpu:,} mCPU, {milli:,} milli per GPU, {counted(devices, 'GPU')} and "
+            f"{counted(pods, 'pod')}; expected at least 1 pod, with no GPU, a share of one GPU "
             f"(1 to {MILLI_PER_GPU - 1} milli) or up to {MAX_DEVICES} whole GPUs ({MILLI_PER_GPU} milli each)"
         )
     return row
@@ -151,7 +152,10 @@ def build_typical(frequent: Sequence[tuple[Shape, int]], pods: int, models: Sequ
     shapes = to_kernel_shapes([shape for shape, _ in frequent], models)
     number = np.array([count for _, count in frequent], dtype=np.int64)
     total = int(number.sum())
+    # A shape's weight is its share of the selected pods.
     weight = number / pods if total == pods else (number / pods) / (total / pods)
+    # The steps are the distinct requests in ascending order. All free amounts from one step up to the next fit the same
+    # shapes, so the lookup tables need only one entry for each step.
     cpu_steps = np.unique(shapes.cpu)
     milli_steps = np.unique(shapes.milli[shapes.milli > 0])
     # For each CPU step, the shapes whose request fits. Step 0 is below every request.

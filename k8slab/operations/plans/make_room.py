@@ -45,8 +45,12 @@ _OTHER_CHOICE: Final = Notice(
 
 
 class _Request(NamedTuple):
-    """The cluster with the pods to make room for, which are `rows`, and what is known against them beforehand.
+    """The pods to make room for.
 
+    name        : what the answer calls these pods
+    cluster     : the cluster, which includes these pods
+    rows        : their rows in the cluster's state
+    unevaluated : what is known before the search to make a plan uncertain
     is_manifest : whether the pods exist only after the moves
     """
 
@@ -69,11 +73,11 @@ def make_room(
     """Return the plan of `ClusterWhatIf.make_room`."""
     # Preemption is what the plan is there to avoid.
     policy = baseline.policy.map_profiles(lambda profile: replace(profile, post_filter=None))
-    patient = replace(baseline, policy=policy, steady_states={})
+    without_preemption = replace(baseline, policy=policy, steady_states={})
     if isinstance(workload, str) and not (workload == "-" or Path(workload).is_file()):
-        request = _named(Settled(patient, move_local_data=move_local_data, allow=allow), workload, namespace)
+        request = _named(Settled(without_preemption, move_local_data=move_local_data, allow=allow), workload, namespace)
     else:
-        request = _applied(patient, workload, namespace, move_local_data=move_local_data, allow=allow)
+        request = _applied(without_preemption, workload, namespace, move_local_data=move_local_data, allow=allow)
     plan = _Planner(request, effort).plan(baseline)
     if not plan.commands:
         return plan
@@ -94,6 +98,7 @@ def _evictions(cluster: Settled, moves: pd.DataFrame) -> tuple[Evict, ...]:
         on_node[pods[name].node].add(name)
     steps = []
     for name, node in zip(moves["pod"], moves["to_node"], strict=True):
+        # After the move, the step waits until the new node has as many pods with the replacement's labels as planned.
         on_node[pods[name].node].discard(name)
         on_node[node].add(name)
         labels = _selector(dump, objects[name])
@@ -150,6 +155,7 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
     """Find the pods without a node in the dump that have a name, or whose workload or gang has it."""
     rows = _not_running(cluster)
     gangs = cluster.state.pod_columns(rows).labels.get(GANG)
+    # `groups` has the rows for each name of a pod, workload or gang. `gang_of` has each row's gang, or "".
     groups: dict[str, list[int]] = {}
     gang_of = {}
     for index, row in enumerate(rows.tolist()):
@@ -160,6 +166,7 @@ def _named(cluster: Settled, name: str, namespace: str | None) -> _Request:
             groups.setdefault(key, []).append(row)
     bare = name.rpartition("/")[2]
     matches = [key for key in groups if key == name]
+    # Without an exact match, accept NAME, KIND/NAME and KIND/NAMESPACE/NAME.
     if not matches and (name == bare or name.partition("/")[0].lower() in _KINDS):
         scope = name.split("/")[1] if name.count("/") == 2 else namespace
         matches = [key for key in groups if key.partition("/")[2] == bare and scope in (None, key.partition("/")[0])]
@@ -211,17 +218,21 @@ def _not_running(cluster: Settled) -> Ints:
 
 
 class _Planner:
+    """Searches the moves for one request, and builds the plan from them."""
+
     def __init__(self, request: _Request, effort: Effort) -> None:
         self._request = request
         self._cluster = cluster = request.cluster
         self._effort = effort
         staying = [*_not_running(cluster), *(item.pod for item in cluster.blockers)]
         movable = np.setdiff1d(cluster.relocating, staying)
+        # The model has the requested pods, whose home node is -1, and the running pods that may move.
         rows = np.concatenate([request.rows, movable])
         home = np.concatenate([np.full(len(request.rows), -1), cluster.state.pod_node[movable]]).astype(np.int64)
         self._problem: Problem = read_problem(
             cluster.policy, cluster.without(rows), cluster.state.pod_columns(rows), home
         )
+        # The state row of each pod of the model.
         self._rows = rows[self._problem.order]
 
     def plan(self, baseline: Baseline) -> RoomPlan:
@@ -232,6 +243,7 @@ class _Planner:
         bound = search.lower_bound()
         nodes = cluster.state.pod_node[targets].astype(np.int64)
         moves: list[Move] = []
+        # If the scheduler has already found a node for every requested pod, nothing needs to move.
         if (nodes < 0).any():
             found = None if math.isinf(bound) else search.run()
             moves, nodes, is_schedulers_choice = self._verified(found or [])
@@ -278,6 +290,8 @@ class _Planner:
         cluster = self._cluster
         home = self._problem.model.home
         targets = self._request.rows
+        # The verifier numbers the requested pods first, and then the running pods that move. `index_of` translates a
+        # pod of the model to that number.
         waiting = [item for item in found if home[item.pod] >= 0]
         index_of = {item.pod: len(targets) + index for index, item in enumerate(waiting)}
         rows = np.concatenate([targets, self._rows[list(index_of)]])
@@ -285,6 +299,7 @@ class _Planner:
         failure: tuple[list[Move], Ints, bool] = [], targets[:0], False
         for pod, index in index_of.items():
             verifier.assume(index, int(home[pod]))
+        # Make every move that is possible now, and repeat, because one move may free the room for another.
         done: list[Move] = []
         while waiting:
             possible = [item for item in waiting if verifier.relocate(index_of[item.pod], item.node)]
@@ -292,20 +307,25 @@ class _Planner:
                 return failure
             done += possible
             waiting = [item for item in waiting if item not in possible]
+
+        # Let the scheduler choose the nodes of the requested pods.
         new = list(range(len(targets)))
         for index in new:
             verifier.assume(index, verifier.scheduler_choice(index))
         if (verifier.node_of[new] >= 0).all():
             return done, verifier.node_of[new], True
+
+        # The scheduler has run out of room. Undo its choices, and try the nodes that the search has chosen.
         for index in new:
             verifier.assume(index, -1)
         planned = {int(self._rows[item.pod]): item.node for item in found}
         wanted = np.array([planned.get(row, -1) for row in targets.tolist()])
-        return (
-            failure
-            if not found or verifier.place(new, wanted, cluster.nodes.alive)
-            else (done, verifier.node_of[new], False)
-        )
+        if not found:
+            return failure
+        rejected = verifier.place(new, wanted, cluster.nodes.alive)
+        if rejected:
+            return failure
+        return done, verifier.node_of[new], False
 
     def _causes(self) -> dict[int, Cause]:
         """Return why the largest new pod cannot use a node even if all pods leave that may move."""
@@ -314,12 +334,14 @@ class _Planner:
         model = problem.model
         pod_class = model.class_of[np.flatnonzero(model.home < 0)[0]]
         allowed = model.allowed[model.mask_of[pod_class]]
+        # bool[N, R]: whether a node has too little of a resource even without the pods that may move.
         lacking = (model.request[pod_class] > 0) & (model.request[pod_class] > problem.room)
         causes = dict.fromkeys(np.flatnonzero(~allowed).tolist(), Cause(RULED_OUT, self._request.name))
         rows = [cluster.nodes.schema.index(problem.resources[resource]) for resource in problem.exact.tolist()]
         is_large_enough = (model.request[pod_class, problem.exact] <= cluster.nodes.allocatable[rows].T).all(axis=1)
         for node in np.flatnonzero(allowed & lacking.any(axis=1)).tolist():
             causes[node] = Cause(f"the node has too little {problem.resources[lacking[node].argmax()]}, whatever moves")
+        # On a node that is large enough, name a pod that may not move instead. In reverse, a node's first blocker wins.
         for item in reversed(cluster.blockers):
             if item.pod in cluster.pods and item.node in causes and allowed[item.node] and is_large_enough[item.node]:
                 causes[item.node] = Cause(item.text_with_hint, cluster.subject(item.pod))

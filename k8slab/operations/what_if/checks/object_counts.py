@@ -44,10 +44,11 @@ def check_object_counts(manifests: Iterable[Item], namespace: str, before: Dump,
         return
     applied = (OtherName.of(item, namespace) for item in manifests if item.kind not in API_VERSIONS)
     existing = _by_resource(before.other_names)
-    for key, names in _by_resource(applied).items():
+    for (own_namespace, resource), names in _by_resource(applied).items():
+        in_dump = existing[own_namespace, resource]
         for quota in quotas:
-            if quota.namespace == key[0] and key[1] in quota.spec.quantities("hard"):
-                _check_count(quota, key[1], len(existing[key]), len(names - existing[key]), after.report)
+            if quota.namespace == own_namespace and resource in quota.spec.quantities("hard"):
+                _check_count(quota, resource, len(in_dump), len(names - in_dump), after.report)
 
 
 def counts_objects(quota: ApiObject) -> bool:
@@ -65,9 +66,14 @@ def _by_resource(names: Iterable[OtherName]) -> defaultdict[tuple[str, str], set
 
 
 def _check_count(quota: ApiObject, resource: str, in_dump: int, not_in_dump: int, report: Report) -> None:
-    """Compare with the limit. Manifests that are not in the dump may update objects that only the status counts."""
+    """Report a quota that the manifests certainly exceed, or else one that they may exceed.
+
+    in_dump     : the counted objects that the dump has
+    not_in_dump : the counted manifests that it lacks. Each is new, or updates an object that only the status counts
+    """
     limit = quota.spec.quantities("hard")[resource]
     used = max(in_dump, (quota.previous or quota).status.quantities("used").get(resource, 0))
+    # Afterward, there are at least `fewest` objects, and at most `used + not_in_dump`.
     fewest = in_dump + not_in_dump
     if fewest > max(used, limit):
         report.add("refused-manifest", f"objects beyond {resource} of {quota.title}")
