@@ -1,4 +1,8 @@
-"""Among drains that save the same, find one that disturbs less."""
+"""Among drains that save the same, find one that disturbs less.
+
+A drain is a list of nodes in the order in which they are emptied. `Disturbances` measures what a drain does to the
+workloads, and `GentleSearch` exchanges drained nodes for other nodes of the same total cost.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,9 @@ class Disturbances:
         rows = cluster.relocating
         subjects, subject_of = np.unique([cluster.subject(row) for row in rows.tolist()], return_inverse=True)
         entries = np.ones(len(rows), dtype=np.int64), (subject_of, cluster.state.pod_node[rows])
+        # int64[workload, node]: the number of pods. A pod without a workload counts as a workload of its own.
         self._pods = sparse.csr_array(entries, shape=(len(subjects), len(cluster.nodes)))
+        # The following arrays are by workload. `_can_go_down` says whether evicting all its pods counts as an outage.
         self._replicas = np.bincount(subject_of, minlength=len(subjects))
         self._is_job = np.zeros(len(subjects), dtype=np.bool_)
         self._is_job[subject_of] = [cluster.pods[row].is_batch for row in rows.tolist()]
@@ -76,6 +82,7 @@ class Disturbances:
         by_node = self._pods.T
         outages = by_node @ (self._can_go_down & (self._replicas == 1))
         jobs = by_node @ self._is_job
+        # lexsort sorts the nodes by its last key first, and argsort turns that order into a position for each node.
         return np.argsort(np.lexsort((by_node.sum(axis=1), jobs, outages)))
 
 
@@ -98,9 +105,11 @@ class GentleSearch:
         self._feasible = feasible
         self._is_exhausted = is_exhausted
         self._ranks = disturbances.ranks()
+        # The best drain so far, as a list and as a mask, and its disturbance. `_adopt` sets all three.
         self._nodes: Ints = np.zeros(0, dtype=np.int64)
         self._is_drained: Mask = np.zeros(len(cost), dtype=np.bool_)
         self._lowest = Disturbance(0, 0, 0)
+        # The packed masks of the drains that `feasible` has rejected.
         self._infeasible: set[bytes] = set()
 
     def run(self, nodes: Ints, is_optional: Mask) -> Ints:
@@ -159,7 +168,7 @@ class GentleSearch:
         return [item for item in pairs if self._ranks[item.spared[0]] > self._ranks[item.drained[0]]]
 
     def _exchanges(self, is_optional: Mask) -> Iterator[Exchange]:
-        """Yield the exchanges, those of the fewest nodes first. For a dozen nodes of one price, these are all."""
+        """Yield the exchanges, the smallest first. For a dozen nodes of one price, this covers every exchange."""
         drained = self._busiest_first()
         others = self._others(is_optional)
         for leaving, joining in sorted(product(_sizes(len(drained)), _sizes(len(others))), key=sum):

@@ -1,4 +1,8 @@
-"""Estimate which pods a drain leaves Pending, with the kernels of `kernels.plans.drains`."""
+"""Estimate which pods a drain leaves Pending, with the kernels of `kernels.plans.drains`.
+
+The estimate imitates the scheduler on the packing model, which is much faster than a simulation. The result depends on
+the order in which the scheduler gets the evicted pods, so a drain is tried in several such `Orders`.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +22,7 @@ from k8slab.operations.plans.settled import Settled
 from k8slab.policies import Policy, plugins
 from k8slab.policies.engine.compiled import score_strategies
 
+# By score plugin, the position of its weight in `Scoring.weights`.
 _WEIGHTS: Final[dict[type, int]] = {
     plugins.LeastAllocated: kernels.LEAST_ALLOCATED,
     plugins.MostAllocated: kernels.MOST_ALLOCATED,
@@ -39,7 +44,7 @@ class DrainEstimate:
     """A drain is given as its nodes in order. A node's blame is the size of its pods that find no other node.
 
     rows      : int64[P]  the state row of each pod of the model
-    headroom  : int64[2, N]  the CPU and memory that must stay free, and that the problem's room lacks
+    headroom  : int64[2, N]  the CPU and memory that must stay free. `problem.room` already excludes these amounts
     simulated : the orders in which `drain` is simulated
     """
 
@@ -74,7 +79,7 @@ class DrainEstimate:
     def walk(
         self, nodes: Ints, optional: Ints, cost: Floats, limits: tuple[float, float], orders: Orders, effort: int
     ) -> Ints | None:
-        """Return a drain of `optional` nodes without blame that a walk from `nodes` reaches with some effort, or None.
+        """Search from `nodes` for a drain of `optional` nodes without blame. Return None if `effort` runs out first.
 
         limits : the drain must cost more than the first, and at most the second
         """
@@ -114,11 +119,14 @@ def _simulated_orders(cluster: Settled, rows: Ints, home: Ints, workload_of: Int
     world = baseline.steady_state().world
     evictor = world.parts.evictor
     assert evictor is not None
+    # By the number of evicted pods, how many orders a simulation tries.
     counts = np.array([baseline.order_count(evicted) for evicted in range(len(rows) + 1)])
     numbers = range(counts.max())
+    # The pods sorted by node, and within a node by ascending or by descending workload.
     forward = np.lexsort((rows, workload_of, home))
     backward = np.lexsort((rows, -workload_of, home))
     is_stateful = np.isin(state.pod_owner[rows], list(world.workloads.stateful_sets.ordinals))
+    # `budget_of` is each pod's index into `allowed`, or -1. `allowed` has the evictions that each budget permits.
     budget_of = np.full(len(rows), -1)
     allowed: list[int] = []
     for number, pods in evictor.budgets.group_by_budget(rows).items():
@@ -144,6 +152,8 @@ def _scoring(cluster: Settled, problem: Problem, rows: Ints, headroom: Ints) -> 
     zones, zone_of = np.unique(cluster.label(ZONE), return_inverse=True)
     staying = np.setdiff1d(cluster.relocating, rows)
     workload_of = np.unique(state.pod_owner[np.append(rows, staying)], return_inverse=True)[1]
+    # One entry for each pod: a pod of the model by its number, and a pod that stays as ~node, which is negative.
+    # `Scoring` gets these entries sorted by workload, and `workload_start` says where each workload begins.
     replicas = np.append(np.arange(len(rows)), ~state.pod_node[staying].astype(np.int64))
     capacity = nodes.allocatable[[nodes.schema.index(CPU), nodes.schema.index(MEMORY)]].T
     return Scoring(

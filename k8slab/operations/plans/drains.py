@@ -2,6 +2,11 @@
 
 The scheduler spreads pods, so it needs more room than a chosen packing. How much more depends on the order in which it
 gets the pods, which follows the order of the nodes.
+
+A drain is an array of nodes in order, and its cost is the total price of these nodes, which is what it saves. The
+search starts from the nodes that a verified plan with chosen destinations removes. It uses two terms of
+`DrainEstimate`. The blame of a node measures its pods that find no other node. A walk is a local search for a drain
+without blame whose cost lies between a floor and a ceiling.
 """
 
 from __future__ import annotations
@@ -31,13 +36,15 @@ from k8slab.operations.what_if.change import Change
 from k8slab.operations.what_if.evaluation import Evaluation
 from k8slab.operations.what_if.findings.table import outcomes_of
 
-# The walks of the first search and of each one after a failed simulation, and how many of them take `Effort.limit`.
+# The number of walks in the first search, and in each search after a failed simulation.
 _WALKS: Final = 12
 _LATER_WALKS: Final = 2
+# This many walks together get the effort of `Effort.limit`.
 _WALKS_PER_LIMIT: Final = 4
-# The failed simulations after which another drain of the same cost is tried, in a cluster of up to so many pods. Each
-# later one gives up twice as many nodes as the last, which ends the search soon.
+# After each of the first failed simulations, walks look for another drain of the same cost. Each later failure gives
+# up twice as many nodes as the last, which ends the search soon.
 _CAREFUL_SIMULATIONS: Final = 6
+# A cluster with more pods than this has no careful simulations.
 _SMALL_CLUSTER: Final = 2000
 # The share of a tight drain's nodes that is given up at once, because a failed simulation of a large drain takes long.
 _MARGIN: Final = 0.01
@@ -49,6 +56,7 @@ _STEP_DIVISOR: Final = 4
 _GENTLE_WALKS: Final = 8
 # With more failure domains, only the simulation tries their loss after an exchange of nodes.
 _MAX_ESTIMATED_LOSSES: Final = 30
+# The code of the notice that an answer depends on the order of the pods.
 _CHANCE: Final = "depends-on-order"
 
 
@@ -94,7 +102,9 @@ class _Simulated(NamedTuple):
 class DrainSearch:
     """Chooses drains with a fast estimate of the scheduler, and confirms one with simulations.
 
-    rows : int64[P]  the state row of each pod of the model
+    rows        : int64[P]  the state row of each pod of the model
+    cost        : float64[N]  what the removal of each node saves
+    is_optional : bool[N]  the nodes that may be drained. The search narrows a copy as it learns which nodes must stay
     """
 
     def __init__(
@@ -115,6 +125,7 @@ class DrainSearch:
         self._effort = effort
         self._reserves = reserves
         self._estimate = DrainEstimate(cluster, problem, rows, reserves.amounts, effort.seed)
+        # The orders of pods that every drain must pass in the estimate. `run` adds more after a failed simulation.
         self._orders = self._estimate.simulated
         self._effort_per_walk = effort.limit(len(rows)) // _WALKS_PER_LIMIT + 1
         self._shuffles = shuffle_counts(len(rows))
@@ -126,7 +137,14 @@ class DrainSearch:
         self._fragile = rows[np.isfinite(cluster.tolerated_evictions(rows))]
 
     def run(self, closed: Mask) -> ConfirmedDrain:
-        """Return the most expensive drain that was found, which costs at most as much as the nodes `closed`."""
+        """Return the most expensive drain that was found, which costs at most as much as the nodes `closed`.
+
+        Each round chooses a drain with the estimate and simulates it. A harmless drain is the result. The first time
+        that a simulation cannot evaluate some pods, their nodes are excluded. After any other failure, the drain loses
+        its most blamed nodes.
+
+        closed : bool[N]  the nodes that the verified plan removes
+        """
         if not self._reserves.is_empty:
             # The walks do not know all reserves, but any part of the verified plan leaves more room.
             self._is_optional &= closed
@@ -159,7 +177,9 @@ class DrainSearch:
             self._is_optional[failed[has_failed[failed]]] = False
             has_failed[failed] = True
             excess = failures - self._careful_simulations
-            nodes = self._reduced(nodes, blame, max(2 ** max(excess - 1, 0), len(failed) // _RELIEF))
+            # Give up at least one node. Beyond the careful simulations, give up at least 1, 2, 4, ... nodes.
+            dropped = max(2 ** max(excess - 1, 0), len(failed) // _RELIEF)
+            nodes = self._reduced(nodes, blame, dropped)
             if failures > 1 and harms and all(harm.cron_job for harm in harms):
                 # The estimate does not keep room for CronJobs, so a walk would fill the nodes again.
                 ceiling = float(self._cost[nodes].sum())
@@ -170,7 +190,8 @@ class DrainSearch:
     def _gentlest(self, nodes: Ints, *, is_doubtful: bool) -> tuple[Ints, _Simulated]:
         """Return a confirmed drain of the same cost that disturbs less, or else this one, and its simulation.
 
-        is_doubtful : whether to confirm this drain first. That wastes a simulation if it passes, and else saves one
+        is_doubtful : whether to simulate `nodes` before any exchange. This costs an extra simulation if `nodes` is
+                      harmless, and saves one otherwise
         """
         simulate_given = cache(lambda: self._effort.verify(partial(self._simulate, nodes)))
         if is_doubtful and not simulate_given().is_harmless:
@@ -186,6 +207,8 @@ class DrainSearch:
                 return gentler, simulated
             if not simulate_given().is_harmless:  # The saving may be out of reach.
                 break
+            # The exchange has caused the failure. Before the next attempt, exclude the nodes that cannot be evaluated,
+            # or else the blamed nodes that have joined, or else the last node that has joined.
             is_blamed = has_joined & (self._blame(simulated.harms, gentler) > 0)
             if simulated.doubts:
                 self._exclude_unevaluated(is_exchangeable)
@@ -214,7 +237,7 @@ class DrainSearch:
         search = GentleSearch(self._disturbances, self._cost, feasible, lambda: estimate.effort >= end)
         with self._effort.interruptible():
             return search.run(nodes, is_exchangeable)
-        return nodes
+        return nodes  # Ctrl-C has ended the search.
 
     def _keeps_reserves(self, nodes: Ints) -> bool:
         """Return whether a drain fails no Job, and leaves the total headroom and nodes that suit the CronJobs."""
@@ -226,7 +249,7 @@ class DrainSearch:
         return self._reserves.is_kept_in_total(is_open) and self._reserves.cron_jobs.may_fit(is_open)
 
     def _survives_like(self, nodes: Ints, original: Ints) -> bool:
-        """Return whether, in the estimate, no loss strands more after a drain than after the original one."""
+        """Return whether the loss of each failure domain causes no more blame after `nodes` than after `original`."""
         domain_of = self._reserves.domain_of
         orders = self._estimate.simulated
 
@@ -254,12 +277,14 @@ class DrainSearch:
         self._is_optional &= ~cron_jobs.held_on(self._cluster.nodes.alive & ~closed, cron_jobs.needed).any(axis=0)
 
     def _largest_pods_first(self, nodes: Ints) -> Ints:
+        """Sort nodes by their largest pod. The model numbers its pods from the largest down."""
         first_pod = np.full(len(self._cost), len(self._home))
         np.minimum.at(first_pod, self._home, np.arange(len(self._home)))
         return nodes[np.argsort(first_pod[nodes], kind="stable")]
 
     def _promising(self, nodes: Ints, ceiling: float, walks: int) -> Ints:
         """Return a drain that costs at most `ceiling`, and in whose estimate no pod fails."""
+        # Drop nodes until no pod fails, let walks add nodes again, and then test the drain in shuffled orders.
         with self._effort.interruptible():
             while True:
                 blame = self._estimate.blame(nodes, self._orders)
@@ -269,6 +294,7 @@ class DrainSearch:
         if walks and not self._effort.interrupted:
             nodes = self._enlarged(nodes, ceiling, walks)
         nodes = self._robust(nodes, ceiling, may_walk=walks > 0)
+        # A drain that had to stay below the ceiling has little free capacity left.
         is_tight = self._cost[nodes].sum() < ceiling - TOLERANCE
         return nodes[: len(nodes) - int(_MARGIN * len(nodes))] if is_tight else nodes
 
@@ -281,6 +307,7 @@ class DrainSearch:
             progress_bar("searching for a drain", walks, show=self._effort.progress) as bar,
         ):
             while self._estimate.effort < end and (cost := self._cost[nodes].sum()) < ceiling - TOLERANCE:
+                # Aim to gain `step`, but at most half of the distance to the ceiling.
                 floor = min(cost + step, (cost + ceiling) / 2) + TOLERANCE / 2
                 larger = self._walk(nodes, floor, ceiling, self._orders)
                 if larger is None:
@@ -309,6 +336,7 @@ class DrainSearch:
         return self._estimate.walk(nodes, optional, self._cost, limits, orders, self._effort_per_walk)
 
     def _relieved(self, nodes: Ints, blame: Floats) -> Ints:
+        """Return a drain without some of its blamed nodes."""
         return self._reduced(nodes, blame, max(1, int(np.count_nonzero(blame)) // _RELIEF))
 
     def _reduced(self, nodes: Ints, blame: Floats, count: int) -> Ints:

@@ -22,7 +22,9 @@ _BASE_EFFORT: Final = 30_000_000
 _EFFORT_PER_POD: Final = 10_000
 # A small problem gets this much for each pod instead of the whole base effort.
 _BASE_EFFORT_PER_POD: Final = 300_000
+# A search has this many rounds of annealing.
 _ROUNDS: Final = 100
+# Before the annealing, each kernel call tries to close this many nodes, with this limit on displacing other pods.
 _NODES_PER_CALL: Final = 32
 _FIRST_EJECTIONS: Final = 20
 # The temperature falls from this share of a typical node's cost to 0, several times.
@@ -72,6 +74,7 @@ class Effort:
             return
         per_round = self.limit(len(model.home)) // _ROUNDS + 1
         with self.interruptible(), progress_bar("searching for a plan (%)", _ROUNDS, show=self.progress) as bar:
+            # Closing nodes may displace other pods only until it has used half of the effort limit.
             end = packing.totals[EFFORT] + per_round * _ROUNDS // 2
             for start in range(0, len(first), _NODES_PER_CALL):
                 ejections = _FIRST_EJECTIONS if packing.totals[EFFORT] < end else 0

@@ -92,6 +92,7 @@ def _only_spot_nodes(cluster: Settled, problem: Problem, rows: Ints, stays: Mask
         return [_ONLY_SPOT]
     model = problem.model
     is_affected = np.array([loses_on_demand(allowed) for allowed in model.allowed], dtype=np.bool_)
+    # `is_affected` is by set of allowed nodes. Each pod has a class, and each class has one such set.
     affected = rows[is_affected[model.mask_of[model.class_of]]]
     # A pod that runs on a spot node already, or on no node, loses nothing.
     nodes = cluster.state.pod_node[affected]

@@ -1,4 +1,7 @@
-"""Say which pods and rules keep the nodes of a plan."""
+"""Say which pods and rules keep the nodes of a plan.
+
+An open node is a node that the plan keeps. See `model` for the classes of pods and the rules between them.
+"""
 
 from __future__ import annotations
 
@@ -34,16 +37,19 @@ def why_open(problem: Problem, packing: Packing, fleet: Fleet, subject: Callable
     causes: dict[int, Cause] = {}
     placed = packing.node_of >= 0
     counts = np.bincount(model.class_of[placed], minlength=len(model.request))
+    # First cause: a class has at least as many pods as open nodes, and no two of its pods may share a node. If several
+    # such classes use a node, the largest class comes last and is named.
     for pod_class in sorted(np.flatnonzero(problem.is_apart & (counts > 1)).tolist(), key=lambda item: counts[item]):
         if counts[pod_class] >= np.count_nonzero(model.allowed[model.mask_of[pod_class]] & packing.is_open):
             pods = np.flatnonzero(placed & (model.class_of == pod_class))
             causes |= dict.fromkeys(packing.node_of[pods].tolist(), Cause(_APART, subject(int(pods[0]))))
-    is_open = packing.is_open & fleet.is_optional
-    causes = {node: cause for node, cause in causes.items() if is_open[node]}
-    is_open[list(causes)] = False
+    is_unexplained = packing.is_open & fleet.is_optional
+    causes = {node: cause for node, cause in causes.items() if is_unexplained[node]}
+    is_unexplained[list(causes)] = False
+    # For the remaining nodes, make each node a failure domain, and find a pod that its loss leaves without a node.
     each_alone = fleet._replace(
-        failure_domain=np.where(is_open, np.arange(len(is_open)), -1),
-        domains=len(is_open),
+        failure_domain=np.where(is_unexplained, np.arange(len(is_unexplained)), -1),
+        domains=len(is_unexplained),
         is_exempt=np.zeros_like(fleet.is_exempt),
     )
     causes |= {node: Cause(_RULES, subject(pod)) for node, pod in _stranded(model, packing, each_alone).items()}
@@ -87,5 +93,6 @@ def _why_no_room(problem: Problem, packing: Packing, pod: int, workload: str) ->
         return Cause(_TIED, workload)
     request = model.request[model.class_of[pod]]
     lacking = (request > 0) & (request > packing.free[others])
+    # Name the resource that the most nodes lack, or else the resource of which the pod needs the largest share.
     scarcest = lacking.sum(axis=0) if lacking.any() else request / np.maximum(packing.free[others].sum(axis=0), 1)
     return Cause(f"the other nodes have too little free {problem.resources[int(scarcest.argmax())]}")

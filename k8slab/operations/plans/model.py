@@ -1,4 +1,15 @@
-"""Read the packing model of `kernels.plans` from a policy's filter plugins."""
+"""Read the packing model of `kernels.plans` from a policy's filter plugins.
+
+The searches for plans run on arrays instead of plugins. These terms describe the arrays:
+
+- A class is a set of pods that all filters treat alike. There are C classes.
+- The room of a node is its free amount of each resource.
+- A mask is a set of nodes that the static filters allow. Classes with equal sets share a mask.
+- A layout gives each node a slot, which is the number of its topology domain. Slot 0 means no domain.
+- A counter counts certain pods in each slot of one layout. A class's gain is what one of its pods adds to the count.
+- A rule limits the count in the domain where a pod of a class is placed. Rules model affinity, anti-affinity,
+  topology spread, host ports and shared volumes.
+"""
 
 from __future__ import annotations
 
@@ -118,28 +129,37 @@ def _static_filters(profile: Policy) -> list[Filter]:
 
 
 class _Reader:
+    """Builds one `Problem`. Call `problem` only once, because it accumulates the counters and rules in this object."""
+
     def __init__(self, policy: Policy, snapshot: SchedulingSnapshot, offered: Mask | None) -> None:
         self._policy = policy
         self._snapshot = snapshot
         self._offered = offered
         self._pods = snapshot.pods
         self._claiming = claiming_pods(self._pods)
+        # A pod with claims forms a class of its own. `_examples` has one pod of each class.
         own_claims = np.full(len(self._pods), -1)
         own_claims[list(self._claiming)] = list(self._claiming)
         platforms = platform_classes(policy, self._pods)
         class_of, self._examples = number_distinct_rows([filter_classes(self._pods), own_claims, platforms])
         self._class_of = class_of.astype(np.int64)
+        # The layout in which each node is a domain, and the number of every layout in use.
         self._by_node = Layout(np.arange(len(snapshot.nodes), dtype=np.int32), len(snapshot.nodes))
         self._layouts: dict[Layout, int] = {self._by_node: 0}
+        # `_counter` remembers the number of each counter, by what it counts and by the plugin's object.
         self._counters: dict[Hashable, int] = {}
         self._numbers: dict[DomainCounter, int] = {}
         self._spread_counters: set[int] = set()
+        # `_add_counter` appends to these four lists. All counters lie in one flat array, of which only the nonzero
+        # entries are stored. `_counter_start` has the offset of each counter, and then the total length.
         self._layout_of: list[int] = []
         self._counter_start = [0]
         self._nonzero_slots = [np.zeros(0, dtype=np.int64)]
         self._nonzero_counts = [np.zeros(0, dtype=np.int32)]
+        # By class: its gain for each counter, and its rules.
         self._gains: list[dict[int, int]] = [{} for _ in self._examples]
         self._rules: list[set[Rule]] = [set() for _ in self._examples]
+        # The plugins group pods into selector classes. This lists the model's classes in each selector class.
         self._by_selector_class: defaultdict[int, list[int]] = defaultdict(list)
         if snapshot.placements is not None:
             for pod_class, number in enumerate(snapshot.incoming.selector_class[self._examples].tolist()):
@@ -147,6 +167,7 @@ class _Reader:
 
     def problem(self, home: Ints) -> Problem:
         resources, request, room = self._amounts()
+        # `masks` numbers the distinct masks by their bytes, and `mask_of` has the number for each class.
         masks: dict[bytes, int] = {}
         mask_of = []
         room_by_resource = np.ascontiguousarray(np.maximum(room, 0).T)
@@ -159,6 +180,7 @@ class _Reader:
         self._read_shared_volumes()
         scale = _scale(request[self._class_of].sum(axis=0), room)
         size = request @ scale + 1e-6
+        # The model numbers the pods from the largest down, and keeps the pods of a class together.
         order = np.lexsort((self._class_of, -size[self._class_of]))
         nodes = len(self._snapshot.nodes)
         model = Model(
@@ -200,9 +222,11 @@ class _Reader:
         for item in profile.filters:
             if isinstance(item, InterPodAffinity):
                 state = item.class_state(self._snapshot, decision.selector_class)
+                # Anti-affinity, of this class or of other pods against it, allows no counted pod in the domain.
                 rules |= {
                     Rule(self._counter(term.counter), AT_MOST, 0) for term in state.existing + state.anti_affinity
                 }
+                # Affinity needs a counted pod in the domain, except for the first pod of a class that matches itself.
                 for term in state.affinity:
                     allowed &= term.layout.slot > 0
                     rules.add(Rule(self._counter(term.counter), NEAR, int(state.matches_self)))
@@ -232,6 +256,7 @@ class _Reader:
             total = counts.sum()
             if spreads:
                 counts[~layout.has_nodes] = _MANY
+            # Slot 0 is no domain, so it holds the total of the counter instead.
             counts[0] = total
             members = self._by_selector_class
             gains = {member: gain for number, gain in counter.gain.items() for member in members.get(number, ())}
@@ -254,6 +279,7 @@ class _Reader:
         """Count the users of each host port on each node."""
         specs = {number: self._pods.spec(int(self._examples[number])) for number in self._classes()}
         specs = {number: spec for number, spec in specs.items() if spec.ports}
+        # By row of the snapshot's port table: the classes that use the port, each with a gain of 1.
         users: defaultdict[int, dict[int, int]] = defaultdict(dict)
         for number, spec in specs.items():
             for row in self._snapshot.port_rows(spec).tolist():
@@ -273,6 +299,7 @@ class _Reader:
         if self._snapshot.claims is None:
             return
         ledger = self._snapshot.claims.ledger
+        # By claim: the classes that mount it, each with a gain of 1, and below, the nodes of its pods that stay.
         users: defaultdict[str, dict[int, int]] = defaultdict(dict)
         for pod, claiming in self._claiming.items():
             for key, claim, _ in ledger.pod_volumes(claiming):
@@ -301,6 +328,7 @@ class _Reader:
             request[number, [fit is None or fit.ignores(name) for name in names]] = 0
         room = (nodes.allocatable - nodes.requested).T
         claims = self._snapshot.claims
+        # Volume attachments become one more resource. No node needs more of them than all pods have volumes.
         if claims is not None and claims.ledger.index.attach_limits:
             volumes = np.zeros(len(request), dtype=np.int64)
             for pod, claiming in self._claiming.items():
@@ -318,6 +346,8 @@ class _Reader:
         """Return whether the pods of a class exclude each other from every node that they may use."""
         allowed = model.allowed[model.mask_of[pod_class]]
         for rule in self._rules[pod_class]:
+            # A class excludes itself if a rule allows no counted pod, the class is counted, and each allowed node has a
+            # domain.
             excludes = rule.kind == AT_MOST and rule.limit == 0 and rule.counter not in self._spread_counters
             if (
                 excludes

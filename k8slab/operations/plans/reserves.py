@@ -85,7 +85,7 @@ class Reserves:
         return self._crowded_nodes(end) or self._newly_stranded(end) or self._cron_jobs_without_room(end)
 
     def stranded(self, end: SteadyState | None) -> list[str]:
-        """Return the pods that find no node after a loss now, if their workload still does not after a drain."""
+        """Return the pods that a loss strands now. With `end`, keep only the workloads that it also strands then."""
         now = self.stranded_now
         workloads = {item.workload for item in (now if end is None else self._stranded_after(end))}
         return [item.pod for item in now if item.workload in workloads]
@@ -149,6 +149,7 @@ class Reserves:
                 others = end.drained[self.domain_of[end.drained] != item.domain].tolist()
                 names = [self._cluster.nodes.names[node] for node in others]
                 homes = {pod.node for pod in self._cluster.pods.values() if pod.workload == item.workload}
+                # Prefer a node on which the workload ran. "" blames no node.
                 suitable = [name for name in names if name in homes] or names or [""]
                 return [Harm(f"{item.pod} finds no node after the loss of a {self.survive}", suitable[-1])]
         return []

@@ -1,4 +1,9 @@
-"""Find the fewest moves after which some pending pods fit."""
+"""Find the fewest moves after which some pending pods fit.
+
+The search runs on the packing model (see `model`). A pod's home is the node on which it runs now, and a pending pod has
+none. To place a pod, the search takes other pods, its victims, off a node, and places each victim in the same way. A
+node is open if it may take pods.
+"""
 
 from __future__ import annotations
 
@@ -52,6 +57,7 @@ class RoomSearch:
         self._packing = problem.packing(problem.model.home, alive, effort.seed)
         self._random = np.random.default_rng(effort.seed)
         self._targets = np.flatnonzero(problem.model.home < 0).tolist()
+        # The effort at which the search for the current pod should stop. `run` sets it for each pod.
         self._end = 0
 
     def lower_bound(self) -> float:
@@ -95,6 +101,7 @@ class RoomSearch:
             for moves in self._ever_shorter(pod, math.inf, 0):
                 best = moves
             return best
+        # Ctrl-C may have left the packing in the middle of a move, so build it again.
         self._packing = self._problem.packing(before, is_open, self._effort.seed)
         return best or next(self._ever_shorter(pod, math.inf, 0), None)
 
@@ -104,16 +111,21 @@ class RoomSearch:
         packing = self._packing
         admitting = np.flatnonzero(self._admitting(pod))
         if len(admitting):
+            # No other pod needs to move. Take the node with the least free room.
             yield [Move(pod, int(admitting[(packing.free[admitting] @ model.scale).argmin()]))]
             return
         if depth == len(_SEARCH_WIDTH):
             return
         pod_class = model.class_of[pod]
+        # Try the nodes that need the fewest victims first, and among them the emptiest. A count above the number of
+        # pods means that no victims are enough.
         needed = np.maximum(self._victims_needed(model.request[pod_class]), 1)
         nodes = np.flatnonzero(packing.is_open & model.allowed[model.mask_of[pod_class]] & (needed <= len(model.home)))
         nodes = nodes[np.lexsort((-(packing.free[nodes] @ model.scale), needed[nodes]))]
         for number, node in enumerate(nodes.tolist()):
             is_spent = packing.totals[EFFORT] > self._end or self._effort.interrupted
+            # A pending pod (depth 0) goes on beyond its effort until it has one solution or has tried the full width,
+            # and beyond the width while it has effort left. For a victim, either limit ends the search.
             may_stop = is_spent and (depth > 0 or limit < math.inf)
             is_wide_enough = number >= _SEARCH_WIDTH[depth].nodes and (depth > 0 or is_spent)
             if needed[node] >= limit or may_stop or is_wide_enough:
@@ -126,9 +138,11 @@ class RoomSearch:
     def _displace(self, pod: int, node: int, victims: list[int], limit: float, depth: int) -> list[Move] | None:
         """Return the moves that put a pod in the place of others, if those are fewer than `limit`. Nothing changes."""
         undo = self._apply([*(Move(victim, -1) for victim in victims), Move(pod, node)])
+        # The victims must not return to this node.
         self._packing.is_open[node] = False
         moves: list[Move] = []
         for index, victim in enumerate(victims):
+            # This victim and each later one take one move themselves. The rest of the limit is for displacing others.
             left = limit - len(moves) - (len(victims) - index)
             found = [*self._ever_shorter(victim, left, depth + 1)]
             if not found:
@@ -144,21 +158,25 @@ class RoomSearch:
         """Return sets of pods without which a pod fits a node, the smallest first."""
         model = self._model
         packing = self._packing
+        # Only pods that have not moved yet can be victims. A pod is stuck if no other node admits it as things are.
         members = np.flatnonzero((packing.node_of == node) & (model.home == node))
         packing.is_open[node] = False
         is_stuck = np.array([not self._admitting(member).any() for member in members.tolist()], dtype=np.bool_)
         packing.is_open[node] = True
         deficit = np.maximum(model.request[model.class_of[pod]] - packing.free[node], 0)
+        # By member, the shares of the missing resources that its removal frees, summed over the resources.
         relief = np.minimum(model.request[model.class_of[members]], deficit) @ (1 / np.maximum(deficit, 1))
         found: dict[bytes, list[int]] = {}
         for number in range(_SEARCH_WIDTH[depth].victim_sets):
-            # The node keeps the pods that free the least, and in every other order first those that cannot go.
+            # The node keeps pods in this order: the pods that free the least come first. In every second attempt, the
+            # stuck pods come before all others.
             noise = self._random.lognormal(sigma=number // 2 * _NOISE_STEP, size=len(members))
             is_preferred = is_stuck & (number % 2 == 0)
             order = members[np.lexsort((-members, relief * noise, ~is_preferred))]
             count = select_victims(model, packing, pod, node, order)
             if count > 0:
                 victims = np.sort(order[:count])
+                # Sets with the same classes of pods are equivalent.
                 found.setdefault(model.class_of[victims].tobytes(), victims.tolist())
         return sorted(found.values(), key=len)
 
@@ -178,6 +196,7 @@ class RoomSearch:
         return admitting
 
     def _victims_needed(self, request: Ints) -> Ints:
+        """Return int64[N]: a lower bound on the pods that must leave each node so that a request fits."""
         needed = np.zeros(len(self._packing.is_open), dtype=np.int64)
         exact = np.zeros_like(request)
         exact[self._problem.exact] = request[self._problem.exact]
@@ -189,7 +208,8 @@ class RoomSearch:
         problem = self._problem
         most = np.minimum(problem.most_pods(pod_class, problem.room), count)
         needed = [self._victims_needed(copies * self._model.request[pod_class]) for copies in range(1, most.max() + 1)]
-        # By the number of pods that the nodes so far take: the fewest moves.
+        # Dynamic programming over the nodes: fewest[k] is the fewest moves with which the nodes so far take k pods.
+        # needed[c - 1][node] is the fewest moves with which one node takes c pods.
         fewest = np.append(0, np.full(count, np.inf))
         for node in np.flatnonzero(most).tolist():
             before = fewest.copy()

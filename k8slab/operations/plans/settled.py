@@ -49,7 +49,7 @@ class Settled:
     """The nodes and pods of a steady state. Pods are given as rows of `state`.
 
     scheduler  : the policy, with the filters for volumes and GPUs, and without preemption
-    policy     : the same without scores. It also keeps pods on their platforms, as far as `allow` does not lift that
+    policy     : the same without scores, and with a filter that keeps pods on their platforms unless `allow` lifts it
     fail_on    : the findings that the simulation of a plan must not have
     pods       : the pods by row, with their names and workloads
     relocating : the running pods that need another node if theirs goes: all but DaemonSet and static pods
@@ -61,6 +61,7 @@ class Settled:
     ) -> None:
         self.baseline = baseline
         self.allow = allow
+        # Each allowed kind of move has a kind of finding, which then no longer fails a simulation.
         accepted = [kind for value, kind in MOVES.items() if value in allow]
         self.fail_on = tuple(
             kind for kind in dict.fromkeys([*DEFAULT_FAILURES, *MOVES.values()]) if kind not in accepted
@@ -89,6 +90,8 @@ class Settled:
         now = None if taken_ns is None else datetime.fromtimestamp(taken_ns / SECOND_NS, UTC)
         rules = DrainBlockers(self.state, now, storage_block=not self._move_local_data)
         rows = self.relocating
+        # `DrainBlockers` reports several budgets only if one is exhausted. A plan blocks every such pod, so that cause
+        # replaces the pod's budget blocker.
         causes = dict.fromkeys(rows[rules.budget_counts[rows] > 1].tolist(), BlockCause.SEVERAL_BUDGETS)
         found = [item for item in rules if item.held_by != BUDGET or item.pod not in causes]
         lenient = self._lenient_new_budgets()

@@ -1,4 +1,7 @@
-"""Tell the pods that `survive` loses with or without a plan from the others, and apply `accept` to them."""
+"""Find the pods that the loss of a node or zone strands even without a plan, and apply `accept` to them.
+
+A pod is stranded if it finds no other node after the loss that the argument `survive` names.
+"""
 
 from __future__ import annotations
 

@@ -51,6 +51,7 @@ class Verifier:
         """
         waiting = list(pods)
         random = np.random.default_rng(0)
+        # -1 stands for a wanted node that is not open.
         wanted = np.where(is_open[wanted], wanted, -1) if is_open.any() else np.full(len(wanted), -1)
         while True:
             rejected = self._place_each(waiting, wanted)
@@ -73,7 +74,7 @@ class Verifier:
         return passes
 
     def rehearse(self, pods: list[int], wanted: Ints, others: Ints) -> list[int]:
-        """Return those of some placed pods that `place` cannot move to the nodes `others`. All return afterward."""
+        """Try to move placed pods to the nodes `others`, undo the moves, and return the pods that found no node."""
         nodes = self.node_of[pods].tolist()
         placed = len(self.sequence)
         for pod in pods:

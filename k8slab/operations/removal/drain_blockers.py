@@ -178,6 +178,7 @@ class DrainBlockers:
         allowed = np.array([budget.allowed for budget in budgets] + [1])
         pod_budgets = self._budget_of[self.rows]
         exhausted = (allowed[pod_budgets] < 1) & (self.statuses == MOVES)
+        # The statuses above STAYS are the reasons for which a pod blocks its node.
         for index in np.flatnonzero((self.statuses > STAYS) | exhausted).tolist():
             node = int(self.nodes[index])
             row = int(self.rows[index])
@@ -232,6 +233,7 @@ class DrainBlockers:
             for index in np.flatnonzero((column.codes >= 0) & (pods.leaving == 0)).tolist():
                 span_ns = protection_ns(column[index] or "")
                 started_ns = int(state.pod_started[self.rows[index]])
+                # A span of 0 protects nothing. A limited span counts from the start of the pod.
                 if span_ns and (span_ns == NEVER or started_ns == NOT_STARTED or self._now_ns < started_ns + span_ns):
                     yield Blocker(int(self.nodes[index]), BlockCause.POD_DO_NOT_DISRUPT, int(self.rows[index]))
 

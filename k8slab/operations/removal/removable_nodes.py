@@ -218,6 +218,8 @@ class _DrainSimulator:
 
     def evaluate(self, report: Callable[[int], None]) -> RemovableNodes:
         """Evaluate every live node."""
+        # `held_by`, `reasons`, `blocking` and `unplaced` have one entry for each of `nodes`. Each step fills in only
+        # the nodes that no earlier step has blocked.
         nodes = np.flatnonzero(self._state.node_alive)
         held_by, reasons, blocking = self._static_blockers(nodes)
         self._block_undecidable(nodes, held_by, reasons, blocking)
@@ -254,6 +256,7 @@ class _DrainSimulator:
         ledger = claim_ledger(self._state.node_columns())
         blocked = []
         for number, pod in pods.items():
+            # `number` is a position in `movers`, and `index` is the position of that pod's node in `nodes`.
             index = int(np.searchsorted(nodes, self._nodes[movers[number]]))
             if not held_by[index] and (missing := ledger.missing(pod)):
                 held_by[index] = MISSING
@@ -338,6 +341,7 @@ class _DrainSimulator:
         targets = trial.place_all(self._rows[node_pods])
         trial.undo(mark)
         target[node_pods] = targets
+        # If any pod has failed, the last target is -1 too. Report the first failure.
         return int(node_pods[np.argmax(targets < 0)]) if targets[-1] < 0 else -1
 
     def _movers_on(self, node: int) -> Ints:
@@ -406,6 +410,7 @@ class _DrainSimulator:
         node = int(self._nodes[index])
         movers = self._movers_on(node)
         earlier = movers[movers < index]
+        # int64[N, R]: the free resources after the earlier pods of this node have moved.
         free = (state.allocatable - state.requested).T
         np.subtract.at(free, target[earlier], state.pod_request[self._rows[earlier]])
         request = state.pod_request[self._rows[index]]
@@ -434,6 +439,7 @@ class _DrainSimulator:
         if evaluation.chosen >= 0:
             return None
         filters = self._policy.for_pod(state.pod_columns(self._rows[index : index + 1]), 0).filters
+        # The filters that rejected the pod, on any node or before looking at nodes.
         names = {filters[number].name for number in evaluation.refused_by.tolist() if number >= 0}
         names |= {evaluation.prefilter.plugin} if evaluation.prefilter else set()
         rejecting = [item for item in filters if isinstance(item, ClaimFilter) and item.name in names]

@@ -1,4 +1,17 @@
-"""Find the cheapest new nodes for all pods."""
+"""Find the cheapest new nodes for all pods.
+
+A kind is an instance type in one zone and node pool (see `node_kinds`), and is identified by its index in
+`Offers.kinds`. The search has four steps:
+
+1. A cover of the pods' total demand (see `bounds`) suggests how many nodes of each kind are needed.
+2. The candidates are these nodes and some more. A candidate is open if the plan uses it. Greedy placement and then
+   annealing choose the open candidates.
+3. Each open node shrinks to the cheapest kind that still holds its pods.
+4. The scheduler's filters verify the placement, and further candidates open for the pods that they reject.
+
+In every `Problem` here, the new nodes come first, and the existing nodes that stay follow them. See `plans.model` for
+the classes and masks of a problem.
+"""
 
 from __future__ import annotations
 
@@ -49,11 +62,14 @@ _ALL_NODES_PER_SPARE: Final = 50
 # A spare node for the drain may be the most economical kind up to each of these shares of the plan's highest price.
 _SPARE_PRICES: Final = (1, 1 / 2, 1 / 4, 1 / 8)
 _NO_LIMIT: Final = 2**62
+# The most attempts at a first solution. Each attempt triples the candidates of the kinds that were used up.
 _MAX_DOUBLINGS: Final = 8
 # The first placement takes the largest pods first, with each of these amounts of noise. Without noise, all pods of one
 # shape come together, and fill nodes that would suit a later shape better.
 _SIZE_NOISE: Final = (0.0, 0.3, 0.6, 1.0)
+# The most rounds in which the verification opens nodes for rejected pods.
 _MAX_REPAIRS: Final = 12
+# With topology spread, each zone starts with at least this fraction of an even share of the demand.
 _BALANCE: Final = 0.95
 _IRREPLACEABLE: Final = "the node stays, because no new node has the size, labels, volume or devices for its pod"
 
@@ -66,7 +82,12 @@ class Survive(StrEnum):
 
 
 class _Candidates(NamedTuple):
-    """A search among nodes whose first are new ones of `kinds`. `spare` lists those, the most economical first."""
+    """The state of a search among some new nodes.
+
+    kinds : the kind of each candidate node
+    spare : the candidate nodes, the most economical first, which is the order in which to open them
+    rows  : the state row of each pod of the model
+    """
 
     kinds: Ints
     spare: Ints
@@ -105,6 +126,7 @@ class _Verified(NamedTuple):
 
     def node_of(self) -> Ints:
         """Return the candidate of each pod, or -1."""
+        # The verifier numbers only the chosen nodes. Its -1 selects the appended -1.
         return np.asarray(np.append(self.chosen, -1)[self.verifier.node_of])
 
 
@@ -114,7 +136,7 @@ def _lost_runs(plan: CheapestNodesPlan) -> int:
 
 
 class CheapestNodes:
-    """One search for new nodes."""
+    """One search for new nodes. Call `plan`, then `with_migration` on its result, and optionally `with_type_limit`."""
 
     def __init__(
         self, cluster: Settled, catalogue: InstanceCatalogue, headroom: float, survive: Survive | None, effort: Effort
@@ -124,6 +146,7 @@ class CheapestNodes:
         self._headroom = headroom
         self._survive = survive
         self._effort = effort
+        # By instance type, the most nodes that the catalog allows.
         self._limit = np.array([_NO_LIMIT if item.limit is None else item.limit for item in catalogue.values()])
         offers = Offers(cluster, catalogue, headroom)
         if not offers.kinds:
@@ -131,6 +154,7 @@ class CheapestNodes:
         if survive is Survive.ZONE and len({kind.zone for kind in offers.kinds}) == 1:
             raise InputError("the nodes are in one zone, so no plan survives its loss; expected at least two zones")
         self._use(offers)
+        # By name, the existing nodes that stay because no new node suits one of their pods.
         self._kept = self._irreplaceable(self._one_of_each)
         if self._kept:
             offers.keep(self._kept)
@@ -141,9 +165,11 @@ class CheapestNodes:
         kinds = offers.kinds
         numbers = {name: number for number, name in enumerate(self._catalogue)}
         self._offers = offers
+        # By kind: the price, the number of the zone, and the number of the instance type.
         self._price = np.array([float(kind.instance_type.price_per_hour) for kind in kinds])
         self._zone = np.unique([kind.zone for kind in kinds], return_inverse=True)[1]
         self._type = np.array([numbers[kind.instance_type.name] for kind in kinds])
+        # The problem with one new node of each kind, in which node k has kind k.
         self._one_of_each = self._problem(np.arange(len(kinds)))
         # What `plan` has found: the kinds of the plan, the candidates of each kind, and each kind's `_economy`.
         self._chosen_kinds: Ints = np.zeros(0, dtype=np.int64)
@@ -156,6 +182,7 @@ class CheapestNodes:
         problem = candidates.problem
         bound = self._bound(candidates, self._one_of_each)
         packing = candidates.packing
+        # The search first tries to close the open candidates, the least economical first.
         first = candidates.spare[packing.is_open[candidates.spare]][::-1].copy()
         self._effort.improve(problem.model, packing, candidates.fleet, candidates.search, first, bound)
         packing = problem.packing(candidates.search.best_nodes, candidates.search.best_open, self._effort.seed)
@@ -212,6 +239,7 @@ class CheapestNodes:
         most = np.ceil(1 / np.where(supply > 0, supply, 1).min(axis=1, initial=1))
         most = np.minimum(most, self._limit[self._type])
         choices = []
+        # `most * is_candidate` allows no nodes of the other kinds. `sets` has the masks that some candidate satisfies.
         for kinds in (used, np.append(used, np.flatnonzero(self._candidate_counts))):
             is_candidate = groups.like(kinds)
             sets = allowed[(allowed & is_candidate).any(axis=1)]
@@ -227,6 +255,7 @@ class CheapestNodes:
     # -- the search ------------------------------------------------------------------------------
 
     def _problem(self, kinds: Ints) -> Problem:
+        """Return the problem of placing all pods on one new node for each entry of `kinds`."""
         offers = self._offers
         nodes = offers.nodes(kinds)
         pods = offers.cluster.state.pod_columns(offers.rows)
@@ -236,11 +265,10 @@ class CheapestNodes:
         """Return the nodes with a pod that no new node suits, as with a local volume, unless all nodes have one."""
         model = one_of_each.model
         cluster = self._offers.cluster
-        rows = self._offers.rows[one_of_each.order][
-            ~np.asarray(model.allowed.any(axis=1))[model.mask_of[model.class_of]]
-        ]
+        fits_no_kind = ~np.asarray(model.allowed.any(axis=1))[model.mask_of[model.class_of]]
+        rows = self._offers.rows[one_of_each.order][fits_no_kind]
         causes = {cluster.pods[row].node: Cause(_IRREPLACEABLE, cluster.subject(row)) for row in rows.tolist()}
-        causes.pop("", None)
+        causes.pop("", None)  # A Pending pod has no node to keep.
         return causes if len(causes) < self._offers.replaced.sum() else {}
 
     def _demands(self, problem: Problem, kinds: Ints, pods: Mask, is_exempt: Mask) -> list[Demand]:
@@ -253,6 +281,7 @@ class CheapestNodes:
         return found
 
     def _cover(self, found: list[Demand]) -> Cover:
+        """Return the cheapest numbers of nodes of each kind that meet some demands, within the limits of the types."""
         count = len(self._price)
         supply = np.ascontiguousarray(np.array([item.supply[:count] for item in found]).reshape(len(found), count).T)
         limited = [number for number in np.unique(self._type).tolist() if self._limit[number] < _NO_LIMIT]
@@ -260,9 +289,10 @@ class CheapestNodes:
         return cheapest_cover(self._price, supply, np.zeros(count), np.full(count, np.inf), limits)
 
     def _first_demands(self, one_of_each: Problem) -> list[Demand]:
-        """Return the demands of the pods that some kind admits. Those with one zone need not survive its loss."""
+        """Return the demands of the pods that some kind admits. A pod with only one zone need not survive its loss."""
         model = one_of_each.model
         allowed = model.allowed[:, : len(self._price)]
+        # The number of zones in each mask, and then for each pod.
         zones = np.array([len(set(self._zone[mask].tolist())) for mask in allowed], dtype=np.int64)
         zones_of_pod = zones[model.mask_of[model.class_of]]
         return self._demands(one_of_each, np.arange(len(self._price)), zones_of_pod > 0, zones_of_pod < 2)
@@ -274,20 +304,27 @@ class CheapestNodes:
         allowed = model.allowed[:, : len(kinds)]
         can_run = np.asarray(allowed.any(axis=1))[model.mask_of[model.class_of]]
         found = self._first_demands(one_of_each)
+        # The first demands are the totals of the resources.
         totals = found[: len(one_of_each.exact)]
         if (model.rules[:, RULE_KIND] == SKEW).any():
             found += self._even_shares(one_of_each, totals)
         needed = np.floor(self._cover(found).counts + TOLERANCE).astype(np.int64)
         economy = self._kind_economy = self._economy(one_of_each, can_run)
+
+        # Choose the kinds that get candidates: the kinds of the cover, the most economical and the cheapest.
         is_offered = needed > 0
         # The kinds of a pool for a few pods must not displace those for all the others.
+        # So the economy of a kind is divided by the number of pods that may use the kind.
         users = np.bincount(model.mask_of[model.class_of], minlength=len(allowed)) @ allowed
         is_offered[np.argsort(economy / np.maximum(users, TOLERANCE), kind="stable")[:_ECONOMICAL_KINDS]] = True
         is_offered[np.argsort(self._price, kind="stable")[:_CHEAP_KINDS]] = True
+        # In each zone, each mask also gets its most economical kind and its cheapest kind.
         for zone in np.unique(self._zone).tolist():
             usable = allowed & (self._zone == zone)
             for rank in (economy, self._price):
                 is_offered[np.where(usable, rank, np.inf).argmin(axis=1)[usable.any(axis=1)]] = True
+
+        # Place the pods, and try again with more candidates while any kind has all its candidates open.
         spare = _SPARE_NODES + needed // _OWN_NODES_PER_SPARE + needed.sum() // _ALL_NODES_PER_SPARE
         counts = np.where(is_offered, needed + spare, 0)
         for _ in range(_MAX_DOUBLINGS):
@@ -308,6 +345,7 @@ class CheapestNodes:
         requested = model.request[model.class_of[pods]].sum(axis=0)
         counted = [row for row in one_of_each.exact if requested[row] and not is_extended(one_of_each.resources[row])]
         room = one_of_each.room * np.asarray(model.allowed.any(axis=0))[:, None]
+        # By kind, the share of the pods that one node holds, judged by its scarcest resource.
         shares = (room[: len(self._price), counted] / requested[counted]).min(axis=1, initial=1)
         return np.asarray(self._price / np.maximum(shares, TOLERANCE))
 
@@ -326,6 +364,7 @@ class CheapestNodes:
         """Return the best of several greedy placements on these nodes, of which `needed` of each kind start open."""
         problem = self._problem(kinds)
         model = problem.model
+        # `kinds` is sorted, so this numbers the nodes of each kind from 0: [3, 3, 7] gives [0, 1, 0].
         number_in_kind = np.arange(len(kinds)) - np.searchsorted(kinds, kinds)
         is_open = self._for_nodes(problem, number_in_kind < needed[kinds], False)
         spare = np.argsort(economy[kinds], kind="stable")
@@ -347,6 +386,7 @@ class CheapestNodes:
                 if len(left := waiting[packing.node_of[waiting] < 0]) == len(waiting):
                     break
                 waiting = left
+            # This call opens the further nodes that the pods need after the loss of a failure domain.
             first_stranded(model, packing, fleet, search, 0, spare)
             return _Candidates(kinds, spare, rows, problem, packing, fleet, search)
 
@@ -396,7 +436,9 @@ class CheapestNodes:
         first = self._verified(shrunk)
         if not len(first.diverged) and not (first.stranded and shrunk is not candidates):
             return first
-        # The search does not know every filter. Shrink the nodes that they have added, and no node that they reject.
+        # The search does not know every filter, so the filters have changed the placement or found stranded pods.
+        # Verify the placement without shrinking (`plain`). Then shrink its nodes, including the nodes that the filters
+        # added, except where a smaller kind has just failed (`rejected`). The best of the three results wins.
         plain = first if shrunk is candidates else self._verified(candidates)
         rejected = first.diverged[shrunk.kinds[first.diverged] != candidates.kinds[first.diverged]]
         again = self._shrunk(candidates, plain.node_of(), np.setdiff1d(plain.chosen, rejected))
@@ -407,6 +449,8 @@ class CheapestNodes:
         """Return the candidates with this placement and with cheaper kinds for some nodes, or else `candidates`."""
         is_open = candidates.packing.is_open
         fallback = np.where(node_of >= 0, candidates.search.best_fallback, -1)
+        # Each problem sorts the pods in its own order. `order` gives, for each pod of another problem, the number of
+        # the same pod in `candidates.problem`.
         index_of_pod = np.argsort(candidates.problem.order)
         order = index_of_pod[self._one_of_each.order]
         layout = Layout(
@@ -436,8 +480,10 @@ class CheapestNodes:
             nodes = self._offers.nodes(candidates.kinds[chosen], names)
             verifier = Verifier(self._offers.policy, nodes, pods)
             is_new = np.arange(len(nodes)) < len(chosen)
+            # The verifier has only the chosen nodes, so searchsorted translates a candidate to its position among them.
             rejected = verifier.place(planned, np.searchsorted(chosen, packing.node_of), is_new)
             model = candidates.problem.model
+            # Open nodes for the first 1, 2, 4, ... rejected pods. The result is -1 for a pod that gets no new node.
             added = [
                 open_node_for(model, packing, candidates.fleet, search, pod, candidates.spare, NO_DOMAIN)
                 for pod in rejected[: 2**attempt]
@@ -456,8 +502,10 @@ class CheapestNodes:
         if self._survive is None:
             return []
         verifier = verified.verifier
+        # The failure domain of each chosen node. The appended -1 is for the pods without a node.
         domains = np.append(candidates.fleet.failure_domain[verified.chosen], -1)
         fallback = candidates.search.best_fallback
+        # By pod, the verifier's number of the node that the search reserved for it after a loss, or -1.
         wanted = np.where(fallback >= 0, np.searchsorted(verified.chosen, fallback), -1)
         stranded = []
         for domain in np.unique(domains[:-1]).tolist():
@@ -484,6 +532,7 @@ class CheapestNodes:
             candidates.fleet,
             lambda pod: cluster.subject(int(candidates.rows[pod])),
         )
+        # Renumber the causes from candidates to the nodes of the plan, which the kept nodes follow.
         number_of = {node: number for number, node in enumerate(verified.chosen.tolist())}
         causes = {number_of[node]: cause for node, cause in causes.items() if node in number_of}
         causes |= dict(enumerate(self._kept.values(), start=len(verified.names)))
@@ -526,6 +575,7 @@ class CheapestNodes:
         """
         offers = self._offers
         chosen = self._chosen_kinds
+        # By instance type, how many more nodes the catalog allows.
         allowance = self._limit - np.bincount(self._type[chosen], minlength=len(self._limit))
         room = CronJobRoom(self._original, offers, self._price)
         others = np.setdiff1d(np.union1d(self._spare_kinds(), room.kinds), chosen)

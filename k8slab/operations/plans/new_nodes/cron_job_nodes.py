@@ -86,6 +86,7 @@ class CronJobRoom:
         best = first
         added: list[NodeKind] = []
         tried = [added]
+        # Each attempt replaces the nodes of the earlier ones. It is kept if it does no harm and serves more CronJobs.
         for hosts in self._attempts:
             remaining = cron_jobs.required(best.missing)
             more = within_limits((kinds[kind] for kind in _cover(lacking, hosts)), spare)

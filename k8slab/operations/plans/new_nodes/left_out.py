@@ -50,7 +50,7 @@ class LeftOut(NamedTuple):
 class TypeChoice:
     """Decides which types of a catalog a plan for a cluster may use.
 
-    needs : by type, the values of `allow` that it needs
+    needs : by type, the values of `allow` without which a plan may not use the type
     """
 
     def __init__(self, cluster: Settled, catalogue: InstanceCatalogue) -> None:
@@ -63,6 +63,7 @@ class TypeChoice:
         self._in_use = {name for name, _ in machines}
         self._architectures = {architecture for _, architecture in machines}
         pods = cluster.state.pod_columns(np.concatenate([cluster.relocating, cluster.pending]))
+        # The distinct specs of the pods to place, and the types, families and categories that they select by name.
         self._specs = {pods.spec(index) for index in np.unique(pods.specs.codes, return_index=True)[1].tolist()}
         self._named = set(_named_types(self._specs))
         types = [providers.with_named_hardware(item) for item in catalogue.values()]
@@ -74,6 +75,8 @@ class TypeChoice:
         known = [item for item in types if not self._is_unknown_special(item)]
         nodes = cluster.nodes
         present = {nodes.schema.names[row] for row in np.flatnonzero(nodes.allocatable.any(axis=1))}
+        # The devices that pods request, and that neither the cluster nor a familiar type has. A special type that
+        # offers such a device needs no permission.
         self._lacking_devices = set(filter(is_extended, requested - present)).difference(
             *map(_offered_resources, known)
         )
@@ -144,12 +147,14 @@ def plan_usual_types(
     usual = search(allow, effort)
     unlimited = usual.with_migration(usual.plan(), trial)
     plan = unlimited if max_types is None else usual.with_type_limit(unlimited, max_types, trial)
+    # For each type that was left out, the values of `allow` that it lacks.
     lacking = [needs - allow for needs in choice.needs.values() if not needs <= allow]
     quick = Effort(effort.factor * _EFFORT_OF_COMPARISON, effort.seed, progress=effort.progress)
     quick.interrupted = effort.interrupted
     rows = []
     for more in _COMPARISONS:
         added = [needs for needs in lacking if needs <= more]
+        # Skip a comparison unless the types that it adds need all its values. Otherwise, it repeats a smaller one.
         if more != frozenset().union(*added):
             continue
         saving = math.nan

@@ -1,4 +1,8 @@
-"""The kinds of new nodes that a plan may choose: each instance type, in each zone and node pool of the cluster."""
+"""The kinds of new nodes that a plan may choose: each instance type, in each zone and node pool of the cluster.
+
+A catalog does not list the labels and taints that a node gets from its pool. So each kind copies them from a similar
+existing node, which the code calls `like`.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +77,13 @@ class Offer(NamedTuple):
 
 
 class _Pool(NamedTuple):
-    """Nodes in one zone that are alike for the pods. `by_type` has the smallest node of each type."""
+    """Nodes in one zone that are alike for the pods.
+
+    number        : the position among all pools
+    role          : equal for the pools that differ only in their zone
+    by_type       : the smallest node of each instance type
+    architectures : the architectures of the nodes
+    """
 
     number: int
     role: str
@@ -94,7 +104,7 @@ class _Candidate(NamedTuple):
 
 
 class NodeKinds:
-    """Combines the types of a catalog with the pools of some nodes, bool[N].
+    """Combines the types of a catalog with the pools of the nodes that a plan replaces (`replaced`, bool[N]).
 
     A pool has the nodes that agree in their taints, in their capacity type and in the labels that pods depend on.
     """
@@ -110,6 +120,7 @@ class NodeKinds:
         self._prices = NodePrices(catalogue)
         self._architectures = {_architecture(node.labels) for node in self._nodes.values()}
         self._has_spot_nodes = any(is_spot(node.labels) for node in self._nodes.values())
+        # By operating system, the cached results of `_described`.
         self._descriptions: dict[str, list[tuple[Description, dict[str, int]]]] = {}
 
     def offers(self) -> Iterator[Offer]:
@@ -152,6 +163,7 @@ class NodeKinds:
         return self._descriptions[os]
 
     def _candidates(self, pool: _Pool) -> Iterator[_Candidate]:
+        """Yield each type of the catalog that has a price, is offered in the pool's zone and suits its architecture."""
         cluster = self._cluster.origins.cluster
         by_type = pool.by_type
         first = next(iter(by_type.values()))
@@ -159,7 +171,7 @@ class NodeKinds:
         by_architecture = {_architecture(node.labels): node for node in reversed(by_type.values())}
         groups = {node.name: group_name(node) for node in by_type.values()}
         zone = first.labels.get(ZONE, "")
-        # A list that lacks the zone altogether, or has it under an unknown ID, says nothing about it.
+        # The names by which the catalog knows this zone. If there are none, its lists of zones say nothing about it.
         zone_names = {zone, first.labels.get(ZONE_ID)} & self._prices.zones
         for (described, assumptions), amounts in self._described(first.labels.get(OS, LINUX)):
             name = providers.type_name(described)
@@ -169,8 +181,11 @@ class NodeKinds:
             is_elsewhere = is_absent or described.labels.get(ZONE, zone) != zone
             if price is None or is_elsewhere or not self._suits_architecture(described, pool):
                 continue
+            # Copy a node of the same type, or else of the same family, or else of the same architecture, or else any
+            # node.
             similar = by_architecture.get(_architecture(described.labels), first)
             like = by_type.get(name) or by_family.get(providers.family_of(name), similar)
+            # For a type that the pool already runs, the real node describes it better than the catalog does.
             if name in by_type and (own := node_type(cluster, cluster.names.row(like.name), self._nodes)):
                 described = like_node(providers.with_named_hardware(self._catalogue[described.name]), own, self._keys)
                 amounts = described.amounts()
@@ -198,6 +213,7 @@ class NodeKinds:
 
     def _price(self, described: InstanceType, like: ApiObject, *, is_in_use: bool) -> float | None:
         """Return the price of a type with the capacity type of a node, or None if it is not offered as that."""
+        # A catalog may have a separate entry for the spot offer of a type, which then belongs to the spot pools.
         is_spot_entry = is_spot(described.labels)
         if not is_spot(like.labels):
             return None if is_spot_entry and self._has_spot_nodes else described.price_per_hour
@@ -212,6 +228,8 @@ class NodeKinds:
         drivers = [
             driver.name for driver in self._cluster.nodes.objects.claims.node_drivers.get(candidates[0].like.name, ())
         ]
+        # `alike` groups the candidates that pods cannot tell apart. `values` has a row for each candidate, in which
+        # higher is better in every column: the negated price, the resources and the attach limits.
         alike: defaultdict[object, list[int]] = defaultdict(list)
         values = []
         for number, (offer, amounts, like) in enumerate(candidates):
@@ -221,6 +239,7 @@ class NodeKinds:
         table = np.array(values)
         kept = []
         for numbers in alike.values():
+            # In descending order, a candidate can be surpassed only by an earlier one.
             unlimited: list[int] = []
             for number in sorted(numbers, key=values.__getitem__, reverse=True):
                 if not (table[unlimited] >= table[number]).all(axis=1).any():
@@ -236,7 +255,7 @@ class NodeKinds:
         return matches, tuple(map(labels.get, self._topology_keys)), repr(offer.instance_type.taints)
 
     def _with_disk(self, candidate: _Candidate) -> Offer:
-        """A catalog seldom states the disk, which a node pool sets."""
+        """Return the offer with the disk size of the node that it copies, unless the catalog states a size."""
         described = candidate.offer.instance_type
         disk = candidate.like.status.inside("allocatable").get(EPHEMERAL_STORAGE)
         if not disk or EPHEMERAL_STORAGE in self._catalogue[described.name].resources:
@@ -264,6 +283,7 @@ def node_objects(name: str, offer: Offer, like: ApiObject, attached: Collection[
 
 
 def _labels(name: str, instance_type: InstanceType, like: ApiObject) -> dict[str, str]:
+    """Return the labels of a new node. The more its type differs from that of `like`, the fewer labels it inherits."""
     own_type = providers.type_name(instance_type)
     like_type = like.labels.get(TYPE_LABEL, "")
     dropped: tuple[str, ...] = _HARDWARE_PREFIXES

@@ -40,9 +40,11 @@ class Offers:
         too_small = set(_nodes_of_pending_daemons(self.cluster))
         offers = {name: offer for name, offer in offers.items() if name not in too_small}
         self.kinds = list(offers.values())
+        # The row in `cluster` of each kind's node.
         self._kind_nodes = np.array([row_of(name) for name in offers], dtype=np.int64)
         self._original = original
         self._headroom = headroom
+        # This also sets `rows`, `_kept` (the nodes that stay) and `_emptied` (all nodes without the pods that move).
         self.keep([])
 
     def keep(self, names: Collection[str]) -> None:
@@ -79,7 +81,7 @@ class Offers:
             amounts = allocatable[nodes.schema.index(resource), : len(kinds)]
             amounts -= np.ceil(amounts * (self._headroom if with_headroom else 0)).astype(np.int64)
         state = nodes.state.copy()
-        state[: len(kinds)] = 0
+        state[: len(kinds)] = 0  # The nodes that are copied are cordoned, but the new nodes are not.
         placed = self._pods_on(rows)
         return replace(
             nodes,
@@ -95,6 +97,7 @@ class Offers:
         """Return the pods that stay on these nodes, once for each time that a node is listed."""
         assert self._emptied.bound is not None
         placed = self._emptied.bound()
+        # `order` sorts the pods by node, so the pods of node n are order[start[n] : start[n + 1]].
         order = np.argsort(placed.node_rows, kind="stable")
         start = np.searchsorted(placed.node_rows[order], np.arange(len(self._emptied) + 1))
         pods = np.concatenate([order[:0], *(order[start[row] : start[row + 1]] for row in rows.tolist())])
@@ -139,6 +142,7 @@ def _with_nodes(original: Settled, offers: Mapping[str, Offer]) -> Settled:
 
 
 def _nodes_of_pending_daemons(cluster: Settled) -> Iterator[str]:
+    """Yield the nodes that lack room for a DaemonSet pod. Such a pod names its node in its node affinity."""
     rows = np.array([pod.row for pod in cluster.pods.values() if pod.is_node_bound and not pod.node], dtype=np.int64)
     pods = cluster.state.pod_columns(rows)
     for index in range(len(rows)):

@@ -55,10 +55,12 @@ def shrunk_kinds(one_of_each: Problem, kinds: Kinds, layout: Layout, nodes: Ints
     mask_of = model.mask_of[model.class_of]
     found = layout.kinds.copy()
     used = np.bincount(kinds.type[found[layout.opened]], minlength=len(kinds.limit))
+    # The most expensive nodes choose first. `used` counts the nodes of each type against its limit.
     for node in nodes[np.argsort(-kinds.price[found[nodes]], kind="stable")].tolist():
         current = found[node]
         own = np.flatnonzero(layout.node_of == node)
         arriving = np.flatnonzero(layout.fallback == node)
+        # Sum the arriving requests by the domain that they come from. Only one domain is lost, so the largest counts.
         by_domain = np.zeros((layout.domain.max() + 2, request.shape[1]), dtype=np.int64)
         np.add.at(by_domain, layout.domain[layout.node_of[arriving]], request[arriving])
         needed = request[own].sum(axis=0) + by_domain.max(axis=0)

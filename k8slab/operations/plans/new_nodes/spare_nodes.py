@@ -1,4 +1,8 @@
-"""Choose the spare nodes with which no pod fails in the estimate of a drain."""
+"""Choose the spare nodes with which no pod fails in the estimate of a drain.
+
+A spare node is a new node beyond the nodes of the plan. The blame of an old node is the size of its pods that find no
+other node (see `DrainEstimate`). The search opens candidates, so that they take pods, until no blame is left.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +77,8 @@ class SpareSearch:
         self._estimate = DrainEstimate(cluster, problem, rows[problem.order], no_headroom, seed)
         self._shuffles = shuffle_counts(len(rows))
         self._tries_each_kind = len(rows) <= _FEW_PODS
+        # The spare nodes so far by row, and the rows of each kind's other candidates. `_open` moves a node between
+        # them.
         self._opened: dict[int, NodeKind] = {}
         self._unused: dict[NodeKind, list[int]] = {kind: [] for kind in candidates.values()}
         for name, kind in candidates.items():
@@ -85,7 +91,9 @@ class SpareSearch:
         for count in self._shuffles:
             orders = estimate.with_shuffled(estimate.simulated, count, by_node=True)
             while (blame := estimate.blame(self._nodes, orders)).any():
-                kinds = self._next_kinds(blame, orders, int(blame.sum() / (count + 1) / _BLAME_PER_NODE))
+                # The blame is a sum over the shuffled orders and the simulated order. Convert it to a number of nodes.
+                lacking = int(blame.sum() / (count + 1) / _BLAME_PER_NODE)
+                kinds = self._next_kinds(blame, orders, lacking)
                 if not kinds:
                     return []
                 for kind in kinds:

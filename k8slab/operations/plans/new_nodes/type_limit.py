@@ -14,7 +14,7 @@ from k8slab.operations.plans.new_nodes.node_kinds import Offer
 
 
 class GroupTypes:
-    """The pairs of a node group and an instance type among K kinds. Nodes without a group have one for each role.
+    """The pairs of a node group and an instance type among K kinds. Without a group, `Offer.role` stands for it.
 
     pair_of  : int64[K]  the pair of each kind
     group_of : the group of each pair
@@ -45,11 +45,17 @@ class GroupTypes:
         """
         kinds = np.flatnonzero(most)
         pairs, pair_of = np.unique(self.pair_of[kinds], return_inverse=True)
+        # `in_pair` is [kind, pair] and `in_group` is [group, pair], with 1 for a member. `sets` is `allowed` by pair.
         in_pair = sparse.csr_array(np.eye(len(pairs))[pair_of])
         groups = np.arange(self.group_of.max() + 1)
         in_group = sparse.csr_array((groups[:, None] == self.group_of[pairs]) * 1.0)
         sets = np.unique((allowed[:, kinds] @ in_pair) > 0, axis=0)
         # The variables are the nodes of each kind, whether each pair is used, and the excess types of each group.
+        # Each row of blocks is one kind of constraint, with its upper limit in `highest`:
+        # 1. The nodes meet each demand.
+        # 2. A kind has nodes only if its pair is used.
+        # 3. Each set has a used pair.
+        # 4. The used pairs of a group, less its excess, are at most `max_types`.
         blocks = [
             [sparse.csr_array(-supply[kinds].T), None, None],
             [sparse.identity(len(kinds)), -(sparse.diags(most[kinds]) @ in_pair), None],
@@ -58,6 +64,7 @@ class GroupTypes:
         ]
         highest = np.repeat([-1 + 1e-9, 0, -1, max_types], [supply.shape[1], len(kinds), len(sets), len(groups)])
         sizes = [len(kinds), len(pairs), len(groups)]
+        # One excess type costs more than all nodes together, so it is the last resort.
         cost = np.concatenate([price[kinds], np.zeros(len(pairs)), np.full(len(groups), price @ most + 1)])
         # Whole nodes matter for the kinds of which a plan has few.
         is_whole = np.ones(sum(sizes))

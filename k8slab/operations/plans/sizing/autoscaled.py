@@ -65,6 +65,7 @@ def with_absolute_usage(adoption: Adoption, current: Adoption, measured: Measure
 
 
 def _with_usage(part: Scalable, original: Scalable, series: Sequence[Series], requests: Targets) -> Scalable:
+    """Return `part` with the measured usage. Containers without samples keep their share of the original usage."""
     load = original.load
     cpu = _constant_usage(series, CPU, requests)
     if cpu is not None:

@@ -57,7 +57,8 @@ def _lowers_limits(pod: ApiObject, resized_pod: ApiObject) -> bool:
 
 def _is_guaranteed(pod: ApiObject) -> bool:
     for resources in resources_by_container(pod).values():
-        requests, limits = effective_requests(resources), resources.quantities("limits")
+        requests = effective_requests(resources)
+        limits = resources.quantities("limits")
         if not all(limits.get(key) and limits[key] == requests.get(key) for key in RESOURCES):
             return False
     return True

@@ -24,7 +24,8 @@ class CpuShortage:
 
     def sample(self) -> None:
         """Look at the usage that has lasted until now, to which the HPAs have had time to react."""
-        world, state = self._world, self._world.state
+        world = self._world
+        state = self._world.state
         if world.delivered is None:
             return
         at_ns = world.clock.now() - 1

@@ -32,6 +32,7 @@ from k8slab.simulation.workloads.usage_input import TRACE, WORKLOADS, checked_us
 from k8slab.simulation.workloads.usage_tracks import samples_of
 
 WHOLE_POD: Final = ""
+# The times of a series that has a single sample without a time.
 _NO_TIME: Final = np.zeros(1, dtype=np.int64)
 
 
@@ -127,7 +128,11 @@ def _from_table(baseline: Baseline, source: Any) -> Measurements:
 
 
 def _from_refused_table(baseline: Baseline, source: Any, error: InputError) -> Measurements:
-    """Read a table that is no history because of `error`. Earlier releases skipped its times, whatever they were."""
+    """Read a table that `RecordedUsage` has refused with `error` as plain rows, ignoring its times.
+
+    Earlier releases read such tables, whatever their times were. If the table is invalid as plain rows too, `error` is
+    raised, unless the table has no times and so was never meant as a history.
+    """
     try:
         table = tables.usage_table(source)
     except InputError:
@@ -147,6 +152,7 @@ def _from_refused_table(baseline: Baseline, source: Any, error: InputError) -> M
 
 
 def _changes_over_time(usage: RecordedUsage) -> bool:
+    """Return whether any name has more than one sample. `track.first` has the offset of each name's samples."""
     return any(np.diff(track.first).max() > 1 for track in usage._tracks.values())
 
 

@@ -41,7 +41,9 @@ DAY_NS: Final = 86_400 * SECOND_NS
 _JOB_DURATION: Final = "3650d"
 # A replay advances by so much between two looks at its pods.
 _STRIDE_NS: Final = 900 * SECOND_NS
+# Within a window, the CPU shortage is sampled this often.
 _SAMPLE_NS: Final = 300 * SECOND_NS
+# The owner of the cordons that `remove_nodes` sets.
 _OWNER: Final = "maintenance"
 # A checkpoint need not record these.
 _UNCHANGING: Final = (*INPUTS, DeferredKernel, RecordedUsage, Track, WorkloadUsage)
@@ -126,10 +128,12 @@ def run_windows(
     world.calendar.run_until(0)
     pending_at_first = len(state.pending_rows())
     events = world.sink.count("healing")
+    # The empty window at the end lets the replay continue after the last real window.
     for window in [*windows, Window(end_ns, end_ns)]:
         while (now_ns := world.clock.now()) < window.end_ns:
             until_ns = min(now_ns + _STRIDE_NS, window.end_ns)
-            # A pause would also prolong the wait of a pod that a scale-down is about to end.
+            # Before a window, skip ahead with the HPAs paused, unless more pods are Pending than at first. A pause
+            # would prolong the wait of a pod that a scale-down is about to end.
             if now_ns < window.start_ns and len(state.pending_rows()) <= pending_at_first:
                 until_ns = window.start_ns
                 if scaler is not None:
@@ -184,6 +188,7 @@ def outcomes(world: World, shortage: CpuShortage) -> pd.DataFrame:
 
 
 def _subjects(world: World) -> np.ndarray:
+    """Return the workload of each pod, or its own name if it has no workload."""
     state = world.state
     names = np.array([*world.workloads.names, ""], dtype=object)[state.pod_owner]
     bare: Ints = np.flatnonzero(state.pod_owner < 0)

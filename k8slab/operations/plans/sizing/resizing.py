@@ -1,4 +1,7 @@
-"""Replace the requests of a dump's pods with a VerticalPodAutoscaler's recommendations, or with measured usage."""
+"""Replace the requests of a dump's pods with a VerticalPodAutoscaler's recommendations, or with measured usage.
+
+Both sources take the same path: usage is first turned into a made-up VerticalPodAutoscaler that recommends it.
+"""
 
 from __future__ import annotations
 
@@ -42,10 +45,12 @@ _COLUMNS: Final = ["workload", "container", "pods", "old_cpu_milli", "cpu_milli"
 class Resized(NamedTuple):
     """The cluster with other requests.
 
-    frame   : the `resized` frame of a plan
-    notices : what the input leaves open
-    steps   : set the requests in the real cluster
-    rolling : the workloads whose pods the steps replace
+    baseline : the cluster in which the pods have the new requests
+    frame    : the `resized` frame of a plan
+    notices  : what the input leaves open
+    steps    : the commands that set the requests in the real cluster
+    measured : the usage behind the requests, which is empty for the recommendations of a VPA
+    rolling  : the workloads whose pods the steps replace
     """
 
     baseline: Baseline
@@ -229,7 +234,7 @@ def container_requests(pod: ApiObject) -> Targets:
 
 
 def _recommended_spec(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitRangeItem]) -> dict[str, Any]:
-    """Return a pod's spec with an autoscaler's requests. Unlike the real one, it may also name sidecars."""
+    """Return a pod's spec with an autoscaler's requests. Unlike in Kubernetes, they also apply to sidecars."""
     sidecars = [item.content for item in pod.spec.items("initContainers") if is_sidecar(item)]
     containers = [item.content for item in pod.spec.items("containers")]
     flat = replace(pod, content={**pod.content, "spec": {"containers": [*containers, *sidecars]}})
@@ -243,6 +248,7 @@ def _recommended_spec(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitR
 def _resized_pod(pod: ApiObject, autoscaler: ApiObject, ranges: list[LimitRangeItem]) -> ApiObject:
     """Return a pod as the autoscaler's admission controller would have created it. Its replacements follow it."""
     annotations = {**pod.metadata.inside("annotations").content, "vpaUpdates": "recommended requests"}
+    # The container statuses still report the old resources, so these fields are dropped.
     reported = ("resources", "allocatedResources")
     status = dict(pod.status.content)
     for field in ("containerStatuses", "initContainerStatuses"):

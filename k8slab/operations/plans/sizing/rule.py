@@ -99,6 +99,7 @@ def divided(total: int, weights: Mapping[str, int], limits: Mapping[str, int]) -
     """
     shares = {}
     remaining_weight = sum(weights.values())
+    # The shares that reach their limit soonest come first, so that the later shares get what they leave.
     for name in sorted(weights, key=lambda name: limits.get(name, math.inf) / weights[name]):
         shares[name] = min(total * weights[name] // remaining_weight, limits.get(name, total))
         total -= shares[name]

@@ -1,4 +1,7 @@
-"""Test new requests against the same replay without them, and find the nodes that they need."""
+"""Test new requests against the same replay without them, and find the nodes that they need.
+
+A replay simulates the cluster under the measured usage (see `replay`), and a window is a period in which its HPAs act.
+"""
 
 from __future__ import annotations
 
@@ -91,6 +94,7 @@ class Trial:
             self._schedule = schedule_of(measured.series, self._max_replicas)
         # The windows that a probe replays. A failed confirmation adds the times of its harm, for the later probes.
         self._probed = [self._schedule.busiest]
+        # By dump, the cached inputs of its replays, and the run at time 0 from which its probes start.
         self._simulations: dict[Dump, Simulation] = {}
         self._starts: dict[Dump, RepeatedStart] = {}
         # The outcomes with the current requests. Empty until the first call of `needed_nodes`.
@@ -219,6 +223,7 @@ def _most_useful_first(cluster: Settled, nodes: Sequence[str], workloads: Sequen
     pods = cluster.state.pod_columns(rows)
     empty = cluster.without(cluster.relocating)
     node_rows = [cluster.state.node_row(name) for name in nodes]
+    # For each distinct set of usable nodes, these nodes in the given order. The result takes one from each in turn.
     choices = {}
     for index in np.unique(pods.specs.codes, return_index=True)[1].tolist():
         profile = cluster.policy.for_pod(pods, index)

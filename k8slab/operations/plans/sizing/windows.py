@@ -42,10 +42,12 @@ def schedule_of(series: Collection[Series], autoscaled: Collection[str]) -> Sche
     step_ns = int(np.median(np.diff(longest.at_ns))) if len(longest.at_ns) > 1 else _GRID_NS
     end_ns = max(0, *(int(item.at_ns[-1]) for item in series)) + max(step_ns, _LAST_SAMPLE_NS)
     grid_ns = np.arange(0, end_ns, max(min(step_ns, _GRID_NS), end_ns // _MAX_GRID_POINTS))
+    # By resource and workload, the usage of all its pods at each time of the grid.
     totals: defaultdict[tuple[str, str], Floats] = defaultdict(lambda: np.zeros(len(grid_ns)))
     for item in series:
         totals[item.resource, item.workload] += item.pods * _on_grid(item, grid_ns, step_ns)
     cpu = {workload: total for (resource, workload), total in totals.items() if resource == CPU}
+    # The load of the cluster is its CPU usage, or its memory usage if there are no CPU samples.
     load = np.sum(list((cpu or totals).values()), axis=0)
     scaled = [cpu[workload] for workload in autoscaled if workload in cpu]
     busiest = around(int(grid_ns[np.sum(scaled or [load], axis=0).argmax()]))
@@ -72,6 +74,7 @@ def merged(windows: Iterable[Window], end_ns: int) -> list[Window]:
 
 def _on_grid(series: Series, grid_ns: Ints, step_ns: int) -> Floats:
     """Return the usage at each time. The series of a pod ends with the pod, and that of a workload does not."""
+    # The index of the latest sample at each time, or -1 before the first sample.
     samples = np.searchsorted(series.at_ns, grid_ns, side="right") - 1
     values = np.nan_to_num(series.values[np.maximum(samples, 0)])
     if series.pods == 1 and len(series.at_ns) > 1:
@@ -80,6 +83,8 @@ def _on_grid(series: Series, grid_ns: Ints, step_ns: int) -> Floats:
 
 
 def _busiest_day(load: Floats, grid_ns: Ints) -> Window:
+    """Return the 24 hours with the highest total load."""
+    # The load from grid point i up to grid point j is sums[j] - sums[i]. ends[i] is the point one day after point i.
     sums = np.append(0, np.cumsum(load))
     ends = np.searchsorted(grid_ns, grid_ns + DAY_NS)
     start_ns = int(grid_ns[(sums[ends] - sums[:-1]).argmax()])
