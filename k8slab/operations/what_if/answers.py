@@ -97,7 +97,8 @@ class Answer(SuggestsNames, ABC):
         If the verdict is "not evaluated", the further entries of `accept` with which everything counts as evaluated.
         It is empty if there are none.
     unrelated : dict, default {}
-        The `notices` that name workloads which the change does not touch, each with its remaining part or None.
+        A mapping from each of the `notices` that names workloads which the change does not touch, to the same notice
+        without these workloads, or to None if nothing remains of it.
     """
 
     # For the views, whose layer cannot import this package.
@@ -221,6 +222,7 @@ class Answer(SuggestsNames, ABC):
 
     @property
     def _related_notices(self) -> list[Notice]:
+        """The notices without their parts about workloads that the change does not touch."""
         return [part for notice in self.notices if (part := self.unrelated.get(notice, notice)) is not None]
 
     def _describe_acceptance(self) -> list[str]:

@@ -117,6 +117,7 @@ def autoscaling_of(
     rows = []
     still_drifted = []
     for lease in cloud.leases:
+        # A lease is the lifetime of one node. One without a row never joined the cluster.
         if lease.node_row < 0:
             continue
         group = cloud.node_groups[lease.group]
@@ -125,6 +126,7 @@ def autoscaling_of(
         zone = zones.get(node) or group.zone  # A group of drifted nodes spans zones.
         row = NodeRow(node, "", kind.name, zone, 0.0, kind.price_per_hour, DRIFTED_LABEL in group.labels)
         for action, at_ns in (("launched", lease.joined_ns), ("removed", lease.ended_ns)):
+            # The nodes of the dump joined at time 0, and NEVER means that the event has not happened.
             if 0 < at_ns < NEVER:
                 rows.append(row._replace(action=action, time_s=max(0, at_ns - since_ns) / SECOND_NS))
         if row.drifted and lease.ended_ns == NEVER:

@@ -222,6 +222,7 @@ def _changed_taints(node: ApiObject, text: str) -> list[Mapping[str, Any]]:
     if match is None or not (match["effect"] or match["removed"]):
         raise InputError(f"taint {text!r}; expected KEY[=VALUE]:EFFECT, with one of the effects {', '.join(EFFECTS)}")
     taints = node.spec.items("taints")
+    # Keep the taints that the text does not name. A text without an effect names every taint with its key.
     others = [
         taint.content
         for taint in taints
@@ -236,7 +237,12 @@ def _changed_taints(node: ApiObject, text: str) -> list[Mapping[str, Any]]:
 
 def as_names(value: Any, key: str) -> tuple[str, ...]:
     """Return the distinct names of an argument that takes one or several."""
-    names = (value,) if isinstance(value, str) else tuple(value) if isinstance(value, Iterable) else (value,)
+    if isinstance(value, str):
+        names: tuple[Any, ...] = (value,)
+    elif isinstance(value, Iterable):
+        names = tuple(value)
+    else:
+        names = (value,)
     if not all(isinstance(name, str) for name in names):
         raise InputError(f"{key}={value!r}; expected a name or a list of names")
     return tuple(dict.fromkeys(names))

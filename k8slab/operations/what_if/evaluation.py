@@ -1,4 +1,10 @@
-"""Simulate a dump with and without a change, and build the answer from the two steady states."""
+"""Simulate a dump with and without a change, and build the answer from the two steady states.
+
+A `Baseline` is the cluster without a change, and an `Evaluation` is one change to it. An adoption is a dump that has
+been converted to the inputs of a simulation. To settle is to simulate until nothing moves any more (see
+`steady_state`). Kubernetes leaves the order of placement to chance, so a change is simulated in several numbered
+orders, starting with order 0.
+"""
 
 from __future__ import annotations
 
@@ -180,6 +186,7 @@ class Baseline:
     ) -> Iterator[SteadyState]:
         """Like `settle`, but on a run of `forks`, which takes it back after the block."""
         nodes = select_nodes(change.drain, self.dump, dump)
+        # One list of nodes for each drain command.
         drains = [[node] for node in nodes] if change.one_by_one or not nodes else [nodes]
         lost = change.lost_nodes(self.dump, dump)
         unattached = {driver.name for driver in dump.of("CSIDriver") if driver.spec.get("attachRequired") is False}
@@ -194,6 +201,8 @@ class Baseline:
                     bar,
                     order=order,
                     unattached_drivers=unattached,
+                    # Manifests and restarts must take effect before a drain. Other changes begin before an autoscaler
+                    # acts.
                     at_once=bool(_autoscaler_name(adoption)) and change.apply is None and not change.restart,
                 )
                 steady = run_to_steady_state(
@@ -244,15 +253,19 @@ class Evaluation:
         self._baseline = baseline
         self._change = change
         self._schedulers = scheduler_names([baseline.policy])
+        # The cluster with the change's edits. Without edits, these are the baseline's own objects.
         self._dump = baseline.dump
         self._adoption = baseline.adoption
+        # Kueue's decisions on the applied objects, and whether the change applies a descheduler policy.
         self._decisions: list[Decision] = []
         self._applies_policy = False
-        # At most one run, in a list that the copies of this evaluation share.
+        # The cached result of `_unchanged_with_autoscaler`, in a list so that the copies of this evaluation share it.
         self._unchanged: list[SteadyState] = []
         self._acceptance = Acceptance()
         self._manifests: Manifests | None = None
+        # The applied pod autoscalers that may want more pods than before for the same load.
         self._retuned: list[Retuned] = []
+        # `_each_loss` sets this on the copy that it makes for each node or zone.
         self._is_one_of_all_losses = False
         if change.edits_objects or change.with_autoscalers:
             manifests = change.manifests(baseline.dump, self._schedulers, progress=baseline.progress)
@@ -261,7 +274,7 @@ class Evaluation:
             self._decisions = admit_applied(baseline.dump, self._dump)
             self._applies_policy = self._dump.descheduler_policy is not baseline.dump.descheduler_policy
             self._adoption = self._adopt(self._dump)
-            self._forks = Forks()
+            self._forks = Forks()  # The runs of earlier questions do not have the edits.
             emit_warnings(filter(self._is_news, self._adoption.cluster.notices))
             if manifests is not None:
                 self._retuned = list(retuned_scalers(manifests.entries, baseline.dump, self._dump))
@@ -293,10 +306,12 @@ class Evaluation:
         return answer
 
     def _worst_answer(self) -> ChangeAnswer:
+        """Return the answer of the first order of placement that is not ok, or else the answer of order 0."""
         answer = self._answer_in_order(0)
         if self._retuned:
             beyond = self._beyond_maximum(answer.untested_findings)
             answer = replace(answer, unevaluated=(*answer.unevaluated, *beyond))
+        # Further orders can differ only if at least two pods compete for nodes.
         placed = answer.pods["outcome"].isin((MOVED, SCHEDULED, ALREADY_PENDING)).sum()
         competitors = placed + len(answer.rollouts)  # A surge pod competes with the pod that it replaces.
         if not answer.ok or competitors < 2:
@@ -398,6 +413,7 @@ class Evaluation:
         titles = [item.entry.title for item in scalers]
         if any(item.maximum > _MAX_TESTED_REPLICAS for item in scalers):
             return [caveats.beyond_maximum(titles, [])]
+        # `_try_remedies` simulates any further edit, so the scale-ups are passed as remedies without a text.
         edits = [Remedy("", edit=item.scale_to_maximum) for item in scalers]
         keys = {item.key for item in known}
         new = [item for item in self._try_remedies(0, edits) if item.key not in keys]
@@ -444,6 +460,8 @@ class Evaluation:
                 item._replace(outcome=PENDING) if item.outcome == ALREADY_PENDING else item for item in outcomes
             ]
         rollouts = rollout_table(before, after, rerun)
+
+        # Collect what cannot be evaluated. `of_accepted` is the part of `about_pods` that the user has accepted.
         created = comparison.created_pods(outcomes)
         about_pods = self._check_pods(after, created, outcomes)
         of_accepted = self._of_accepted_pods(after, created, outcomes, about_pods)
@@ -452,6 +470,8 @@ class Evaluation:
         unevaluated += caveats.absent_volumes(lacking_volumes(reported))
         if BLOCKED not in self._fail_on:  # Otherwise, a series that stops is unsafe.
             unevaluated += caveats.undrained_nodes(self._undrained_nodes(after))
+
+        # Collect the findings that have a module of their own, and build the tables.
         later = self._later_blockers(after, order)
         simulated = SimulatedChange(
             before=Side(self._baseline.dump, self._baseline.adoption, before),
@@ -538,6 +558,7 @@ class Evaluation:
 
     @gc_paused()
     def _try_remedies(self, order: int, remedies: Collection[Remedy]) -> list[Finding]:
+        """Simulate the change together with some remedies, and return the findings that remain or arise."""
         trial = copy(self)
         trial._dump = self._dump.copy()
         for remedy in remedies:

@@ -39,8 +39,11 @@ class Forks:
     """
 
     def __init__(self) -> None:
+        # The orders of placement that have had a run.
         self._used: set[int] = set()
+        # By order, the recorded run, unless it is lent at the moment.
         self._idle: dict[int, _Saved] = {}
+        # Cleared once a run has proved impossible to record, as with a user's plugin.
         self._is_supported = True
 
     @contextmanager

@@ -15,6 +15,7 @@ from k8slab.operations.what_if.applying.manifests import find_controller
 from k8slab.operations.what_if.steady_state import SteadyState
 from k8slab.simulation.workloads.specs import Deployment, Part, StatefulSet
 
+# The number of replicas that the first step adds. Each further step adds twice as many.
 _FIRST_STEP: Final = 16
 _SCALABLE: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 

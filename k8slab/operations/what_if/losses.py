@@ -111,6 +111,7 @@ def loss_answer(question: str, unit: str, answers: Iterable[tuple[str, ChangeAns
         can_pass &= answer.verdict != NOT_EVALUATED or bool(answer.accept_to_pass)
     rows.sort(key=lambda row: (UNSAFE, NOT_EVALUATED, SAFE).index(row.verdict))
     counts = dict.fromkeys(("failed_pods", "moved_pods", "outages"), np.int64)
+    # All answers have the same inputs, scope and settings, so these come from the last one.
     frame = as_frame(findings, answer.fail_on).drop(columns="remedy")
     frame.insert(0, "lost", np.array(names, dtype=object))
     return LossAnswer(

@@ -86,10 +86,12 @@ def _most_common_kind(nodes: list[ApiObject]) -> list[ApiObject]:
 
 
 def lasting_taints(node: ApiObject) -> list[Any]:
+    """Return a node's taints without the temporary ones, which a copy of the node would not have."""
     return [taint.content for taint in node.spec.items("taints") if not taint.text("key").startswith(TRANSIENT_TAINTS)]
 
 
 def node_copy(model: ApiObject, name: str) -> Content:
+    """Return an empty node with the labels, lasting taints and resources of `model`."""
     # Volume drivers also put the node's name in topology labels.
     own_names = (model.name, model.labels.get(HOSTNAME))
     labels = {key: name if value in own_names else value for key, value in model.labels.items()}
@@ -120,6 +122,7 @@ def _node_bound_pods(dump: Dump, node: str) -> Iterator[ApiObject]:
 
 
 def attached_copy(item: ApiObject, node: str) -> Content:
+    """Return the copy of one of the `attached_objects` for another node."""
     if item.kind == "CSINode":
         return {"kind": item.kind, "metadata": {"name": node}, "spec": item.spec.content}
     metadata = {**item.metadata.content, "name": f"{item.name}-{node}", "uid": f"{item.name}-{node}"}

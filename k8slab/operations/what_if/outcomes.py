@@ -159,11 +159,13 @@ class Comparison:
         self.pods_after = pods_of(after, _other_rows(after, self._untouched))
         pending = [pod.row for pod in self.pods_after.values() if pod.status == PENDING]
         self._pending_reasons = dict(zip(pending, after.pending_reasons(pending), strict=True))
+        # The names of the pods that the run with the change has removed. `_descheduled` also has their replacements.
         self._preempted = _removed_pods(after, "preempt")
         self._evicted = _removed_pods(after, "evict")
         self._descheduled = _descheduled_pods(after)
         bound = before.world.cluster.bound
         self._bound_in_dump = {name for name in self.pods_before if bound is not None and bound.names.row(name) >= 0}
+        # The names of the nodes that are drained, that are lost, and that have a NoExecute taint.
         self._drained = _node_names(after, after.drained)
         self._lost = _node_names(after, after.lost)
         self._tainted = _node_names(after, evicting_nodes(after.world))
@@ -212,13 +214,16 @@ class Comparison:
         return {name: pod for name, pod in pods.items() if not (pod.is_node_bound and pod.node in nodes)}
 
     def _is_affected(self, old: Pod, new: Pod) -> bool:
+        """Return whether a pod gets a row. `new` is the same pod as `old` after the change, or its replacement."""
         if (old.status, new.status) != (RUNNING, RUNNING):
             return new.status == PENDING or old.status != new.status
         if old.name not in self._bound_in_dump and self._cause(old) is Cause.WORKLOAD_CHANGED:
             return False  # It is scheduled with or without the change, if not to the same node.
+        # A pod with the same name and node has moved too if that node was drained, since it was evicted and came back.
         return (old.name, old.node) != (new.name, new.node) or (old.node in self._drained and not old.is_node_bound)
 
     def _outcome(self, old: Pod | None, new: Pod) -> Outcome:
+        """Return the outcome of a pod that is, in this order: Pending, stuck on its node, newly scheduled, or moved."""
         name = new.name if old is None else old.name
         source = "" if old is None else old.node
         row = Outcome(name, new.workload, new.status, source, replacement="" if name == new.name else new.name)
@@ -282,6 +287,8 @@ class Comparison:
         missing = _missing_replicas(self._after, self.pods_after, self._untouched)
         if missing:
             missing -= _missing_replicas(self._before, self.pods_before, self._untouched)
+        # A workload lacks `count` replicas. That many of its departed pods count as not created, and the rest as
+        # deleted.
         for workload in dict.fromkeys([*departed, *missing]):
             pods = departed.get(workload, [])
             count = missing[workload]
@@ -386,6 +393,7 @@ def _match_replacements(
     new_names = {pod.name for pod in new}
     predecessors = {known[pod.name]: pod for pod in gone if known.get(pod.name) in new_names}
     gone = [pod for pod in gone if known.get(pod.name) not in predecessors]
+    # The first pass pairs pods on the same node, and the second pairs the rest within each workload.
     for key in (attrgetter("workload", "node"), attrgetter("workload")):
         candidates: defaultdict[object, deque[Pod]] = defaultdict(deque)
         for pod in gone:
@@ -406,6 +414,7 @@ def _missing_replicas(steady: SteadyState, pods: dict[str, Pod], untouched: Ints
     existing = Counter(pod.workload for pod in pods.values())
     owners = steady.world.state.pod_owner[untouched]
     replicas = workloads.all_replicas()
+    # By workload, the wanted replicas beyond its untouched pods, which `pods` does not list.
     other_replicas = replicas - np.bincount(owners[owners >= 0], minlength=len(replicas))
     candidates = {
         *np.flatnonzero(other_replicas > 0).tolist(),

@@ -96,6 +96,7 @@ class ClusterWhatIf(PlanQuestions):
         chosen = as_policy(policy)
         self._seed = Streams(seed).seed
         self._progress = progress
+        # By order of placement, the runs without a change. The `Baseline` of each question fills and shares them.
         self._baselines: dict[int, SteadyState] = {}
         with gc_paused(), progress_bar("reading the dump (%)", 100, show=progress, announce=False) as bar:
             with advising_loader(source, Content.MANIFESTS):

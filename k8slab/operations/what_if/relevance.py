@@ -48,6 +48,7 @@ class Touched:
 
     def _is_related(self, code: str, detail: str) -> bool:
         """Return whether an entry names a touched workload or pod, or none at all."""
+        # An entry with this code names only the kind of an owner.
         if code == "no-controller":
             return detail in self._owner_kinds
         named = [name for name in _FULL_NAME.findall(detail) if self._is_workload_or_pod(name)]
@@ -67,6 +68,7 @@ class Touched:
         return {owner.kind for owner in map(owner_of, self._pods) if owner}
 
     def _shares_budget(self, name: str) -> bool:
+        """Return whether a disruption budget selects both this pod and a touched pod."""
         pod = self._dump.get("Pod", name)
         if pod is None:
             return False

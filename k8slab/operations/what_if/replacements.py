@@ -24,6 +24,7 @@ def prepare_for_replacements(world: World) -> None:
     state = world.state
     world.workloads.creates_together = True
     _, budgets = ensure_evictor(world)
+    # These calls are made only for the caches that they fill.
     budgets.protects(np.zeros(0, dtype=np.int64))
     state.ever_bound()
     if state.objects.claims:

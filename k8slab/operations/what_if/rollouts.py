@@ -175,6 +175,7 @@ def _remedies(steady: SteadyState, stuck: list[str], rerun: Rerun) -> dict[str, 
     owners = {name: workloads.owner(name) for name in stuck}
     untried = {name: _candidates(workloads.spec(owner), workloads.desired(owner)) for name, owner in owners.items()}
     remedies: dict[str, str] = {}
+    # The strategies that have worked so far stay in effect in the later runs.
     working: dict[str, Strategy] = {}
     while names := [name for name in stuck if untried[name] and name not in remedies]:
         tried = {name: untried[name].pop(0) for name in names}

@@ -47,8 +47,11 @@ FOREVER: Final = "30d"
 _QUIET_NS: Final = 660 * SECOND_NS
 # Drains and outages begin after the pods that were pending or terminating in the dump have settled.
 _START_NS: Final = _QUIET_NS
+# The longest wait for a run to come to rest, or for one drain.
 _MAX_WAIT_NS: Final = 86_400 * SECOND_NS
+# The end of every run, one day before FOREVER.
 _END_NS: Final = 29 * _MAX_WAIT_NS
+# How often a drain is checked for its end.
 _POLL_NS: Final = 5 * SECOND_NS
 # Longer than the usual delays of a scale-down and of consolidation, and than the longest backoff of a node group.
 _AUTOSCALER_QUIET_NS: Final = 3600 * SECOND_NS
@@ -115,6 +118,7 @@ class SteadyState:
         state = self.world.state
         nodes = state.node_columns()
         pods = state.pod_columns(np.array(rows, dtype=np.int64))
+        # Three caches: a snapshot for each profile, a reason for each `_reason_key`, and a reason for each gang.
         snapshots: dict[int, SchedulingSnapshot] = {}
         by_key: dict[object, Reason] = {}
         gang_reasons: dict[object, Reason] = {}
@@ -131,6 +135,7 @@ class SteadyState:
                     snapshots[id(profile)] = profile.snapshot(nodes, pods)
                 evaluation = profile.evaluate_snapshot(snapshots[id(profile)], index)
                 by_key[key] = _unschedulable(evaluation)
+                # A pod that fits by itself is held back by its gang.
                 if evaluation.chosen >= 0 and (name := _label(pods, GANG, index)):
                     gang = pods.namespaces[index], name
                     if gang not in gang_reasons:
@@ -160,6 +165,7 @@ class SteadyState:
         start = f"Pod group {name} needs a minimum of {counted(needed, 'pod')} at once"
         if len(members) < needed:
             return Reason(f"{start}, but has only {len(members):,}.", (Cause.PENDING,))
+        # Place the waiting members one after another, to find the first that does not fit.
         waiting = state.pod_columns(members[state.pod_node[members] < 0])
         profile = self.world.policy.for_pod(pods, index)
         snapshot = profile.snapshot(state.node_columns(), waiting)
@@ -228,6 +234,7 @@ def start_run(
     unattached_drivers : the CSI drivers whose volumes need no attachment
     at_once : whether drains and outages begin before an autoscaler can change the cluster of the dump
     """
+    # The orders 0 to 3 cover all combinations of these two choices. Each order also has a seed of its own.
     reverses_workloads = order % 2 == 1
     pending_pods_go_first = order % 4 < 2
     begin_ns = _POLL_NS if at_once else _START_NS
@@ -291,6 +298,7 @@ def run_to_steady_state(
     bar.advance()
     world.calendar.run_until(start.begin_ns, lambda _: bar.tick())
     bar.advance()
+    # Let the cluster come to rest before a drain, unless an outage or an autoscaler is already under way.
     if drains and not (lost or start.has_node_autoscaler):
         _run_until_quiet(world, bar, start.quiet_ns)
     if len(drains) >= LONG_SERIES:
@@ -394,6 +402,7 @@ def _give_up(world: World, evictor: Evictor, node: int) -> list[Blocker]:
     now_ns = world.clock.now()
     rows = [row for drain in evictor.drains if drain.node_row == node for row in drain.remaining]
     blockers = [Blocker(row, world.state.node_name(node), eviction_refusal(world, row)) for row in rows]
+    # Uncordoning ends the drain, and the node is then cordoned again.
     evictor.uncordon(node, now_ns, owner="maintenance")
     evictor.cordon(node, now_ns, owner="maintenance")
     return blockers
@@ -416,6 +425,7 @@ def evicting_nodes(world: World) -> Ints:
     """Return the rows of the nodes that have a NoExecute taint."""
     taints = world.state.node_columns().taints
     evicts = [any(taint.effect == "NoExecute" for taint in entries) for entries in taints.values]
+    # The final False is for code -1, a node without taints.
     return np.flatnonzero(np.array([*evicts, False])[taints.codes])
 
 

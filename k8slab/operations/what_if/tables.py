@@ -104,10 +104,12 @@ def node_table(before: SteadyState, after: SteadyState) -> pd.DataFrame:
     old = before.world.state
     new = after.world.state
     names = list(new.node_names)
+    # The row of each node in the run without the change, or -1 if it does not exist there.
     if names == list(old.node_names) and old.node_alive.all():
         old_rows = np.arange(len(names))
     else:
         old_rows = np.array([old.node_row(name) for name in names], dtype=np.int64)
+    # A later assignment takes precedence.
     status = _STATUSES[new.node_state]
     drained = after.drained[status[after.drained] != "ready"]  # Others have been uncordoned.
     status[old_rows < 0] = "added"

@@ -41,18 +41,22 @@ def _pod_identities(cluster: Cluster) -> list[list[str | None]]:
 
 
 def _is_untouched(steady: SteadyState, rows: Ints) -> Mask:
+    """Return which of the dump's bound pods have stayed on their nodes, unaffected, throughout one run."""
     world = steady.world
     state = world.state
     journal = state.journal.columns(copy=False)
     bindings = np.bincount(journal["pod_row"][journal["verb"] == EVENT_TYPES.index("BOUND")], minlength=len(rows))
     nodes = state.pod_node[rows]
+    # A pod that has stayed was bound exactly once, at the start.
     has_stayed = (bindings[rows] == 1) & (nodes == world.cluster.bound_node) & state.pod_alive[rows]
     has_stayed &= ~steady.is_pending(rows) & ~is_terminating(state, rows)
-    # A pod can block a drain or become unreachable without an entry in the journal.
+    # A pod can block a drain or become unreachable without an entry in the journal. Of the pods on drained or
+    # unreachable nodes, only DaemonSet and static pods are unaffected.
     is_exposed = np.isin(nodes, steady.drained) | world.kubelets.down(nodes)
     is_exposed[is_exposed] = ~is_node_bound(state.pod_specs(rows[is_exposed]))
     is_exposed |= np.isin(rows, steady.blocked_rows)
-    # The workload of such a pod is known only from its spec.
+    # Leave out the pods whose controller is not simulated, because their workload is known only from their spec. Start
+    # from all pods without a simulated owner, and keep those whose spec names a controller.
     has_other_controller = state.pod_owner[rows] < 0
     specs = state.pod_specs(rows[has_other_controller]).compact()
     has_controller = np.array([*(spec.owner is not None for spec in specs.values), False])

@@ -1,7 +1,7 @@
 """The applied objects that the user has reviewed.
 
-They are simulated like any other. But a notice does not rule out an ok answer if it disappears without them, unless it
-is a refusal.
+Accepted objects are simulated like all others. A notice that only they cause does not rule out an ok answer, unless the
+notice says that the cluster refuses the change.
 """
 
 from __future__ import annotations
@@ -53,9 +53,9 @@ class Acceptance:
     """What the user has accepted of a change.
 
     titles    : the accepted objects
-    notices   : those that list them, and the entries that match nothing
-    caused    : the notices about objects that only the accepted ones cause
-    workloads : the simulated workloads and the pods that they define
+    notices   : the notice that lists the accepted objects, and one for each entry of `accept` that matches nothing
+    caused    : the notices about objects that appear only because of the accepted objects
+    workloads : the names of the simulated workloads and of the pods that the accepted objects define
     """
 
     titles: tuple[str, ...] = ()
@@ -90,6 +90,7 @@ def candidates_to_accept(manifests: Manifests, unevaluated: Sequence[Notice]) ->
     """
     changed = [entry for entry in manifests.entries if not entry.is_left_out]
     named = [entry for entry in changed if any(_is_named(entry, notice) for notice in unevaluated)]
+    # One value for each group: its valid patterns, without repetitions. Empty and equal values are dropped.
     values = (tuple(dict.fromkeys(filter(_ENTRY.fullmatch, map(_as_pattern, group)))) for group in (named, changed))
     return [value for value in dict.fromkeys(values) if value]
 

@@ -44,6 +44,7 @@ def convert_running(dump: Dump, rollout: ApiObject) -> str:
     for obj in replica_sets:
         dump.put(obj)
     sizes = {obj: obj.spec.integer("replicas", 0, MAX_INT32, 1) for obj in replica_sets}
+    # The Deployment gets the template of the latest ReplicaSet that has replicas, or else of the latest one.
     newest = max(sizes, key=lambda obj: (sizes[obj] > 0, str(obj.metadata.get("creationTimestamp"))))
     annotations = {EXPANDED_FROM: f"{rollout.kind}/{rollout.name}"}
     metadata = {"name": name, "namespace": rollout.namespace, "uid": name, "annotations": annotations}
@@ -83,6 +84,7 @@ def deployment_fields(rollout: ApiObject, deployment: ApiObject) -> dict[str, An
     """Return the fields that make the Deployment of a running Rollout need the capacity of the Rollout's strategy."""
     canary = rollout.spec.inside("strategy").child("canary")
     limits = {"maxSurge": "100%", "maxUnavailable": 0}  # Both versions run at full size.
+    # A canary without traffic routing observes its own limits, like a rolling update.
     if canary is not None and canary.get("trafficRouting") is None:
         limits = {key: canary.get(key) for key in limits if canary.get(key) is not None}
     live = (deployment.previous or deployment).spec.integer("replicas", 0, MAX_INT32, 1)

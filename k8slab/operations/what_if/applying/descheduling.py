@@ -77,6 +77,8 @@ def run_later_cycles(steady: SteadyState, bar: ProgressBar) -> LaterCycles:
         bar.advance()
         totals.append(world.sink.count("descheduling"))
         placements.append(_placement(world))
+
+    # The evictions have stopped if the loop ended early. Otherwise, look at the evictions of the last cycles.
     evictions = totals[-1] - totals[0]
     if len(totals) < MAX_CYCLES:
         return LaterCycles(cycles=len(totals), evictions=evictions)

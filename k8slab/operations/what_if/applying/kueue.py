@@ -1,5 +1,8 @@
 """Let Kueue decide on applied jobs and quotas, given the Workloads of a dump, and apply its decisions to the dump.
 
+`admit_applied` rebuilds Kueue's queues from the dump, submits the applied jobs, and runs Kueue's scheduler. A Workload
+with a capital letter is Kueue's API object, and the class `Workload` is the same in the simulated scheduler.
+
 What this does not decide is reported: by `kueue.gating` for pods, and by `kueue.changes` for Kueue's own objects.
 """
 
@@ -107,11 +110,13 @@ def _sentence(text: str) -> str:
 
 
 class _Admission:
-    """One run of Kueue after a change.
+    """One run of Kueue after a change. Call `decide` once. It edits `dump`, and leaves `before` as it is.
 
     _changes   : the applied objects of Kueue that differ from the earlier ones
     _jobs      : the applied controllers by job; a Job, or one for each pod template of another kind
-    _concerned : the workloads that get a decision even if they stay pending
+    _concerned : the workloads that get a decision even if they stay pending. `_add_workload` and `_submit` add them
+    _submitted : the applied job of each workload that `_submit` has queued
+    _admitted  : by controller, the pods that it may create. `_start` records them, and `decide` applies them
     """
 
     def __init__(self, before: Dump, dump: Dump, applied: list[Applied], jobs: dict[str, list[ApiObject]]) -> None:
@@ -135,6 +140,8 @@ class _Admission:
             self._dump.report.add("kueue-incomplete", missing)
         for limit in self._new_limits():
             self._dump.report.add("kueue-limited", limit)
+
+        # Only the events after entry `logged` of Kueue's log are due to this run.
         now_ns = self._queues.now_ns + 1
         logged = len(self._kueue.log)
         self._kueue.run(now_ns)  # The waiting Workloads come before the applied Jobs.
@@ -157,6 +164,7 @@ class _Admission:
         changed = {one.new.title: one.new for one in self._changes if one.new.kind == "Workload"}
         could_be_admitted = self._admissible_before()
         for old in self._before.kueue_objects("Workload"):
+            # An applied Workload replaces its old version. What remains in `changed` afterward is new.
             obj = changed.pop(old.title, old)
             if reason := why_evicted(old, self._changes):
                 queue = old.status.inside("admission").text("clusterQueue")
@@ -178,6 +186,11 @@ class _Admission:
         return {obj for obj in pending if queues.can_be_admitted(obj)}
 
     def _add_workload(self, obj: ApiObject, *, is_applied: bool, could_be_admitted: bool) -> None:
+        """Add a Workload to its queue. One that holds no quota gets a decision if the change is to blame.
+
+        The change is to blame if it applies the Workload, or if the Workload could have been admitted before and now
+        never can.
+        """
         workload = self._queues.add_workload(obj)
         if holds_quota(obj):
             return
@@ -233,6 +246,7 @@ class _Admission:
         level = self._priority(job.controllers)
         self._check_local_queue(self._dump.expanded.get(source_title(first), first), first.labels[QUEUE_LABEL])
         queue, blocked = self._kueue.config.local_queues[f"{first.namespace}/{first.labels[QUEUE_LABEL]}"]
+        # Besides its queue, uneven slices of a topology or an invalid manifest can keep a job from being submitted.
         pod_sets = []
         for name, parts in job.pod_sets.items():
             pod = template_pod(parts[0].controller)
@@ -271,6 +285,7 @@ class _Admission:
             obj = self._queues.objects[workload.number]
             queue = workload.queue.name
             preemption = preemptions.get(workload)
+            # Only a Workload that was admitted in the dump has pods to stop. `usage` is set if it is admitted now.
             if preemption and preemption.preemptor and obj.status.get("admission"):
                 stop_pods(obj, self._dump, keep_job=workload.usage is not None)
                 reason = f"{titles[preemption.preemptor.number]} takes its quota ({preemption.reason})."
@@ -293,6 +308,7 @@ class _Admission:
             self._dump.report.add("unexpanded", f"{title} (Kueue admits it, but only the pods of Jobs are placed)")
             return
         for name, parts in pod_sets.items():
+            # With topology-aware scheduling, each pod also gets the node selector of its assigned domain.
             assigned = (workload.placement or {}).get(name)
             leaves = self._kueue.nodes.selectors(assigned) if assigned and self._kueue.nodes else iter(())
             for controller, size in parts:

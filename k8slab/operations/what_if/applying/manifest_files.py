@@ -31,9 +31,12 @@ class Remark(NamedTuple):
 class Manifest:
     """One applied object.
 
+    item          : the object as it was read, or as a dry run has returned it
+    origin        : where the object comes from, for messages
     file          : the number of its file
     namespace     : its own, or else the default one of the change. Its kind may have no namespaces
     is_left_out   : it changes nothing, or the API server refuses it
+    remarks       : what to report about it when it is applied
     is_unchanged  : it is left out because it changes nothing
     stored        : the object that a dry run has found on the API server
     written       : the manifest, if a dry run has replaced `item` with the object that the server returns
@@ -172,6 +175,7 @@ def _namespaces_of_workloads(dump: Dump, manifests: list[ApiObject]) -> set[str]
     found = {obj.namespace for obj in existing if (obj.kind, obj.name) in named}
     for obj in (*existing, *dump.of("Pod")):  # The dump may have only the pods or the ReplicaSets of a workload.
         if owner := owner_of(obj):
+            # A ReplicaSet is named after its Deployment, followed by a hash.
             deployment = ("Deployment", owner.name.rpartition("-")[0]) if owner.kind == "ReplicaSet" else None
             if (owner.kind, owner.name) in defined or deployment in defined:
                 found.add(obj.namespace)

@@ -61,6 +61,8 @@ def apply_manifests(dump: Dump, manifests: Manifests, schedulers: Collection[str
     rollouts = {obj: argo.convert_running(dump, obj) for obj in _objects(files) if obj.kind == "Rollout"}
     before = dump.copy()
     _add_files(dump, files, rollouts)
+
+    # Check the objects that the merge has changed. `as_given` has the manifests from before `_prepared`.
     edited = dump.edited_since(before)
     kinds = {obj.kind for obj in edited}
     applied = [obj for kind in API_VERSIONS if kind in kinds for obj in dump.of(kind) if obj in edited]
@@ -192,7 +194,8 @@ def _prepared(item: Item, origin: str, namespace: str, dump: Dump) -> Item:
     """Return an object as a manifest with a namespace. A CronJob becomes the Job of one run."""
     obj = ApiObject(item.kind, item.content, origin=origin)
     namespace = obj.metadata.get("namespace") or namespace
-    # The edited output of `kubectl get` is a manifest too. For other kinds, the status describes the object.
+    # The edited output of `kubectl get` is a manifest too, so a workload loses its status. For other kinds, such as
+    # Node, the status describes the object and is kept.
     is_new_pod = item.kind == "Pod" and not dump.get("Pod", f"{namespace}/{obj.metadata.get('name')}")
     is_workload = item.kind in CONTROLLER_KINDS or item.kind not in API_VERSIONS or is_new_pod
     content = as_manifest(item.content) if is_workload else dict(item.content)

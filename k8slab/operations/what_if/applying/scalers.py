@@ -19,6 +19,7 @@ from k8slab.simulation.adoption.hpa_versions import SOURCES, as_version_2
 
 SCALABLE_KINDS: Final = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
 _HPA: Final = "HorizontalPodAutoscaler"
+# KEDA's default for maxReplicaCount, and the prefix of the annotations that control KEDA.
 _KEDA_MAXIMUM: Final = 100
 _KEDA_SETTINGS: Final = "autoscaling.keda.sh/"
 # The fields of a ScaledObject that only decide how many replicas it runs up to its maximum, and when.
@@ -129,6 +130,7 @@ def _target_of(scaler: ApiObject, namespace: str, dump: Dump) -> ApiObject | Non
     name = f"{namespace}/{reference.text('name')}"
     if (target := dump.get(kind, name)) is not None:
         return target
+    # A custom object was expanded to a Deployment, whose name may have the object's kind as a suffix.
     found = dump.get("Deployment", f"{name}.{kind.lower()}") or dump.get("Deployment", name)
     is_expansion = found and found.metadata.inside("annotations").text(EXPANDED_FROM).startswith(f"{kind}/")
     return found if is_expansion else None
@@ -146,6 +148,7 @@ def _wanted_now(old: ApiObject | None, new: ApiObject) -> int:
         return 0
     targets = _targets(new)
     measured = _amounts(as_version_2(old).status.items("currentMetrics"), "current")
+    # As in the HPA, the metric that exceeds its target by the largest factor decides.
     ratio = max((amount / targets[metric] for metric, amount in measured.items() if targets.get(metric)), default=0)
     if ratio <= 1 + _TOLERANCE:
         return 0

@@ -92,7 +92,10 @@ def _identity(entry: Manifest) -> tuple[str, ...]:
 
 
 def _is_needed(entry: Manifest, changed: Sequence[Manifest]) -> bool:
-    """Return whether an object says what a changed workload does: a Rollout that refers to it, or its policy."""
+    """Return whether an unchanged object is needed to evaluate a changed workload.
+
+    This holds for a Rollout that refers to a changed Deployment, and for the policy of a changed descheduler.
+    """
     if entry.kind == "Rollout":
         name = entry.obj.spec.inside("workloadRef").text("name")
         return any(other.kind == "Deployment" and other.name == name for other in changed)
@@ -103,18 +106,21 @@ def _is_needed(entry: Manifest, changed: Sequence[Manifest]) -> bool:
 
 
 def _equals_dump(entry: Manifest, dump: Dump) -> bool:
+    """Return whether applying a manifest would leave its object in the dump as it is."""
     live = dump.find(entry.item, entry.namespace)
     if live is None or entry.runs_again or entry.item.api_version in REMOVED_VERSIONS:
         return False
     if live.content.get("apiVersion") not in (None, entry.item.content.get("apiVersion")):
         return False  # A field can have another meaning in another version.
     manifest = entry.obj
+    # An object that `get` does not return is of a kind that the dump keeps but does not model.
     if dump.get(entry.kind, live.full_name) is not live:
         return is_same(entry, live.content, reapplied(live, manifest) if live.is_live else manifest.content)
     # A Node's status has its resources, and a finished Pod is created again.
     if entry.kind == "Pod" or (manifest.is_live and manifest.status.content != live.status.content):
         return False
     result = merge_manifest(live, manifest, Report()) if live.is_live else manifest.content
+    # A snapshot has redacted controllers, so redact the result too before comparing.
     if dump.snapshot_ns is not None and entry.kind in CONTROLLER_KINDS:
         result = redact({**result, "kind": entry.kind})
     return is_same(entry, live.content, result)
@@ -135,6 +141,7 @@ def _form(kind: str, content: Body, ignored_labels: Collection[str]) -> dict[str
 
 
 def _without_defaults(kind: str, value: Any) -> Any:
+    """Return a value of an object of this kind without the fields that are null or have their default."""
     if isinstance(value, list):
         return [_without_defaults(kind, item) for item in value]
     if not is_object(value):
@@ -152,6 +159,7 @@ def _without_defaults(kind: str, value: Any) -> Any:
             form = child
         else:
             form = _without_defaults(kind, child)
+        # For a kind whose defaults are known, an empty list equals an absent field.
         if form is not None and form != defaults.get(key) and not (defaults and form == []):
             fields[key] = form
     return fields

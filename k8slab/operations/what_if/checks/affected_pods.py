@@ -105,6 +105,7 @@ class AffectedPodChecks:
         self._workloads = adoption.workloads_by_name
         self._schedulers = schedulers
         self._critical_pods = CriticalPods(dump)
+        # The workloads that `check` has handled, and by namespace the cached results of `_assigned_scheduler`.
         self._checked: set[str] = set()
         self._assigned: dict[str, str] = {}
         self.report = Report()
@@ -168,7 +169,12 @@ class AffectedPodChecks:
             self.report.add("absent-group", f"{source.owner.title} ({missing})")
 
     def _queue(self, source: PodSource) -> str:
-        """Return what shows that a queue or a scheduler which is not simulated decides on the pods, or ""."""
+        """Return what shows that a queue or a scheduler which is not simulated decides on the pods, or "".
+
+        The evidence is tried in this order: the labels, scheduler and gates of the workload and its pods, and an
+        ElasticQuota. For a workload without a running pod, the labels of its namespace and the schedulers of similar
+        pods count too.
+        """
         pods = [source.template]
         if source.running is not None and self._shows_admission(source, "schedulerName"):
             pods.append(source.running)
@@ -241,6 +247,8 @@ class AffectedPodChecks:
         wanted = [key for key, value in settings.items() if value not in _TURNED_OFF]
         if source.running is not None:
             return _changed_webhook_setting(source)
+
+        # No pod runs, so any setting counts. The template is checked first, and then its namespace.
         if _NETWORKS_KEY in source.template.metadata.inside("annotations").content:
             return _NETWORKS_KEY
         containers = {item.text("name") for item in source.template.spec.items("containers")}
@@ -266,7 +274,8 @@ class AffectedPodChecks:
         # A webhook may complete the security context, as on OpenShift.
         if source.running is not None and (pod.spec.content == earlier.spec.content or same_template(pod, earlier)):
             pod = source.running
-        # The API server gives every pod a security context. Only pruning removes it.
+        # The API server gives every pod a security context. A pod from a snapshot that has none was pruned, so its
+        # compliance is unknown. The templates of a snapshot are recognized by their digests.
         from_snapshot = source.template.is_live if source.owner.kind == "Pod" else _has_digests(source.template)
         is_pruned = from_snapshot and "securityContext" not in pod.spec.content
         if forbidden := violations(pod, level, is_pruned=is_pruned):

@@ -40,6 +40,7 @@ def find(change: SimulatedChange) -> Iterator[Harm]:
 
 def _candidates(steady: SteadyState, budgets: DisruptionBudgets, rows: Ints) -> Ints:
     """Return the rows of the pods that have several budgets, or one that allows no eviction."""
+    # A budget holds its pods if it needs all of them healthy.
     budget_count = np.zeros(len(rows), dtype=np.int64)
     is_held = np.zeros(len(rows), dtype=np.bool_)
     for number, indices in budgets.group_by_budget(rows).items():
@@ -58,6 +59,7 @@ def _blockers_by_workload(side: Side, namespaces: Collection[str]) -> dict[str, 
     rows = _candidates(steady, budgets, side.rows_in(namespaces))
     pods = [pod for pod in pods_of(steady, rows).values() if not pod.is_node_bound]  # A drain leaves those alone.
     reasons: dict[Pod, Reason] = {}
+    # The pods of the budgets so far. A pod that is met again has several budgets.
     covered: set[int] = set()
     for number, indices in budgets.group_by_budget(np.array([pod.row for pod in pods], dtype=np.int64)).items():
         name = budgets.budgets[number].name

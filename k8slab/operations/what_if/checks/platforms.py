@@ -70,6 +70,7 @@ class Origins:
 
     @cached_property
     def _of_workloads(self) -> dict[str, dict[Platform, int]]:
+        """By workload, one of its nodes for each platform on which it runs."""
         nodes: defaultdict[str, dict[Platform, int]] = defaultdict(dict)
         for pod, workload in self.workloads.items():
             nodes[workload].setdefault(self.platforms[self.of_pods[pod]], self.of_pods[pod])
@@ -130,6 +131,7 @@ def platform_findings(
     platforms = dict(zip(nodes.names, platforms_of(nodes), strict=True))
     if len({*origins.platforms, *platforms.values()}) < 2:
         return {}
+    # Both are by workload and kind of finding: the first cause, and the node of each pod.
     causes: dict[tuple[str, str], str] = {}
     targets: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
     for landing in landings:
@@ -137,6 +139,7 @@ def platform_findings(
         target = platforms[landing.node]
         if target in ran_on or landing.spec.node_name:
             continue
+        # A pod of a workload that has never run is taken to need a Linux machine of any architecture.
         if not ran_on:
             if not origins.selects_linux(landing.spec):
                 continue
@@ -160,6 +163,7 @@ def _differences(
         (OTHER_OS, OS, {item.os for item in ran_on}, target.os),
         (OTHER_ARCHITECTURE, ARCH, {item.architecture for item in ran_on}, target.architecture),
     ):
+        # If the pod would also accept this node with the old value, its selectors do not ask for the new one.
         old = min(old_values)
         if new not in old_values and selects_node(spec, {**labels, key: old, f"beta.{key}": old}):
             yield kind, f"its images may not run on {new}, and it does not select {key}={old}"

@@ -83,6 +83,7 @@ def _check_sysctls(pods: list[ApiObject], before: Dump, report: Report) -> None:
 
 
 def _check_reference(reference: _Reference, pods: list[ApiObject], before: Dump, after: Dump) -> None:
+    """Report each pod that names an object, or a scheduler, which neither the dump nor a running pod shows to exist."""
     in_use = None
     for pod in pods:
         name = pod.spec.text(reference.field)
@@ -122,6 +123,7 @@ def refusal(obj: ApiObject) -> str:
     if obj.kind != "Job" and not selects(_selector(obj), template_pod(obj).labels):
         return "its selector does not match the labels of its template"
     restart_policy = obj.spec.inside("template", "spec").text("restartPolicy")
+    # A Job must not have the policy Always, and every other controller must have it.
     if restart_policy and not _is_ray_group(obj) and (restart_policy == "Always") == (obj.kind == "Job"):
         return f"a {obj.kind} cannot have the restartPolicy {restart_policy}"
     if reason := _invalid_resources(obj.spec.inside("template", "spec")) or _missing_volume(obj):

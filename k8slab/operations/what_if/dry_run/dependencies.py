@@ -34,7 +34,11 @@ _RULE_KINDS: Final = {
 
 
 class Decision(Enum):
-    """What a reply means for the change. The values are notice codes."""
+    """What a reply means for the change. The values are notice codes.
+
+    DEFERRED means that the server objects only to something that the change itself provides or alters. UNCHECKED means
+    that the reply does not show whether the object is valid.
+    """
 
     ACCEPTED = "server-validated"
     REFUSED = "refused-manifest"
@@ -100,6 +104,7 @@ class Dependencies:
         return Decision.DEFERRED, Reply(problem=Problem.NOT_FOUND, message=f"Namespace {key.namespace} is new")
 
     def _explains(self, problem: Problem, api_version: str, key: ObjectKey, obj: ApiObject) -> bool:
+        """Return whether another object of the change accounts for a problem that the server reports."""
         if problem in _RULE_KINDS:
             name = key.namespace if problem is Problem.POD_SECURITY else None
             return any(self._find(kind, name, key.namespace) for kind in _RULE_KINDS[problem])

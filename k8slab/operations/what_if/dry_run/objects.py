@@ -35,7 +35,7 @@ _SETTINGS: Final = (
 
 
 class _Trial(NamedTuple):
-    """A manifest, the reply to the request for its stored object, and the reply to the update of that."""
+    """A manifest, the server's reply with its stored object, and the reply to the update, if one was tried."""
 
     entry: Manifest
     stored: Reply
@@ -51,7 +51,7 @@ class _Trial(NamedTuple):
 def validate_objects(
     api: DryRunApi, entries: Sequence[Manifest], dump: Dump, advance: Callable[[], None]
 ) -> tuple[tuple[Manifest, ...], Dependencies]:
-    """Return the manifests as the server would store them, and those of them that change something.
+    """Return the manifests as the server would store them, and the `Dependencies` of the changed ones.
 
     A manifest is left out if it changes nothing or is refused. `advance` is called twice for each.
     """
@@ -88,6 +88,7 @@ def _body(entry: Manifest) -> dict[str, Any]:
 
 
 def _try_update(api: DryRunApi, entry: Manifest) -> _Trial:
+    """Fetch the stored object of a manifest, and if the manifest changes it, send the update as a dry run."""
     if TEMPLATE_DIGESTS in metadata_keys(entry.item.content):
         raise InputError(
             f"{entry.origin}: {entry.title} lacks fields, because it is from a snapshot or a JSON file of 8 MiB or "
@@ -107,6 +108,7 @@ def _try_update(api: DryRunApi, entry: Manifest) -> _Trial:
 
 
 def _validated(api: DryRunApi, trial: _Trial, dependencies: Dependencies) -> Manifest:
+    """Return a changed manifest with a remark on its dry run, and if accepted, with the server's object."""
     entry = trial.entry
     request = (_api_version(entry), _key(entry), _body(entry))
     if trial.stored.problem is Problem.NOT_FOUND:

@@ -22,8 +22,9 @@ from k8slab.operations.what_if.applying.manifest_files import PodResult, Remark
 from k8slab.operations.what_if.dry_run.dependencies import DERIVED_FIELDS, Decision, Dependencies
 from k8slab.simulation.adoption.server_admission import ServerAdmission
 
-# An owner reference needs one, and the owner may not exist yet.
+# An owner reference needs a uid, and the owner may not exist yet.
 _OWNER_UID: Final = "00000000-0000-0000-0000-000000000000"
+# The most characters of a controller's name that begin the name of its pod.
 _MAX_PREFIX_CHARS: Final = 50
 _KUEUE: Final = "kueue.x-k8s.io"
 
@@ -43,7 +44,11 @@ def creating_controllers(before: Dump, after: Dump) -> Iterator[ApiObject]:
 def validate_pod(
     api: DryRunApi, controller: ApiObject, dump: Dump, dependencies: Dependencies, schedulers: Collection[str]
 ) -> PodResult:
-    """Return what the server does to a pod of a controller in the changed dump."""
+    """Return what the server does to a pod of a controller in the changed dump.
+
+    The cases are, in order: a full quota, a refusal, a reply that proves nothing, an acceptance under rules that the
+    change alters, and a plain acceptance, which records how admission has changed the pod.
+    """
     pod = ApiObject("Pod", _pod_body(controller))
     namespace = controller.namespace
     decision, reply = dependencies.create(api, "v1", ObjectKey("Pod", namespace, controller.name), pod.content)
@@ -87,6 +92,7 @@ def _pod_body(controller: ApiObject) -> Body:
         "ownerReferences": [{**owner, "uid": _OWNER_UID} for owner in owners],
     }
     spec: dict[str, Any] = dict(template.spec.content)
+    # A StatefulSet adds a volume for each claim template, which replaces a volume of the same name.
     claims = [claim.inside("metadata").text("name") for claim in controller.spec.items("volumeClaimTemplates")]
     if claims:
         volumes = [volume.content for volume in template.spec.items("volumes") if volume.text("name") not in claims]

@@ -1,5 +1,7 @@
 """Find the Services that have endpoints without a change, and none with it, on all ports or on one.
 
+A backend is what a Service reads of a pod: its labels and its named ports.
+
 As in the EndpointSlice controller, a pod serves a port if the selector matches it and, for a named targetPort, one of
 its containers has a port of that name and protocol. A pod that only waits for a node or a quota counts as an endpoint,
 because it has a finding of its own.
@@ -57,6 +59,7 @@ def find(change: SimulatedChange) -> Iterator[Harm]:
     after = _later_backends(change, namespaces)
     # A snapshot of an earlier release has no names of ports, so a whole object is preferred.
     stored = {f"{item.namespace}/{item.name}": item.stored for item in change.manifests if item.kind == "Service"}
+    # An unchanged Service can lose endpoints only if it selects a backend that is gone.
     gone = {namespace: set(before[namespace]) - after[namespace] for namespace in namespaces}
     for service in services:
         old = stored.get(service.full_name) or change.before.dump.get("Service", service.full_name) or service
@@ -78,6 +81,7 @@ def _loss(old: ApiObject, earlier: Sequence[_Backend], new: ApiObject, later: Se
         is_changed = _selector(old) != _selector(new)
         return f"its {'new ' if is_changed else ''}selector {selector} matches no pod afterward"
     ports = new.spec.items("ports")
+    # A port without endpoints is a loss if it had some or would have had some before, or if no port has any.
     dead = [port for port in ports if not any(pod.serves(port) for pod in later)]
     for port in dead:
         had_endpoints = any(_is_same_port(port, other) for other in served) or any(pod.serves(port) for pod in earlier)
@@ -130,6 +134,7 @@ def _later_backends(change: SimulatedChange, namespaces: Collection[str]) -> Map
     after = change.after
     workloads = after.adoption.workloads_by_name
     backends: defaultdict[str, set[_Backend]] = defaultdict(set)
+    # By workload, the names of its pods, including the pods that fail to start. Other pods are backends as they are.
     names: defaultdict[str, list[str]] = defaultdict(list)
     for pod in pods_of(after.steady, after.rows_in(namespaces)).values():
         if pod.workload in workloads:
@@ -157,10 +162,12 @@ def _of_workload(
     existing = workload.pods
     if workload.controller.kind == "StatefulSet":
         existing = [pod for pod in existing if pod.full_name in names]
+    # Pods of the old kind remain if the rollout leaves some, or if the template has not changed.
     if old_pods or (earlier is not None and same_template(template, earlier)):
         yield from (_Backend(frozenset(pod.labels.items()), _targets(pod)) for pod in existing)
         if earlier is not None:
             yield from (_of_template(earlier, name, workload) for name in names)
+    # The other pods have the new template, with or without what admission added to the old pods.
     if len(names) > old_pods:
         yield from (_of_template(template, name, workload) for name in names)
         yield from (_replacement(pod, earlier, template) for pod in existing)

@@ -46,11 +46,13 @@ class _Source(NamedTuple):
             return False
         if is_new:
             return True
+        # If the existing object is unknown, it is assumed to have served the reference, unless it stays in place.
         return not self.is_placeholder if self.before is None else reference in self.before
 
 
 def find(change: SimulatedChange) -> Iterator[Harm]:
     """Yield each workload, and each pod without one, that requires a missing key."""
+    # By namespace, and then by the hash of the kind and the name.
     sources: defaultdict[str, dict[str, _Source]] = defaultdict(dict)
     for entry in change.manifests:
         if entry.kind in _KEY_FIELDS and not entry.group and entry.obj.content.get("type") != _TOKEN_TYPE:
@@ -89,6 +91,7 @@ def _served(entry: Manifest, content: Body) -> dict[str, str]:
     for field in _KEY_FIELDS[entry.kind]:
         keys = content.get(field)
         # The kubelet looks up environment variables only in the data of a ConfigMap.
+        # `uses` has the values of `is_env` for which a key of this field counts.
         uses = (False,) if field == "binaryData" else (False, True)
         for key in map(str, keys if isinstance(keys, Mapping) else ()):
             served |= {KeyReference(entry.kind, entry.name, key, is_env).hashed: key for is_env in uses}
@@ -118,11 +121,16 @@ def _references(reader: ApiObject) -> dict[str, str]:
 
 
 def _causes(references: Mapping[str, str], earlier: Mapping[str, str], sources: Mapping[str, _Source]) -> list[str]:
+    """Return a sentence for each source that lacks keys. `earlier` has the references from before the change."""
+    # By the title of a source, the descriptions of its missing keys, as an ordered set.
     missing: defaultdict[str, dict[str, None]] = defaultdict(dict)
     for reference, key in references.items():
+        # A hashed reference begins with the hash of its source.
         source = sources.get(reference.partition(":")[0])
         if source is not None and source.breaks(reference, is_new=reference not in earlier):
             name = key or (source.before or {}).get(reference)
+            # The key exists but does not serve the reference, so it is in binaryData and an environment variable needs
+            # it.
             if name in source.after.values():
                 name = f"{name} outside binaryData"
             missing[source.title][f"the key {name}" if name else _UNNAMED] = None

@@ -45,15 +45,20 @@ class Readiness:
         journal = state.journal.columns(copy=False)
         is_followed = np.zeros(state.pod_count + 1, dtype=np.bool_)  # The last entry is for events without a pod.
         is_followed[list(self._workload_of)] = True
+        # The positions in the journal of the events that can change the readiness of a followed pod.
         selected = np.flatnonzero(is_followed[journal["pod_row"]])
         selected = selected[_CHANGES_READINESS[journal["verb"][selected]]]
-        # Most entries are the bindings of the dump's pods, which come first.
+        # Most entries are the bindings of the dump's pods, which come first and are ready at once. Count this leading
+        # run of entries, which ends at `first_other`, and apply it in bulk.
         rows = journal["pod_row"][selected]
         is_ready_at_start = (journal["verb"][selected] == BOUND_EVENT) & (journal["time_ns"][selected] == 0)
         is_ready_at_start &= state.pod_startup_ns[rows] == 0
         first_other = int(np.logical_and.accumulate(is_ready_at_start).sum())
         self._ready.update(rows[:first_other].tolist())
         self.final.update(map(self._workload_of.__getitem__, self._ready))
+
+        # Replay the other events one by one. `value` is the time at which a pod becomes ready (READY), or at which its
+        # containers start again (RESTARTED). Both are ignored once the pod is leaving.
         columns = (journal[name][selected[first_other:]].tolist() for name in ("time_ns", "verb", "pod_row", "value"))
         leaving: set[int] = set()
         for now_ns, code, row, value in zip(*columns, strict=True):
@@ -70,6 +75,7 @@ class Readiness:
         self._advance(steady.world.clock.now())
 
     def _advance(self, now_ns: int) -> None:
+        """Mark the pods as ready whose time has come. A heap entry is outdated if `_ready_ns` has another time."""
         while self._starting and self._starting[0][0] <= now_ns:
             ready_ns, row = heapq.heappop(self._starting)
             if self._ready_ns.get(row) == ready_ns:
@@ -78,6 +84,7 @@ class Readiness:
                 self.final[self._workload_of[row]] += 1
 
     def _set(self, row: int, ready_ns: int, now_ns: int) -> None:
+        """Record when a pod will be ready, or NEVER. If it is ready now and that time is later, count its loss."""
         if row in self._ready:
             if ready_ns <= now_ns:
                 return

@@ -46,6 +46,9 @@ _PODS_IN_ALL_TRIALS: Final = 250_000
 class Remedy(NamedTuple):
     """A further change. Findings whose remedies have the same `text` and `target` share one edit.
 
+    text          : the description for the user
+    target        : the workload that the edit changes, or "" if it serves several
+    edit          : makes the change in a copy of the dump
     force_deletes : whether the pods that stay Terminating are deleted by force
     """
 
@@ -79,9 +82,11 @@ class RemedySearch:
         self._workloads = {item.part.name: item for item in workloads}
         self._pending = {item.workload: item for item in findings if item.finding == PENDING}
         self._models_by_zone = cache(partial(models_by_zone, dump))
+        # By the `like` of `add_nodes`: how many such nodes the pending pods would fill.
         self._node_counts = self._estimate_nodes()
+        # The simulations that `_test` may still run.
         self._trials_left = max(1, _PODS_IN_ALL_TRIALS // (len(dump.of("Pod")) + 1))
-        # The least invasive come first.
+        # Each rule proposes a remedy for a finding, or None. The least invasive come first.
         self.rules: tuple[Callable[[Finding], Remedy | None], ...] = (
             self._higher_pool_limits,
             partial(self._spread_setting, "nodeTaintsPolicy", "Honor"),
@@ -166,6 +171,7 @@ class RemedySearch:
     # -- Pending pods ----------------------------------------------------------------------
 
     def _spread_setting(self, field: str, value: str, finding: Finding) -> Remedy | None:
+        """Propose to set a field in all spread constraints of a workload whose pods they keep Pending."""
         pending = self._pending.get(finding.workload)
         controller = self._controller(finding, "Deployment", "StatefulSet")
         if pending is None or controller is None:
@@ -187,6 +193,7 @@ class RemedySearch:
         return Remedy(text, edit=partial(_patch, pool, {"limits": limits}))
 
     def _more_nodes(self, factor: float, finding: Finding) -> Remedy | None:
+        """Propose `factor` times as many new nodes as the pending pods are estimated to fill."""
         if finding.workload not in self._pending or self._controller(finding, "DaemonSet"):
             return None
         like = self._like(self._pending[finding.workload])
@@ -196,7 +203,7 @@ class RemedySearch:
         usable = len(zones.keys() - set(self._change.lose_zone))
         if not usable:
             return None
-        # New nodes go to each zone in turn, also to a lost one.
+        # New nodes go to each zone in turn, also to a lost one, so add enough for the usable zones to get their number.
         count = math.ceil(math.ceil(factor * math.ceil(self._node_counts[like])) * len(zones) / usable)
         text = counted(count, "more node") + (f" like {like}" if like else "")
         return Remedy(text, edit=partial(add_nodes, number=count, like=like))
@@ -215,7 +222,11 @@ class RemedySearch:
         return counts
 
     def _like(self, finding: Finding) -> str | None:
-        """Return the kind of node that a workload uses, as the `like` of `add_nodes`."""
+        """Return the kind of node that a workload uses, as the `like` of `add_nodes`.
+
+        The first of these applies: a label of its nodeSelector that some but not all nodes have, the instance type of
+        its first node, one of its nodes outside the lost zones, and the `like` of the change.
+        """
         workload = self._workloads.get(finding.workload)
         names = finding.nodes.split(", ")
         if workload is not None:
@@ -244,6 +255,7 @@ class RemedySearch:
         if quota is None:
             return None
         limits = quota.spec.quantities("hard")
+        # By exceeded resource, the new limit: the old one plus what all rejected pods need.
         exceeded: dict[str, Fraction] = {}
         for other in self._findings:  # The workloads of a namespace share its quota.
             shared = self._reasons[other.key].quota
@@ -287,6 +299,7 @@ class RemedySearch:
     # -- Outages and unreachable nodes -----------------------------------------------------
 
     def _prevent_outage(self, finding: Finding) -> Remedy | None:
+        """Propose a rolling update against a rollout, a spread constraint against a loss, and otherwise a budget."""
         controller = self._controller(finding, "Deployment", "StatefulSet") if finding.finding == OUTAGE else None
         if controller is None:
             return None

@@ -44,6 +44,7 @@ class Side(NamedTuple):
         state = self.steady.world.state
         rows = np.flatnonzero(state.pod_alive)
         column = state.pod_columns(rows).namespaces
+        # The final True is for code -1, so a pod without a namespace is always included.
         return np.asarray(rows[np.array([*(name in namespaces for name in column.values), True])[column.codes]])
 
 

@@ -61,6 +61,7 @@ def failing_kinds(fail_on: Names) -> tuple[str, ...]:
         raise InputError("fail_on is empty; expected 'default' or kinds of findings, such as 'pending'")
     by_name: dict[str, tuple[str, ...]] = {kind.option: (kind.name,) for kind in ROWS}
     by_name |= {"default": DEFAULT_FAILURES, "all": KINDS}
+    # A list that starts with a removal starts from the defaults.
     selected = set(DEFAULT_FAILURES if entries[0].startswith("-") else ())
     for entry in entries:
         name = entry.removeprefix("-").replace(" ", "-")
@@ -101,10 +102,12 @@ def findings_of(answer: ChangeAnswer) -> dict[Finding, Reason]:
     reasons.update((item, Reason(item.cause)) for item in _of_controllers(answer))
     reasons.update(_outages(answer.workloads, by_workload))
     reasons.update(answer.other_findings)
+    # If the dump lacks a workload's volumes, it is unknown whether its pods are really Pending or down.
     undecided = set(lacking_volumes(rows))
     found = [
         item for item in reasons if item.workload not in undecided or item.finding not in (outcomes.PENDING, OUTAGE)
     ]
+    # A drain can stop although no pod blocks its eviction.
     if answer.stopped_at and not any(item.finding == outcomes.BLOCKED for item in found):
         stop = Finding("", outcomes.BLOCKED, 0, answer.stopped_at, "its pods do not terminate")
         found.append(stop)
@@ -139,6 +142,7 @@ def _of_pods(by_workload: dict[str, list[Outcome]]) -> Iterator[tuple[Finding, R
             is_lost = outcome == outcomes.DELETED and not rows[0].workload  # A scale-down deletes pods on purpose.
             if outcome in outcomes.FAILURES or is_lost:
                 alike = [row for row in rows if row.outcome == outcome]
+                # The finding gives the most common reason among these pods.
                 ((reason, _),) = Counter(row.reason for row in alike).most_common(1)
                 yield Finding(workload, outcome, len(alike), _nodes(alike), reason.text), reason
 
