@@ -76,7 +76,8 @@ def _weighted(score: object) -> list[str]:
 
 
 def _weight_message(policy: str, name: str, resources: Resources) -> str:
-    # An invalid name is an error of the score, and a request for the resource is the cause to report.
+    # Stay silent for an invalid name, which the score reports, and for a requested resource, whose request is the cause
+    # to report.
     is_invalid = not is_known(name) and name not in resources.names
     if name in resources.offered or name in resources.requested or is_invalid:
         return ""

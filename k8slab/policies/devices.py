@@ -1,4 +1,8 @@
-"""The GPU allocation of the FGD policies: adds fragmentation, scores and other rules for choosing a device."""
+"""The GPU allocation of the FGD policies: adds fragmentation, scores and other rules for choosing a device.
+
+FGD (fragmentation gradient descent) places a pod where it adds the least GPU fragmentation. Fragmentation is the free
+GPU that the pods of a target workload could not use. A shape is a distinct request; see `gpu_shapes`.
+"""
 
 from __future__ import annotations
 
@@ -90,6 +94,7 @@ def choose_device(
         enough = np.flatnonzero(nodes.milli[node] >= request)
         return int(enough[int(draw01(seed ^ _DEVICE_SALT, pod_row) * len(enough))])
     before = kernels.fragment_exactly(nodes, node, typical)
+    # The kernel returns the score and the device.
     return int(kernels.fgd(nodes, node, before, shapes, shape, typical, scratch)[1])
 
 
@@ -110,6 +115,7 @@ class DeviceTable(GpuAllocation):
         assert self._units.any(), f"no GPUs among {columns.schema.names}"
         self._cpu = columns.schema.index(CPU)
         pod_sets = (snapshot.incoming, snapshot.bound, snapshot.nominated)
+        # Number the shapes of all three sets together. `_shape_of` has, for each set, the shape number of each pod.
         index: dict[Shape, int] = {}
         self._shape_of: dict[PodSet, Ints] = {}
         for pod_set in pod_sets:
@@ -121,6 +127,7 @@ class DeviceTable(GpuAllocation):
         self.shape_names = tuple(index)
         self.shapes = to_kernel_shapes(self.shape_names, self._model_names)
         self._rule = RULES[plugin.choice]
+        # The target workload that the policy or the state provides, or [] if the pods to schedule must stand for it.
         self._given_counts = configured_counts(plugin) or count_seen(columns.pods_seen())
         self.typical = self._target(self._given_counts or count_pods_by_shape(self.shape_names, self.incoming_shapes))
         if self._rule == kernels.FGD and not self.typical.total:
@@ -180,6 +187,7 @@ class DeviceTable(GpuAllocation):
         self.free -= used
         nodes.idle[:] = self.free.sum(axis=1)
         nodes.whole[:] = (self.free == MILLI_PER_GPU).sum(axis=1)
+        # Count the pods of each node by tag, as `move` does for one pod. Pods without GPUs add nothing.
         shapes = self._shape_of[bound][rows]
         devices = self.shapes.devices[shapes]
         tags = np.where(self.shapes.milli[shapes] == MILLI_PER_GPU, devices, 0)

@@ -97,6 +97,7 @@ class GpuConstraints(NamedTuple):
             requests_gpu = device_requests(pods.schema.names, pods.requests) > 0
             milli = _milli(pods)
             sliced = SLICING_LABEL in node_labels or SLICE_LABEL in pods.labels
+            # A pod shares a GPU if GPUs are sliced, if it asks only for GPU memory (no milli-GPU), or for a fraction.
             sharing |= bool((requests_gpu & (sliced | (milli == 0) | (milli % MILLI_PER_GPU > 0))).any())
             if (specs := pods.labels.get(SPEC_LABEL)) is not None:
                 # The final False is for code -1, a pod without the label.
@@ -173,6 +174,7 @@ def _with_claim_filters(policy: Policy) -> Policy:
     filters = policy.filters
     if any(isinstance(item, ClaimFilter) for item in filters):
         return policy
+    # The volume filters go before the first inter-pod filter, or at the end.
     later = (index for index, item in enumerate(filters) if isinstance(item, PodTopologySpread | InterPodAffinity))
     split = next(later, len(filters))
     volume_filters = (kind() for kind in VOLUME_FILTERS)
@@ -199,6 +201,7 @@ def with_pooled_gpus(policy: Policy, cluster: ClusterLike, *workloads: PodsLike)
 
 
 def _without_device_filter(profile: Policy, gpus: GpuConstraints) -> Policy:
+    """Return a profile without its device filter, if the remaining filters check the GPU totals and the models."""
     fit_filters = [item for item in profile.filters if type(item) is NodeResourcesFit]
     checks_totals = any(not (item.ignored or item.ignored_groups) for item in fit_filters)
     # GpuDevices also checks the model.
@@ -229,6 +232,8 @@ def suits_fgd(cluster: ClusterLike, workload: PodsLike) -> bool:
     """Return whether the workload shares GPUs, and the FGD policies accept its requests and the cluster."""
     max_gpus_per_node = int((milli_units(cluster.schema.names) @ cluster.allocatable).max(initial=0)) // MILLI_PER_GPU
     requests = [_milli(pods) for pods in (workload, cluster.bound, cluster.nominated) if pods is not None]
+    # In order: the nodes have a number of GPUs that can be tracked, some pod of the workload requests a fraction, the
+    # workload requests GPUs only in milli-GPU, and no pod requests more than one GPU plus a fraction.
     return bool(
         0 < max_gpus_per_node <= MAX_DEVICES
         and (requests[0] % MILLI_PER_GPU).any()

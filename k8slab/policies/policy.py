@@ -550,6 +550,7 @@ class Policy:
         decision = Decision.on(snapshot, pod)
         gate = SchedulingGates().holds(decision.spec)
         filtered = FilterResult.compute(self.filters, decision)
+        # A pod with scheduling gates fits nowhere, and preemption cannot help it.
         code = np.where(filtered.code == SUCCESS, UNRESOLVABLE, filtered.code) if gate else filtered.code
         nominated = snapshot.nominated_node(pod)
         use_nominated = nominated >= 0 and bool(code[nominated] == SUCCESS)
@@ -562,8 +563,11 @@ class Policy:
         visited, next_start = search
         feasible = (code == SUCCESS) if visited is None else (code == SUCCESS) & visited
         decision = decision.among(feasible)
+
+        # Score the feasible nodes. `raw` and `normalized` are [score, node], and `scored` says which scores ran.
         raw = np.zeros((len(self.scores), len(snapshot.nodes)))
-        normalized, scored = np.zeros_like(raw), np.zeros(len(raw), dtype=np.bool_)
+        normalized = np.zeros_like(raw)
+        scored = np.zeros(len(raw), dtype=np.bool_)
         total = np.zeros(len(snapshot.nodes))
         # Floating-point addition depends on the order. The kernels add per-node plugins last.
         for index, (score, weight) in sorted(enumerate(self.scores), key=lambda item: type(item[1][0]) is NodeScore):

@@ -41,6 +41,7 @@ from k8slab.policies.sampling import Sampling
 from k8slab.policies.trimaran_profile import TARGET_LOAD_PACKING
 from k8slab.policies.versions import LaterPlugins
 
+# An object of the configuration, and weights by the name of a plugin or a resource.
 Object: TypeAlias = Mapping[str, Any]
 Weighted: TypeAlias = dict[str, int]
 
@@ -445,6 +446,7 @@ def _shape(raw: object, path: str) -> tuple[tuple[int, int], ...]:
     points: list[tuple[int, int]] = []
     for item_path, item in iter_objects(content.get("shape"), f"{path}.shape"):
         check_known_keys(item, item_path, ("utilization", "score"))
+        # The utilization must increase from point to point.
         minimum = points[-1][0] + 1 if points else 0
         # Go omits zero values from JSON.
         utilization, score = (item.get(key, 0) for key in ("utilization", "score"))

@@ -84,10 +84,13 @@ def node_order(nodes: NodeColumns) -> Ints:
     """
     rows = np.flatnonzero(nodes.alive)
     regions, zones = (_label_numbers(nodes, keys)[rows] for keys in (_REGION, _ZONE))
+    # Number the pairs of region and zone. `zone` is by node, and `first` has the first node of each zone.
     _, first, zone = np.unique(regions * (zones.max(initial=0) + 1) + zones, return_index=True, return_inverse=True)
     by_zone = np.argsort(zone, kind="stable")
+    # The position of each node within its zone: the zones [a, b, a, a] give [0, 0, 1, 2].
     position = np.empty(len(rows), dtype=np.int64)
     position[by_zone] = np.arange(len(rows)) - np.searchsorted(zone[by_zone], zone[by_zone])
+    # Sort by that position, and then by the zone's first appearance.
     return np.asarray(rows[np.lexsort((first[zone], position))], dtype=np.int64)
 
 

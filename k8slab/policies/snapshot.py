@@ -162,13 +162,17 @@ class SchedulingSnapshot:
         self.seed = 0
         nominated = PlacedPods.none(nodes.schema) if nodes.nominated is None else nodes.nominated
         self.nominated = PodSet(nominated.pods, nodes.schema)
+        # By node, the rows in `nominated` of the pods that are still nominated to it.
         self._nominees_by_node: dict[int, list[int]] = {}
         for row, node in enumerate(nominated.node_rows.tolist()):
             self._nominees_by_node.setdefault(node, []).append(row)
+        # The row of each host port in `ports`.
         self._port_rows = {port: row for row, port in enumerate(self._all_ports())}
         self.ports = self._used_ports()
         requested, self.nonzero = self._charged(nodes.requested)
         self.nodes = replace(nodes, requested=requested)
+        # Prepare each plugin that keeps state and has work to do. The selector classes must exist before that, unless
+        # no such plugin selects pods by their labels.
         stateful = dict.fromkeys(plugin for plugin in plugins if hasattr(plugin, "prepare"))
         active = [plugin for plugin in stateful if not plugin.idle(self)]
         if selecting := [plugin for plugin in active if getattr(plugin, "__k8slab_selects_pods__", True)]:
@@ -190,9 +194,12 @@ class SchedulingSnapshot:
         self.devices: Any = None
         claiming = has_claims(pods.specs) if pods.specs.values else None
         self.claims = SnapshotClaims(nodes, claiming) if claiming is not None and claiming.any() else None
+        # The assumed pods with their nodes. `_assumed` moves the batches into the lists by node when these are needed.
         self._assumed_batches: list[tuple[Ints, Ints]] = []
         self._assumed_by_node: dict[int, list[int]] = {}
+        # The rows in `bound` of the evicted pods.
         self._evicted: set[int] = set()
+        # The arrays that `nodes_of` returns, which every addition and removal updates.
         self._node_rows: dict[PodSet, Ints] = {}
 
     def without_nodes(self, remaining: NodeColumns, pods: Ints) -> SchedulingSnapshot:
@@ -380,6 +387,7 @@ class SchedulingSnapshot:
             claiming = self.claims.incoming[pods]
             for pod, node_row in zip(pods[claiming].tolist(), node_rows[claiming].tolist(), strict=True):
                 self.claims.move(pod_set.pods, pod, node_row, 1)
+        # Charge Requested and NonZeroRequested. `extras` has the offsets from the requests for both, in that order.
         requests = np.ascontiguousarray(pod_set.pods.requests[pods].T)
         extras = pod_set.extras(pods) if pod_set.adjusted else ()
         for table, amounts in enumerate((self.nodes.requested, self.nonzero)):
@@ -469,6 +477,7 @@ class SchedulingSnapshot:
         rows[:] = [row for row in rows if self.nominated.pods.priority[row] >= below]
 
     def _move(self, pod_set: PodSet, pod: int, node_row: int, sign: int, *, permanent: bool = True) -> None:
+        """Add a pod to a node (sign 1) or remove it (sign -1). A move of a `NodeTrial` is not `permanent`."""
         self.nodes_of(pod_set)[pod] = node_row if sign > 0 else -1
         self.nodes.requested[:, node_row] += sign * pod_set.held(pod)
         self.nonzero[:, node_row] += sign * pod_set.nonzero(pod)

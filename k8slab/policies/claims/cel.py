@@ -120,6 +120,7 @@ def _program(expression: str) -> Any:
 
 def _expand_bind(tree: Any) -> None:
     """Rewrite each `cel.bind(name, value, body)`, which cel-python lacks, as `[value].map(name, body)[0]`."""
+    # The children of a method call are the receiver, the method's name and, if there are any, the arguments.
     for call in list(tree.find_data("member_dot_arg")):
         if call.children[1] != "bind" or len(call.children) < 3 or len(call.children[2].children) != 3:
             continue

@@ -92,12 +92,15 @@ class ClaimFilter:
         return list(self._rejections(_Input.of(decision)))
 
     def _missing_volumes(self, given: _Input) -> Iterator[str]:
+        """Yield a message for each volume or claim that does not exist."""
         return iter(())
 
     def _unusable(self, given: _Input) -> Iterator[str]:
+        """Yield each other reason for which no node can run the pod."""
         return iter(())
 
     def _rejections(self, given: _Input) -> Iterator[Rejection]:
+        """Yield the reasons that apply to some nodes, with these nodes."""
         raise NotImplementedError
 
 

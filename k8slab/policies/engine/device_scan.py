@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from k8slab.policies.policy import Policy
 
 DeviceScores = Sequence[tuple[plugins.GpuScore, float]]
+# The limit on requests for a node whose devices are not tracked, which a negative device size marks.
 _UNLIMITED: Final = np.iinfo(np.int64).max
 
 
@@ -62,7 +63,10 @@ class DeviceScan(Scan):
     def _place_scored(self, pod: int, sample: int, pod_row: int, scores: Floats) -> bool:
         """Choose a pod's node and devices, and return whether it fits.
 
-        sample : the index of an equal pod in the snapshot
+        pod     : the index of the pod in the run
+        sample  : the index of an equal pod in the snapshot
+        pod_row : the pod's row, which keys a random choice of the device
+        scores  : float64[N]  the GPU scores, which are added to the static scores for this pod only
         """
         assert self._devices is not None
         static = self._static
@@ -91,7 +95,8 @@ class DeviceScan(Scan):
             free_cpu = self._problem.allocatable.item(cpu, node) - self._usage.requested.item(cpu, node)
             self._devices.set_free(node, free, int(free_cpu) * self._problem.units.item(cpu, 0))
         gpus = self._gpus
-        gpus.free[node], gpus.limit[node] = free, _request_limit(free, gpus.size.item(node))
+        gpus.free[node] = free
+        gpus.limit[node] = _request_limit(free, gpus.size.item(node))
 
 
 def _request_limit(free: list[int], size: int) -> int:

@@ -1,4 +1,7 @@
-"""The device table of the FGD policies, in the form that the compiled scan needs."""
+"""The device table of the FGD policies, in the form that the compiled scan needs.
+
+See `policies.devices` for the shapes of pods and the target workload.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +34,7 @@ class ScoredDevices(DeviceTable):
         uses_target = self._rule == gpu.FGD or any(kernel == gpu.FGD for kernel, _ in self._scores)
         # Whether the target workload is the state's estimate, if the state has one.
         self.follows_estimate = uses_target and not plugin.typical
+        # Whether each batch is its own target workload, because neither the policy nor the state provides one.
         self._targets_batch = uses_target and not self._given_counts
         self._target_of = lru_cache(maxsize=1024)(self._build_target)
         # The number of changes to nodes so far, and that number after each node's last change.

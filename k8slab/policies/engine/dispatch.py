@@ -6,7 +6,8 @@
     tree       A compiled max-tree lookup per pod. Needs few pod classes, and plugins that evaluate each node
                independently.
 
-All paths make identical decisions.
+All paths make identical decisions. The max-tree of the path "tree" is also called the score index. Functions whose
+names start with `cannot_` or `_cannot_` return the reason why a path does not apply, or "" if it does.
 """
 
 from __future__ import annotations
@@ -67,7 +68,9 @@ MANY_CLASSES: Final = "The pods have too many distinct requests and constraints 
 _SMALL: Final = "The input is so small that NumPy finishes before the compiled kernels would have loaded."
 _INEXACT: Final = "its scores or amounts are not exact in float64"
 _SAMPLED: Final = "it samples nodes"
+# The filters whose result depends on other pods.
 _POD_FILTERS: Final = (*INTER_POD_FILTERS, *CLAIM_FILTERS)
+# The scores that depend on other nodes, and so need a scan.
 _SCANNED: Final = (*NORMALIZED, plugins.ImageLocality)
 
 
@@ -103,6 +106,8 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
     """Place the pods by a compiled path if one applies. Return the decisions and the reason for the path."""
     policy = run.policy
     departures = run.departures
+
+    # Unsupported fields, several profiles, GPU scores and per-node plugins each have a function of their own.
     if reason := unsupported_field(policy, (*run.snapshot.pods.specs.values, *run.snapshot.nodes.bound_specs)):
         return _place_uncompiled(run, path, reason, partial(place_stepwise, run, report))
     if len(policy.profiles) > 1:
@@ -111,6 +116,8 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
         return by_devices, "The policy scores GPU devices, which needs a scan of the nodes."
     if (built_in := without_node_plugins(policy)) is not policy:
         return _place_with_node_plugins(run, built_in, path, report)
+
+    # For the other policies, prefer the tree, then groups, and then the plain scan.
     checks_all_nodes = policy.sampling is None
     reason = _cannot_scan(policy, run.snapshot) or _cannot_apply_departures(run)
     problem = None if reason else EncodedProblem.from_snapshot(policy, run.snapshot)
@@ -126,6 +133,7 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
         why_not_groups = groups.unsupported_reason()
     else:
         why_not_groups = _SAMPLED
+    # A path that the caller has requested must apply.
     if refusal := {"tree": why_not_tree, "groups": why_not_groups}.get(path or ""):
         others = ("" if why_not_groups else "path='groups', ") + "path='scan' or path='stepwise'"
         raise InputError(f"policy {policy.name!r} cannot use path {path!r}: {refusal}. Use {others}.")
@@ -138,6 +146,7 @@ def _place_compiled(run: PlacementRun, path: Path | None, report: Callable[[int]
 def _place_uncompiled(
     run: PlacementRun, path: Path | None, reason: str, place_all: Callable[[], Decisions]
 ) -> tuple[Decisions, str]:
+    """Call `place_all`, because of `reason`. Raises InputError if the caller has requested a compiled path."""
     if path is not None:
         raise InputError(f"policy {run.policy.name!r} cannot use path {path!r}: {reason}. Use path='stepwise'.")
     return place_all(), f"No compiled path supports the policy, because {reason}."
@@ -150,6 +159,7 @@ def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) 
     _, device_filter, device_scores = split_device_plugins(run.policy, nodes)
     if device_filter is None or run.departures is not None or not len(pods):
         return None
+    # First try the specialized path for pods without other constraints.
     if run.policy.sampling is None and (unconstrained := place_by_devices(run, report)) is not None:
         return unconstrained
     if is_compiled_device_filter(device_filter, run.policy, run.snapshot) and not device_scores:
@@ -166,7 +176,8 @@ def _place_with_device_scores(run: PlacementRun, report: Callable[[int], None]) 
     encoded = None if built_in is policy else PluginEncoder(policy, snapshot).encode(problem)
     scan = DeviceScan(problem, PlacementRun(policy, snapshot, run.seed, run.ties), devices, encoded)
     decisions = scan.place_all(report)
-    return decisions if decisions.node_rows.min() >= -1 else None  # NumPy reports a failed per-node plugin in detail
+    # A node below -1 marks the failure of a per-node plugin, which the NumPy path then reports in detail.
+    return decisions if decisions.node_rows.min() >= -1 else None
 
 
 def _place_from_python(run: PlacementRun, report: Callable[[int], None]) -> Decisions:
@@ -192,6 +203,7 @@ def _place_with_node_plugins(
     run: PlacementRun, built_in: Policy, path: Path | None, report: Callable[[int], None]
 ) -> tuple[Decisions, str]:
     """Place pods by the score index or the scan. `built_in` is the run's policy without its per-node plugins."""
+    # `reason` rules out both the scan and the index. `why_not_tree` rules out the index.
     reason = _SAMPLED if built_in.sampling is not None else _cannot_scan(built_in, run.snapshot)
     reason = reason or _cannot_apply_departures(run) or _cannot_report_changes(run)
     problem = None if reason else EncodedProblem.from_snapshot(built_in, run.snapshot)
@@ -235,6 +247,7 @@ def _cannot_apply_departures(run: PlacementRun) -> str:
 
 
 def _cannot_report_changes(run: PlacementRun) -> str:
+    """Return why the kernels cannot tell a per-node plugin about the pods that leave a node, or ""."""
     if follows_bindings(run.policy) and may_preempt(run).any():
         return "preemption is combined with a plugin that chooses GPUs, counts pods or reads when they end"
     if run.departures is not None and any(reads_other_pods(item.source) for item in node_plugins_of(run.policy)):
@@ -250,6 +263,7 @@ def _cannot_scan(policy: Policy, snapshot: SchedulingSnapshot) -> str:
         return "a pending pod has a nominated node"
     if policy.sampling is not None and selects_by_name(snapshot.pods.specs.values):
         return "it samples nodes, and a pod's node affinity selects nodes by name"
+    # A kernel runs each kind of filter once, so a second filter of the same type has no kernel.
     seen: set[type] = set()
     for plugin in policy.filters:
         has_kernel = type(plugin) in (plugins.NodeResourcesFit, *_POD_FILTERS) and type(plugin) not in seen

@@ -77,6 +77,7 @@ class PluginEncoder:
         layout = self.layout
         nodes = self._snapshot.nodes
         devices = self._snapshot.devices
+        # For each plugin, the fields that it reads from the node and from the pod.
         fields = list(zip(layout.node_fields, layout.pod_fields, strict=True))
         values = [item.values(self._snapshot) for item in self._plugins]
         callbacks = [
@@ -86,6 +87,7 @@ class PluginEncoder:
         weights = [float(weight) for score, weight in self._policy.scores if isinstance(score, NodeScore)]
         filter_count = len(self._plugins) - len(weights)
         pod_values = layout.pod_values(self._snapshot.pods, pods)
+        # Two scratch buffers, each long enough for all nodes or for all pods.
         part, total = np.empty((2, max(len(nodes), pod_values.shape[1])))
         return NodePlugins(
             functions=np.array([callback.address for callback in callbacks]),

@@ -1,7 +1,11 @@
 """The scan path: builds the arrays for `kernels.scheduling.scan`, and runs it.
 
-The kernel evaluates all plugins on every node, so a pod costs O(N). Static plugin results are computed once per
-constraint class. If those tables would exceed the memory limit, pods are processed in segments.
+The kernel evaluates all plugins on every node, so a pod costs O(N). A pod class is a set of pods that all plugins treat
+alike, and a constraint class is a set of pods with equal static plugin results. These results are computed once per
+constraint class. If their tables would exceed the memory limit, pods are processed in segments.
+
+For inter-pod constraints, a layout gives each node the slot of its topology domain, and a counter counts the matching
+pods in each slot. Selectors cannot tell the pods of one selector class apart. See `policies.selection`.
 """
 
 from __future__ import annotations
@@ -48,13 +52,14 @@ Row = tuple[int, ...]
 
 
 class Scan:
-    """The arrays of the scan kernel for one run."""
+    """The arrays of the scan kernel for one run. Call `place_all`, or else `load_segment` before `place`."""
 
     def __init__(self, problem: EncodedProblem, run: PlacementRun, node_plugins: NodePlugins | None = None) -> None:
         self._node_plugins = node_plugins
         self._problem = problem
         self._run = run
         self._snapshot = run.snapshot
+        # The constraint class of each pod class, and one pod of each constraint class.
         self._constraint_class, self._samples = constraint_classes(run.snapshot.pods, problem.first)
         encoder = InterPodEncoder(run.policy, run.snapshot, problem.first)
         self._inter_pod = encoder.tables()
@@ -64,9 +69,13 @@ class Scan:
             run.gpus = run.snapshot.devices.compiled(problem.gpu_request)
         self._usage = self._read_usage()
         self._tie_break = tie_break_args(run.snapshot.pods, run.seed, run.ties)
+        # By pod: whether the kernel stops if the pod does not fit, so that Python can attempt preemption.
         self._stops = may_preempt(run)
+        # The search of a policy that samples nodes, or None. This is unrelated to `_samples`.
         self._sample = _sample(run)
+        # The kernel's position in the schedule of departures, which it keeps from one call to the next.
         self._departed = np.zeros(1, dtype=np.int64)
+        # Created at the first preemption.
         self._preemptions: BatchPreemptor | None = None
 
     # -- Static tables -------------------------------------------------------------
@@ -92,9 +101,11 @@ class Scan:
         self._load_static(self._snapshot, start, stop)
 
     def _load_static(self, snapshot: SchedulingSnapshot, start: int, stop: int) -> None:
+        """Set `_static` for the pods from `start` to `stop`, and point their classes at its rows."""
         present = np.unique(self._constraint_class[self._problem.pod_class[start:stop]])
         samples = self._samples[present].tolist()
         rows, self._static = static_tables(self._run.policy, snapshot, self._problem.bonus, samples)
+        # By static table and constraint class: the row. Classes outside the segment keep row 0, which is not read.
         class_rows = np.zeros((len(rows), len(self._samples)), dtype=np.int64)
         class_rows[:, present] = rows
         # The first four keys of a pod class are its rows in the static tables.
@@ -203,6 +214,8 @@ class Scan:
             return False
         if not (len(self._usage.ports) or len(self._usage.totals)):
             return True
+        # start[table, key] and start[table, key + 1] delimit a class's constraints of one kind in `rows`. Any hard
+        # spread, affinity or port constraint counts. Anti-affinity counts only if some pod matches it.
         start = self._inter_pod.start
         key = self._classes.key[:, self._problem.pod_class[pod]]
         selector_class = key[SELECTOR_KEY]
@@ -287,9 +300,12 @@ class InterPodEncoder:
         self._snapshot = snapshot
         self._first = first
         self._selector_classes = snapshot.incoming_classes or [0]
+        # The port set of each class as a number, and one spec for each port set.
         self._ports, self._port_specs = group_by_spec(snapshot.pods, first, lambda spec: spec.ports)
+        # The distinct layouts so far, and the row of each. `_layout` adds to both while `tables` runs.
         self._layouts = DistinctRows()
         self._layout_rows: dict[Layout, int] = {}
+        # The number of each counter in the kernel's tables.
         self._numbers = {counter: number for number, counter in enumerate(snapshot.counters)}
         # The first slot of each counter, and the total number of slots.
         self._first_slot = [0, *accumulate(1 + counter.layout.size for counter in snapshot.counters)]
@@ -330,7 +346,9 @@ class InterPodEncoder:
         soft = self._states(scores, spread)
         required = self._states(filters, affinity)
         preferred = self._states(scores, affinity)
-        # In the order of the table constants in kernels.scheduling.inter_pod.
+        # Each table has a list of rows for each selector class, or in the last two tables, for each port set. In the
+        # order of the constants in kernels.scheduling.inter_pod, the tables are: hard spread, soft spread,
+        # anti-affinity, affinity, preferred terms, the counters that a pod increments, conflicting ports, used ports.
         tables: list[list[list[Row]]] = [
             [[self._hard(spread) for spread in prepared.hard] for prepared in hard],
             [[self._soft(spread, prepared.scored) for spread in prepared.soft] for prepared in soft],
@@ -375,6 +393,7 @@ class InterPodEncoder:
 
     def _soft(self, spread: SpreadCount, scored: Layout) -> Row:
         """Return the row of a soft constraint: counter, keyed layout, domain layout, maxSkew - 1 and scored layout."""
+        # For hostnames, -1 says that the number of domains is the number of nodes.
         domain_layout = -1 if spread.constraint.topology_key == HOSTNAME else self._layout(spread.layout)
         skew = spread.constraint.max_skew - 1
         return self._numbers[spread.counter], self._layout(spread.keyed), domain_layout, skew, self._layout(scored)
@@ -435,6 +454,7 @@ def _column(numbers: Ints) -> list[Row]:
 def _flatten(tables: list[list[list[Row]]]) -> tuple[Ints, Ints]:
     """Concatenate the lists of all tables. Return `start` and `rows` of the kernel's `InterPodTables`."""
     longest = max(map(len, tables))
+    # sizes[table, k] is the length of list k. The spare last column makes start[table, k + 1] the end of every list.
     sizes = np.zeros((len(tables), longest + 1), dtype=np.int64)
     for number, table in enumerate(tables):
         sizes[number, : len(table)] = [*map(len, table)]

@@ -1,4 +1,8 @@
-"""Fill a new score index for all live nodes and all known pod classes."""
+"""Fill a new score index for all live nodes and all known pod classes.
+
+The index has a score for each node and column. A fallback class is one that the index cannot place, because its result
+on a node depends on other pods or nodes. `IndexState` describes the arrays.
+"""
 
 from __future__ import annotations
 
@@ -59,6 +63,7 @@ def build_index(
     if problem is None or 2 * problem.max_score >= 2**31 - 1:
         return "its scores or amounts are not exact in the index"
 
+    # Run the static plugins once for each constraint class, and merge the pod classes into columns.
     constraint_class, samples = constraint_classes(snapshot.pods, problem.first)
     allowed, class_bonus, cross_node = static_results(policy, snapshot, samples)
     class_constraints = constraint_class[problem.pod_class]
@@ -69,6 +74,7 @@ def build_index(
     column_constraints = class_constraints[columns.first]
     column_classes = problem.pod_class[columns.first]
 
+    # Allocate the index with spare nodes. The offset keeps the lowest static score at 0.
     live_nodes = np.flatnonzero(snapshot.nodes.alive)
     capacity = len(live_nodes) + max(_RESERVE, len(live_nodes) // 2)
     score_offset = -int(class_bonus.min(initial=0))
@@ -83,6 +89,7 @@ def build_index(
     if problem.gpu_request is not None:
         store = store._replace(gpus=_index_devices(nodes, live_nodes, capacity, problem.gpu_request[column_classes]))
 
+    # Fill in the live nodes, and score them.
     index = index_view(store, len(live_nodes))
     _fill_amounts(index, problem, live_nodes)
     index.allowed[:] = allowed[live_nodes][:, column_constraints] & ~fallback_columns
@@ -134,6 +141,7 @@ def _index_devices(nodes: NodeColumns, rows: Ints, capacity: int, gpu_request: I
     from k8slab.kernels.scheduling.gpu_fit import Gpus
 
     width = free_devices(nodes, rows[:0])[0].shape[1]
+    # `free` has a row for each node. The spare nodes get size -1 and no limit, like nodes whose GPUs are not tracked.
     free, scratch = (np.zeros((count, width), dtype=np.int64) for count in (capacity, 2))
     gpus = Gpus(free, np.full(capacity, -1), np.full(capacity, np.inf), gpu_request.astype(np.float64), scratch)
     read_devices(gpus, np.arange(len(rows)), nodes, rows)

@@ -41,6 +41,7 @@ class IndexClasses(PodClassIndex):
         self._state = state
         # The pods before this row have been classified, unless they were bound or have been updated.
         self._classified = 0
+        # The number of distinct specs at the last `_read_specs`, and whether a pod has been updated since then.
         self._spec_count = -1
         self._may_have_new_specs = False
         # The label keys that selectors read, or None if no pod has a selector.
@@ -64,6 +65,7 @@ class IndexClasses(PodClassIndex):
             was_cleared = self._read_specs(pods)
             self._add(self._unclassified_pods() if was_cleared else pods)
             self._classified = pod_count
+        # A pod still has no class (-1) if it was bound at the time, or has been updated.
         classes = self.class_of[rows]
         if self._may_have_new_specs or np.count_nonzero(classes < 0):
             pods = self._state.pod_columns(rows[classes < 0])

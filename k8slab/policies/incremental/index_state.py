@@ -83,6 +83,7 @@ class IndexState:
 
     def fits_any(self, classes: Ints) -> bool:
         """Return whether one of these classes fits some node, by the top level of the index."""
+        # The index is a max-tree, so its top level has the best score of each column. A score of 0 means infeasible.
         top = self.index.encoded[:, self.index.levels.item(-2) : self.index.levels.item(-1)]
         return bool(np.count_nonzero(top.max(axis=1, initial=0).take(self.column[classes])))
 
@@ -93,10 +94,14 @@ class IndexState:
 
     def add(self, rows: Ints, allocatable: Ints) -> bool:
         """Append nodes (ascending rows) with only their allocatable, int64[n, R]. Return False to ask for a rebuild."""
-        first, stop, node_allocatable = len(self.rows), len(self.rows) + len(rows), self.store.allocatable
+        first = len(self.rows)
+        stop = len(self.rows) + len(rows)
+        node_allocatable = self.store.allocatable
         positions = np.arange(first, stop)
+        # `put` returns a negative number if an amount is not a multiple of the index's units.
         if stop > len(node_allocatable) or self.put(positions, allocatable, node_allocatable) < 0:
             return False
+        # Some scores are normalized by the largest node, so a larger node needs a rebuild.
         if np.count_nonzero(node_allocatable[first:stop] > self.index.largest):
             return False
         self.rows = np.concatenate([self.rows, rows])
@@ -147,6 +152,7 @@ class IndexState:
             row: node_key(columns, row, self.ignore_labels, self.ignore_hostname) if columns.alive[row] else None
             for row in rows.tolist()
         }
+        # Run the plugins only for the keys that are not cached, and then copy each node's results into the index.
         new = {row: key for row, key in keys.items() if key not in self.by_node_key}
         if new:
             results = self._evaluate_nodes(policy, columns.take(np.array([*new])))
@@ -230,5 +236,7 @@ def read_devices(gpus: Gpus, positions: Ints, nodes: NodeColumns, rows: Ints) ->
     free, size = free_devices(nodes, rows)
     if free.shape[1] != gpus.free.shape[1]:
         return False
-    gpus.free[positions], gpus.size[positions], gpus.limit[positions] = free, size, request_limits(free, size)
+    gpus.free[positions] = free
+    gpus.size[positions] = size
+    gpus.limit[positions] = request_limits(free, size)
     return True

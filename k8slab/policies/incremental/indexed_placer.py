@@ -90,6 +90,7 @@ class IndexedPlacer:
 
     # The cost of the batches that the fallback has placed instead of a rebuilt index.
     _deferred_cost = 0
+    # Whether an index has ever been built.
     _was_built = False
 
     def __init__(self, policy: Policy, state: ClusterStatePort, *, seed: int = 0) -> None:
@@ -100,13 +101,17 @@ class IndexedPlacer:
         self._fallback = Placer(policy, state, seed=seed)
         self._tie_break = policy.ties == "random", np.uint64(seed)
         self._classes = self._new_classes()
+        # The index, or None if `_prepare` must build it first.
         self._table: IndexState | None = None
+        # Whether the policy can use an index. A failed `_build` clears this for good, and records the reason.
         self._supported = policy.checks_fit
         self._unsupported_reason = "it has no NodeResourcesFit filter"
         if follows_bindings(policy) or prepares(policy):
             self._supported = False
             self._unsupported_reason = "a per-node plugin depends on the workload or on other pods, or chooses GPUs"
+        # Whether a pod may be nominated. `_sync` sets this, and `_any_nominated` clears it when none is left.
         self._has_nominations = state.node_columns().nominated is not None
+        # The position in the state's journal up to which the index is current.
         self._synced_version = state.version
         # Nodes to read from the state again, even if the journal does not mention them.
         self._stale: set[int] = set()
@@ -198,6 +203,7 @@ class IndexedPlacer:
         chosen = np.full(len(classes), -1, dtype=np.int64)
         index = table.index
         plugins = self._plugins
+        # If no pod fits even without the nominated pods, the work of reading these can be spared.
         if self._has_nominations and plugins is None and not table.fits_any(classes):
             return chosen
         nominations = self._nominations(rows)
@@ -226,12 +232,13 @@ class IndexedPlacer:
             position = position[position >= 0]
         requests = state.pod_request.take(pods, axis=0)
         classes = self._classes.class_of[pods]
-        # A nominated pod has no class yet, so the held amounts are computed from the pods themselves.
+        # If a nominated pod has no class yet, compute from the pods themselves what they add to a node's Requested.
         if -1 in classes.tolist():
             held, _, _ = PodSet(state.pod_columns(pods), state.schema).amounts(np.arange(len(pods)))
         else:
             held = requests + table.extras[:, 0].take(classes, axis=0)
         priority, batch_priority = (state.pod_priority[each].astype(np.int64) for each in (pods, rows))
+        # Two scratch arrays for the kernel.
         reserved = np.zeros(table.index.requested.shape)
         masked = np.zeros(len(pods), dtype=table.index.encoded.dtype)
         gpu_requests = pods[:0] if table.index.gpus is None else device_requests(state.schema.names, requests)
@@ -248,6 +255,7 @@ class IndexedPlacer:
     ) -> FastForwardResult | None:
         """Fast-forward through an interval, or return None if that is not possible."""
         plugins = self._plugins
+        # The compiled loop cannot provide measured usage, or the attributes of nodes that have not joined yet.
         if plugins is not None and (plugins.reads_usage or (templates and plugins.reads_attributes)):
             return None
         classes = self._prepare(np.concatenate([interval.pods.row, interval.completions.row]))
@@ -274,15 +282,29 @@ class IndexedPlacer:
         index = table.index if plugins is None else plugins.for_pods(table.index, table.rows, interval.pods.row)
         if index.gpus is not None:
             index = index._replace(gpus=index.gpus._replace(held=self._held_devices(interval, index.gpus)))
-        before_ns, rows, pending, sequence, attempts, failures, joined = kernels.fast_forward.fast_forward(
-            input_tuples, index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
+        # The counts say how much of each buffer the kernel has filled. `FastForwardResult` describes the rest.
+        before_ns, event_count, pending_count, sequence, attempts, failure_count, joined_count = (
+            kernels.fast_forward.fast_forward(
+                input_tuples, index[:], table.rows, self._tie_break, events[:], queue, failed_ns, failed
+            )
         )
         # Remove the nodes that had not joined when the interval ended.
-        if joined < len(templates):
-            table.truncate(node_count + joined)
-        events = EventBuffer(events.at_ns[:rows], events.event_type[:rows], events.pod[:rows], events.node[:rows])
+        if joined_count < len(templates):
+            table.truncate(node_count + joined_count)
+        events = EventBuffer(
+            events.at_ns[:event_count],
+            events.event_type[:event_count],
+            events.pod[:event_count],
+            events.node[:event_count],
+        )
         return FastForwardResult(
-            events, before_ns, queue[:pending], sequence, attempts, failed_ns[:failures], failed[:failures]
+            events,
+            before_ns,
+            queue[:pending_count],
+            sequence,
+            attempts,
+            failed_ns[:failure_count],
+            failed[:failure_count],
         )
 
     def index_for(self, pod_rows: Ints) -> IndexView | None:
@@ -296,7 +318,7 @@ class IndexedPlacer:
         return IndexView(table.index, table.rows, table.column[classes], self._tie_break)
 
     def _held_devices(self, interval: FastForwardInput, gpus: Gpus) -> Ints:
-        """Return int64[D + n + W, .]: the GPU units of the interval's completions, and empty rows for its pods."""
+        """Return the GPU units of each completion, followed by an empty row for each pod of the interval."""
         assert is_extended(self._state), "only a simulation fast-forwards, and it has a ClusterState"
         running = self._state.pod_devices.amounts[interval.completions.row]
         held = np.zeros((len(running) + len(interval.pods.row), gpus.free.shape[1]), dtype=np.int64)
@@ -374,6 +396,7 @@ class IndexedPlacer:
     def _defers_build(self, rows: Ints) -> bool:
         """Return whether to leave a batch to the fallback, which is used until it has cost as much as a build."""
         classes = len(self._classes)
+        # Without selectors a build is cheap, and so is the first build for few classes.
         if not self._classes.has_selectors or (classes <= _FEW_CLASSES and not self._was_built):
             return False
         specs = self._state.pod_columns(rows).specs
@@ -386,8 +409,10 @@ class IndexedPlacer:
         return self._deferred_cost < classes or classes > _MAX_CLASSES
 
     def _sync(self) -> None:
+        """Apply the journal's new entries to the index, or drop the index if it cannot follow them."""
         changes = self._state.changes(self._synced_version)
         self._synced_version += len(changes)
+        # `changed_nodes` have other attributes. The nodes in `_stale` have only another usage.
         changed_nodes: set[int] = set()
         added: list[int] = []
         for change in changes:

@@ -88,9 +88,11 @@ class Placer:
         self._seed = check_seed(seed)
         self._ties: Ties = policy.ties if ties is None else check_ties(ties)
         self._arrays = dict(arrays or {})
+        # By pod row: the node of each pod that is placed but not bound yet, and the GPU units of the last batch.
         self._assumed: dict[int, int] = {}
         self._devices: dict[int, Ints] = {}
         self._path: Path = "stepwise"
+        # With node sampling: the position at which the next search starts.
         self._search_start = 0
         # With node sampling: the pods of the last batch, and the start position of each search.
         self._searches: tuple[Ints, Ints] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64)
@@ -181,6 +183,7 @@ class Placer:
         if decisions is not None:
             return decisions
         decisions = place(self._policy, nodes, pods, self._seed, self._ties, None, None, None, self._search_start)
+        # If NumPy has decided, the more useful reason is why the scan cache declined.
         declined = scans.reason if decisions.path == "stepwise" else ""
         return replace(decisions, path_reason=declined or decisions.path_reason)
 

@@ -52,7 +52,11 @@ TOO_MANY_COUNTS: Final = "the counts for the pods' selectors exceed the memory l
 
 
 class ResidentScan(DeviceScan):
-    """Places pods of known classes on the current state. Create one with `build`."""
+    """Places pods of known classes on the current state. Create one with `build`, and call `sync` before `decide`.
+
+    The scan is resident in that its tables stay in memory from one decision to the next. A sample is the pod that
+    stands for its class in the snapshot, and is identified by its index there.
+    """
 
     def __init__(
         self,
@@ -65,16 +69,20 @@ class ResidentScan(DeviceScan):
         snapshot = run.snapshot
         node_plugins = node_plugins_of(run.policy)
         self._plugin_encoder = PluginEncoder(run.policy, snapshot) if node_plugins else None
+        # Whether the inputs of the per-node plugins must be read again for each decision.
         self._rereads_nodes = any(reads_usage(item.source) or reads_other_pods(item.source) for item in node_plugins)
+        # The estimate of the workload is the set of pods that the state has seen. `_sync_estimate` follows it.
         self._follows_estimate = prepares(run.policy) or (devices is not None and devices.follows_estimate)
         self._estimate = snapshot.nodes.pods_seen() if self._follows_estimate else None
         encoded = None if self._plugin_encoder is None else self._plugin_encoder.encode(problem)
         super().__init__(problem, run, devices, encoded)
         self._state = state
         self._table = PodClassTable(snapshot.pods, label_keys)
+        # `decide` replaces `_problem.pod_class` for each batch, so keep the classes of the samples.
         self._class_of_sample = problem.pod_class
         self._objects = state.objects
-        # None if anything besides the static tables can depend on the taints and states of nodes.
+        # The node attributes that must stay the same for `_sync_nodes` to follow a node event. With None, every node
+        # event expires the tables, because more than the static tables can depend on the taints and states of nodes.
         self._node_attributes: list[object] | None = None
         has_user_inputs = any(item.source.declared for item in node_plugins) or any(
             isinstance(score, UserScore) for score, _ in run.policy.scores
@@ -82,6 +90,7 @@ class ResidentScan(DeviceScan):
         if not (has_user_inputs or snapshot.counters or run.policy.sampling):
             self._node_attributes = lasting_attributes(snapshot.nodes)
         self._active_scores = active_scores(run.policy, snapshot)
+        # The position in the state's journal up to which the tables are current.
         self.version = state.version
         # The amounts, int64[2, R, N], by which Requested and NonZeroRequested exceed the sum of the pods' requests.
         self._extra = np.array([snapshot.nodes.requested, snapshot.nonzero]) - state.requested
@@ -179,6 +188,7 @@ class ResidentScan(DeviceScan):
         """
         touched = set()
         added = []
+        # The dictionary drops the repetitions of a pod that has several events.
         for row, node in dict(zip(pod_rows.tolist(), self._state.pod_node[pod_rows].tolist(), strict=True)).items():
             previous_node, sample = self._counted.get(row, (-1, 0))
             if node == previous_node and row not in changed:
@@ -202,6 +212,7 @@ class ResidentScan(DeviceScan):
         return touched
 
     def _count(self, pod_set: PodSet, pod: int, node: int, sign: int) -> None:
+        """Add a pod to the counters, extra amounts and GPU counts of a node (sign 1), or remove it (sign -1)."""
         if len(self._usage.totals) and self._encoder.increments(pod_set.selector_class.item(pod)):
             self._count_pod(pod_set, pod, node, sign)
         if pod_set.adjusted:
@@ -226,6 +237,7 @@ class ResidentScan(DeviceScan):
             width = usage.gpus.free.shape[1]
             capacity = self._device_capacity[node].tolist()
             free = [total - units for total, units in zip_longest(capacity, used, fillvalue=0)]
+            # The tables cannot hold a node whose devices differ in number from their columns.
             if len(free) < width or any(free[width:]):
                 return False
             self._set_devices(node, free[:width])
@@ -248,6 +260,7 @@ class ResidentScan(DeviceScan):
         samples = self._table.find(pods)
         if samples is None or not self._read_plugin_inputs(nodes, pods):
             return None
+        # The inherited methods read their batch from attributes, so set these for the given pods.
         run = self._run
         count = len(pods)
         usage = self._usage
@@ -299,7 +312,7 @@ class ResidentScan(DeviceScan):
             return True
         if not pods.arrays.keys() >= self._snapshot.pods.arrays.keys():
             return False
-        inputs.parameters[:, 0] = nodes.time_s
+        inputs.parameters[:, 0] = nodes.time_s  # The first parameter of each plugin is the time.
         values = encoder.layout.node_values(nodes) if self._rereads_nodes else inputs.nodes
         part, total = np.empty((2, max(len(nodes), len(pods))))
         self._node_plugins = inputs._replace(nodes=values, pods=encoder.layout.pod_values(pods), part=part, total=total)

@@ -1,6 +1,8 @@
 """Which compiled scan follows a cluster state: `ResidentTables` if they support the policy, or else a `ResidentScan`.
 
-A `ResidentScan` expires, so this module also decides when to build one, and for which pod classes.
+`ResidentTables` (in `_tables`) follow every change and are tried first. A `ResidentScan` (in `_scan`) expires, so this
+module also decides when to build one, and for which pod classes. A call that is declined returns None, and the caller
+then places the pods on a new snapshot.
 """
 
 from __future__ import annotations
@@ -63,6 +65,7 @@ class ScanCache:
     _numpy_decisions = 0
     # What all calls so far would cost in NumPy, in decisions.
     _work = 0
+    # The number of calls that a scan must serve to be worth its build.
     _break_even = _BREAK_EVEN
 
     def __init__(
@@ -73,14 +76,17 @@ class ScanCache:
         self._state = state
         self._seed = seed
         self._ties = ties
+        # The number of calls of `place` so far. No scan is built until that number exceeds `_paused_until`.
         self._calls = 0
         self._numpy_decisions = self._paused_until = numpy_decisions
         self._tables = TableCache(policy, state, scheduling=True) if waits else None
         if node_plugins_of(policy) or any(isinstance(item, GpuDevices) for item in policy.filters):
             # Preparing these plugins is most of a build, and a decision in NumPy prepares them too.
             self._break_even = 1
+        # The length of the last pause in calls, and its reason. `_back_off` sets both.
         self._pause = 0
         self._pause_reason = self.reason = SHORT
+        # The call at which the scan was built, and its number of pod classes.
         self._built_at = self._classes = 0
         self._reset()
 
@@ -88,8 +94,10 @@ class ScanCache:
         """Discard everything that refers to pod rows or journal entries."""
         self._journal = journal_of(self._state)
         self._scan: ResidentScan | None = None
+        # The rows of the pods whose classes the next scan must know, and the label keys that tell classes apart.
         self._samples = _NO_ROWS
         self._label_keys: tuple[str, ...] = ()
+        # The pods before this row have been considered for `_samples`.
         self._known_pods = 0
 
     def place(
@@ -102,6 +110,9 @@ class ScanCache:
         within: Mask | None = None,
     ) -> Decisions | None:
         """Place pods on the state, whose columns are `nodes`. Return None, and set `reason`, to decline.
+
+        First, the call is declined if the batch or the run does not suit compiled tables. Then the `ResidentTables` are
+        tried. The last resort is a `ResidentScan`, which supports neither `within` nor nominated pods.
 
         stored : whether the pods' rows are those of the state
         within : bool[N]  decide as if only these nodes existed
@@ -177,6 +188,7 @@ class ScanCache:
         with self._running_kernels():
             decisions = scan.decide(nodes, pods, search_start) if scan.sync(nodes) else None
         if decisions is None:
+            # The next scan must also know the classes of the pods that have changed since this one was current.
             touched = self._state.record(scan.version).pod
             self._scan = None
             self._samples = np.concatenate([self._samples, touched[touched >= 0]])
@@ -216,6 +228,7 @@ class ScanCache:
         new = np.arange(self._known_pods, len(state.pod_node))
         recent = new[-_BREAK_EVEN:]
         rows = np.concatenate([self._samples, state.pending_rows(), new[state.pod_node[new] < 0], recent])
+        # Keep the first pod of each class.
         self._samples = rows[group_pods(state.pod_columns(rows), label_keys)[1]]
         self._known_pods = len(state.pod_node)
         samples = state.pod_columns(self._samples)

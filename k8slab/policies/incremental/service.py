@@ -106,12 +106,17 @@ class PlacementService:
             state.estimate_workload()
         self._seed = seed
         self._numpy_decisions = numpy_decisions
+        # By profile, created on first use: the placers for `place`, and the scans for `choose`.
         self._placers: dict[Policy, IndexedPlacer] = {}
         self._scans: dict[Policy, ScanCache] = {}
+        # Why a caller has disabled the score index, or "".
         self._index_obstacle = ""
+        # The placers of `place` and `place_within` for batches without a score index.
         self._general: Placer | None = None
         self._restricted: RestrictedPlacer | None = None
+        # The placer of the last batch, to which `devices` and `forget` go.
         self._last: IndexedPlacer | Placer | None = None
+        # By path and reason, the number of attempts.
         self._attempts: Counter[tuple[str, str]] = Counter()
 
     def expect_assigned_nodes(self) -> None:

@@ -1,4 +1,9 @@
-"""Compiled victim selection on a changing cluster state. See `kernels.scheduling.preemption`."""
+"""Compiled victim selection on a changing cluster state. See `kernels.scheduling.preemption`.
+
+The preemptor is the pod that needs a node. A dry run finds the victims that it would evict from one node, and the
+potential nodes are the nodes on which evictions might help. Each node has a version number, and raising it invalidates
+the cached dry runs for that node.
+"""
 
 from __future__ import annotations
 
@@ -81,6 +86,9 @@ class VictimFinder:
     The pod lists follow the state's journal. If only resources limit the preemptor, the dry run for a node is cached
     until that node changes. Inter-pod constraints are checked on resident tables.
 
+    Call `supports` first. If it returns False, get the argument `filtered` of `find` from the method of that name.
+    The kernel's arrays (`_nodes`, `_records`, `_scratch` and `_searches`) exist from the first `find` on; see `_reset`.
+
     seed : as in `Policy.preempt`
     """
 
@@ -91,6 +99,7 @@ class VictimFinder:
         self._state = state
         self._seed = seed
         spreads = [plugin for plugin in policy.filters if isinstance(plugin, PodTopologySpread)]
+        # Whether the kernel applies. `_sync_specs` clears this for good when it meets a spec that the kernel lacks.
         self._supported = kernel_supports(policy) and not any(
             constraint.hard for plugin in spreads for constraint in plugin.defaults or ()
         )
@@ -98,12 +107,16 @@ class VictimFinder:
             plugin.ignored or plugin.ignored_groups for plugin in policy.filters if isinstance(plugin, NodeResourcesFit)
         )
         self._tracks_devices = tracks_devices(policy)
+        # The number of pod specs that `_sync_specs` has checked, and has collected `_anti_affinity_terms` from.
         self._spec_count = 0
         # The state's version and number of pods when the specs were last checked.
         self._specs_seen = state.version, -1
         self._anti_affinity_terms: list[PodTerm] = []
+        # The state's version at the last `_catch_up`, or -1 before the first.
         self._synced_version = -1
+        # By pod row: the node in whose list the kernel has the pod, or -1.
         self._linked_to: Codes32 = np.zeros(0, dtype=np.int32)
+        # The budgets for which `_records` lists the covered pods. None makes `_sync_budgets` list them again.
         self._budget_selectors: list[tuple[str, Selector | None]] | None = None
 
     def checks_all_requests(self) -> bool:
@@ -203,6 +216,7 @@ class VictimFinder:
         nodes = self._nodes
         scratch = self._scratch
         request = to_read(pod.requests[0])
+        # Preemptors with the same key share their dry runs. A preemptor with inter-pod constraints cannot reuse any.
         if filtered is None:
             key = request.tobytes(), pod.tolerations[0], pod.specs[0], priority, int(model_codes(pod)[0])
             cache = searches.entry(key, lambda: SchedulingSnapshot(without_pods(state.node_columns()), pod), 0)
@@ -210,6 +224,7 @@ class VictimFinder:
             cache = _empty_cache(filtered.potential)
             scratch = scratch._replace(constraints=filtered.constraints)
         potential = cache.potential[: cache.size]
+        # This writes the nodes on which the pod's resources already fit to the first `count` entries of `scratch.tied`.
         count = preemption.fitting_nodes(
             request, searches.checked, potential, nodes.allocatable, nodes.requested, scratch.tied
         )
@@ -219,7 +234,7 @@ class VictimFinder:
         ):
             return None  # The pod fits without preemption.
         if nominated_row >= 0 and nominated_row in potential and self._has_terminating_victims(nominated_row, priority):
-            return None
+            return None  # The pod waits for its earlier victims to terminate.
         draw = draw01(self._seed, int(pod.rows[0])) if self._policy.ties == "random" else 0.0
         node, count = preemption.find_victims(
             request, priority, searches.checked, searches.limit, draw, cache, nodes, self._records, scratch
@@ -242,6 +257,7 @@ class VictimFinder:
         )
 
     def _charge(self, pods: Ints, sign: int) -> None:
+        """Add the requests of nominated pods to their nominated nodes (sign 1), or take them off again (sign -1)."""
         state = self._state
         nodes = self._nodes
         kernels.preemption.charge_nominated(
@@ -258,6 +274,7 @@ class VictimFinder:
             return
         # An event type is one byte, so the set of the bytes is the set of the event types.
         event_types = {*self._state.record(version).event_type.tobytes()}
+        # Only a new or updated pod can bring a new spec, and only a node event a new node label.
         if (
             pod_count == self._state.pod_count
             and POD_UPDATED_EVENT not in event_types
@@ -281,6 +298,7 @@ class VictimFinder:
             return
         record = state.record(max(self._synced_version, 0))
         event_types = {*record.event_type.tobytes()}
+        # Start again at the first call, and when the pods or the nodes have outgrown the arrays.
         if (
             self._synced_version < 0
             or state.pod_count > len(self._linked_to)
@@ -292,6 +310,7 @@ class VictimFinder:
             moved = record.pod
             if event_types & _NODE_EVENTS:
                 self._searches = SearchCache(self._policy, state.schema, len(self._nodes.version))
+        # An updated pod may have other labels, and so other budgets.
         if POD_UPDATED_EVENT in event_types:
             self._budget_selectors = None
         self._synced_version = state.version
@@ -321,6 +340,7 @@ class VictimFinder:
         state = self._state
         selectors = [(budget.namespace, budget.selector) for budget in budgets]
         allowed = np.array([budget.allowed for budget in budgets], dtype=np.int64)
+        # With other budgets, forget which pods they cover, and invalidate all dry runs.
         if selectors != self._budget_selectors:
             self._budget_selectors = selectors
             self._records = self._records._replace(budget_start=np.zeros(1, np.int32), budgets=np.zeros(0, np.int32))
@@ -328,6 +348,7 @@ class VictimFinder:
                 allowed=allowed, remaining=allowed.copy(), max_needed=np.zeros_like(allowed)
             )
             self._nodes.version[:] += 1
+        # The budgets of pod p are budgets[budget_start[p] : budget_start[p + 1]]. Append the lists of the new pods.
         covered = len(self._records.budget_start) - 1
         budget_indices = self._records.budgets
         if budgets and covered < state.pod_count:
@@ -338,6 +359,8 @@ class VictimFinder:
                 budget_start=start, budgets=np.concatenate([budget_indices, new_indices])
             )
         scratch = self._scratch
+        # `max_needed` is the most pods of each budget that a dry run has found on one node. A change between two values
+        # at or above that number changes no dry run.
         if ((np.minimum(allowed, scratch.allowed) < scratch.max_needed) & (allowed != scratch.allowed)).any():
             # The change affects the budget violations on some node, so invalidate all dry runs.
             self._nodes.version[:] += 1

@@ -26,6 +26,7 @@ from k8slab.policies.source_code import referenced_values
 
 # With `node` >= 0 the callback evaluates one node for many pods, and with `pod` >= 0 one pod on many nodes. With both,
 # it reports a binding: it returns the chosen GPU and updates the node's inputs.
+# In these templates, i is the index of a node and j the index of a pod. `_callback_source` fills the placeholders.
 _SOURCE: Final = """
 def callback(nodes, gpus, pods, rows, parameters, out, node_stride, gpu_stride, pod_stride, node, pod, count):
     time_s = parameters[0]
@@ -74,6 +75,7 @@ _COUNT_POD: Final = """if {workload} >= 0.0 and nodes[r{domain} + i] >= 0.0:
             counts, domain = r{first} + int({workload}) * node_stride, nodes[r{domain} + i]
             for other in range(node_stride):
                 nodes[counts + other] += nodes[r{domain} + other] == domain"""
+# The signature of a callback: the six arrays as pointers, and then the six integers.
 _RUN: Final = ctypes.CFUNCTYPE(None, *[ctypes.c_void_p] * 6, *[ctypes.c_int64] * 6)
 _CALLBACKS: Final[dict[Hashable, Callback]] = {}
 _LOCK: Final = threading.Lock()
@@ -95,13 +97,14 @@ class Callback:
 
         # The cache key has the ids of these values, so they must stay alive.
         self._referenced = referenced_values(function.function)
-        # The last field keeps a tuple from being empty.
+        # The types of the function's arguments `node` and `pod`. The last field keeps a tuple from being empty.
         kinds: dict[str, Any] = {
             name: namedtuple(name, [*fields, "end_"]) for name, fields in (("Node", node), ("Pod", pod))
         }
         inlined = callbacks.inlined(function.function)
         source = _callback_source(function, node, pod, dimensions)
         self.result = "pair" if function.chooses_gpu else "number"
+        # Compile a user's function alone for sample arguments first, so that an error points to the user's own line.
         if not function.is_shipped:
             samples = kinds["Node"](*map(_sample, node.values()), 0.0), kinds["Pod"](*map(_sample, pod.values()), 0.0)
             parameters = [to_read(np.zeros((1,) * count)) if count else 0.0 for count in dimensions]
@@ -127,6 +130,7 @@ class Callback:
         out = np.empty(nodes.shape[1])
         arrays = (*map(np.ascontiguousarray, (nodes, gpus, pod)), np.array(rows, np.int64), parameters, out)
         strides = len(out), gpus.shape[1], pod.shape[1]
+        # The last three arguments are the node (-1 for all), the pod and the count.
         self._run(*(array.ctypes.data for array in arrays), *strides, 0 if binding else -1, 0, len(out))
         return out
 
@@ -207,10 +211,14 @@ def _callback_source(
     function: NodeFunction, node: Mapping[str, Field], pod: Mapping[str, Field], dimensions: Sequence[int]
 ) -> str:
     """Return a callback's source, in which p<k> is parameter k, a<k> its array, and r<k> the start of input row k."""
+    # An array parameter holds a position in `parameters`, where its shape is followed by its elements.
     setup = [f"p{k} = parameters[{k + 1}]" for k in range(len(dimensions))]
     for k, count in enumerate(dimensions):
         shape = "".join(f"int(parameters[int(p{k}) + {axis}]), " for axis in range(count))
         setup += [f"a{k} = array_at(parameters, int(p{k}) + {count}, ({shape}))"] if count else []
+
+    # Build the expressions `Node(...)` and `Pod(...)`. `reads` has the expression for each field, and `slot` counts the
+    # input rows in the order of `input_rows`.
     constructors = []
     reads = []
     slot = 0
@@ -226,6 +234,8 @@ def _callback_source(
     # `constructors` and `reads` hold the node's entry first and the pod's entry second.
     parameter_names = "".join(f", {'a' if count else 'p'}{k}" for k, count in enumerate(dimensions))
     loops = _CHOOSING_LOOP if function.chooses_gpu else _LOOPS
+
+    # After a binding, update the node's fields that depend on its pods, and then the counts of pods.
     updates = [
         f"{reads[0][name]} = {field.update.format(reads[0][name], reads[1][BOUND_POD])}"
         for name, field in node.items()

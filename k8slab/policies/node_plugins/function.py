@@ -71,6 +71,7 @@ class NodeFunction:
         self.prepare = prepare
         self.chooses_gpu = chooses_gpu
         self.arguments = [argument.name for argument in arguments[2:]]
+        # With `prepare`, a parameter without a default gets its value from `prepare`. Otherwise, each needs a default.
         with_defaults = [
             argument for argument in arguments[2:] if prepare is None or argument.default is not argument.empty
         ]
@@ -140,8 +141,8 @@ def _restore(data: bytes) -> NodeFunction:
     restored = NodeFunction(*pickle.loads(data))
     if not restored.is_shipped or restored.prepare is None:
         return restored
-    # The file that a pickled LeastStranded names may now hold a later version, from which its hash would be computed.
-    # `prepare` is pickled by name, so its module is the one that holds the pickled version.
+    # A shipped plugin's hash is computed from its source file, which may now hold a later version than the pickle.
+    # `prepare` is pickled by name, so its module is the one that holds the pickled version. Use the plugin from there.
     plugin = getattr(inspect.getmodule(restored.prepare), restored.function.__name__, None)
     source = getattr(plugin, "source", None)
     if isinstance(source, NodeFunction) and source.prepare is restored.prepare and source.name == restored.name:
@@ -150,7 +151,10 @@ def _restore(data: bytes) -> NodeFunction:
 
 
 def _reads(function: types.FunctionType, argument: str) -> Reads:
-    """Find the attributes of an argument in the bytecode. An argument escapes if it is used in any other way."""
+    """Find the attributes of an argument in the bytecode.
+
+    The argument escapes if it is used other than to read an attribute, as in a call. Any attribute may then be read.
+    """
     lines: dict[str, int] = {}
     escapes = False
     for code in code_objects(function.__code__):
@@ -173,6 +177,7 @@ def _attribute_names(function: types.FunctionType, seen: set[types.FunctionType]
     seen.add(function)
     names = [name for code in code_objects(function.__code__) for name in code.co_names]
     yield from names
+    # A helper is a global of the function, or an attribute of a module that it uses. Numba gives it `py_func`.
     values = list(referenced_values(function).values())
     modules = [vars(value) for value in values if isinstance(value, types.ModuleType)]
     for value in (*values, *(module[name] for module in modules for name in names if name in module)):

@@ -2,6 +2,9 @@
 
 The node array has R rows each of allocatable, requested, and measured usage minus requested, then the number of GPUs,
 then each function's own inputs, such as declared ones. The pod array has one row for each input that a plugin reads.
+
+A `Field` is a piece of Python source that computes one attribute from these rows. `compiler` pastes it into the
+callback, where `i` is the index of the node, and `gpus` has the free share of each GPU.
 """
 
 from __future__ import annotations
@@ -34,7 +37,8 @@ GPU_MODEL: Final = "gpu_model"
 LIFETIMES: Final = {"remaining_s": "max({0}, {1}) if {1} < inf else {0}", "indefinite_pods": "{0} + ({1} == inf)"}
 # The pod field that holds this run time.
 BOUND_POD: Final = "expected_s_"
-# How each amount is computed from the rows allocatable, requested and usage offset.
+# For each amount: its expression, and the blocks of rows that fill the placeholders. Block 0 is allocatable, block 1 is
+# requested, and block 2 is usage minus requested.
 _AMOUNTS: Final = {
     "allocatable": ("{}", (0,)),
     "requested": ("{}", (1,)),
@@ -96,6 +100,7 @@ def _standard_node_fields(schema: ResourceSchema) -> Mapping[str, Field]:
         fields[amount] = _vector(per_resource, schema)
     return fields | {
         "pod_count": fields[f"requested_{PODS}"],
+        # Node i's part of the flat array `gpus`, cut to the node's number of GPUs.
         GPU_FREE: Field("carray(gpus, (i + 1) * gpu_stride)[i * gpu_stride :][: int({})]", (3 * count,), -1),
         TIME: Field("time_s", ()),
     }
@@ -145,6 +150,7 @@ def workload_of(snapshot: SchedulingSnapshot) -> PodColumns:
 class WorkloadInputs:
     """The argument of a plugin's `prepare`: each attribute of `pod`, as an array with one row per pod."""
 
+    # Whether `prepare` has read `model_capacity`, so that its result depends on the nodes.
     _has_read_nodes = False
 
     def __init__(self, function: NodeFunction, pods: PodColumns, nodes: NodeColumns) -> None:
@@ -185,6 +191,7 @@ class WorkloadInputs:
     @property
     def accepts_model(self) -> Mask:
         """bool[P, G + 1]: whether each pod accepts each value of `node.gpu_model`."""
+        # `table` is by label value and model. Its last row is for the pods without the label, whose code is -1.
         named = [set(spec.split("|")) - {""} for spec in (*self._specs.values, "")]
         table = np.array([[not models or model in models for model in (*self.gpu_models, "")] for models in named])
         return np.asarray(table[self._specs.codes[self._order]])
@@ -231,6 +238,7 @@ class Layout:
         self.pod_inputs: list[PodSource] = []
         self.lifetime_rows: dict[int, str] = {}
         self.count_rows: dict[tuple[int, ...], PodCounts] = {}
+        # The function and the name of each input after the standard rows, in the order of the rows.
         self._own_inputs: list[tuple[NodeFunction, str]] = []
         self.node_fields: list[dict[str, Field]] = []
         self.pod_fields = [self._pod_fields(function, pods) for function in functions]
@@ -241,6 +249,7 @@ class Layout:
             if clashes := function.declared.keys() & standard.keys():
                 name = next(iter(clashes))
                 raise PluginError(f"plugin {function.name!r} declares {name!r}, a standard input; use another name")
+            # These inputs get rows only if the function reads them.
             optional = [*LIFETIMES, *([GPU_MODEL] if function.prepare else [])]
             fields = dict(standard)
             for name in dict.fromkeys([*function.declared, *filter(function.node.names.__contains__, optional)]):
@@ -257,6 +266,7 @@ class Layout:
         if isinstance(declared, PodCounts):
             declared.warn_if_unmatched(function.name, snapshot)
             length = len(declared.workloads)
+            # One row for the count of each workload, and one more for the nodes' domains.
             rows = tuple(range(row, row + length + 1))
             self.count_rows[rows[:-1]] = declared
             return Field(f"({'{}, ' * length})", rows, length, counts_pods=True)
@@ -326,6 +336,7 @@ class Layout:
         return np.vstack([values, *own]) if own else values
 
     def _own_values(self, function: NodeFunction, name: str, nodes: NodeColumns, known: dict[str, Floats]) -> Floats:
+        """Return the rows of one input: a declared input, one of LIFETIMES from `known`, or else the GPU model."""
         if name in function.declared:
             return _declared(function, name, nodes)
         if name in known:

@@ -108,6 +108,7 @@ class NodePlugin:
             pods = workload_of(snapshot)
             workload = WorkloadInputs(self.source, pods, snapshot.nodes)
             prepared = _PREPARED.setdefault(pods, {})
+            # An entry is (capacity, parameters). Run `prepare` again if it has read a capacity that has changed since.
             if self not in prepared or (
                 prepared[self][0] is not None and prepared[self][0] != workload.model_capacity.tolist()
             ):
@@ -158,6 +159,8 @@ class NodePlugin:
 
     def _run(self, snapshot: SchedulingSnapshot, pod: int, rows: Rows, requested: Ints, *, binding: bool) -> Floats:
         """Run the callback for a pod on some nodes, which have these requested amounts, int64[R, n]."""
+        # The node array is built once for each snapshot. Copy these nodes, and update the rows that change as pods are
+        # placed: the requested amounts, the lifetimes and the pod counts.
         layout, callback, values, parameters = snapshot.cached(self, lambda: self._inputs(snapshot))
         nodes = values[:, rows].copy()
         # The second block of rows holds the requested amounts.
@@ -179,6 +182,7 @@ class NodePlugin:
         return "returned NaN or raised an exception" if np.isnan(result) else f"returned {result}"
 
     def _inputs(self, snapshot: SchedulingSnapshot) -> tuple[Layout, Callback, Floats, Floats]:
+        """Return the layout of the inputs, the compiled function, the node array and the packed parameters."""
         layout = Layout([self.source], snapshot)
         check_devices(layout, snapshot)
         values = self.values(snapshot)
@@ -250,6 +254,7 @@ class NodeFilter(NodePlugin):
 
     def refuse(self, decision: Decision) -> Sequence[Rejection]:
         """Return the nodes that the function rejects."""
+        # A failure of the function is an error only on the nodes that the pod could otherwise use.
         has_capacity = (decision.request[:, None] <= decision.free).all(axis=0)
         accepted = self._evaluate(decision, decision.nodes.schedulable & has_capacity)
         return [Rejection(f"refused by {self.name}", accepted != 1.0)]

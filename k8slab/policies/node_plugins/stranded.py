@@ -39,23 +39,32 @@ def usability_tables(workload: Any, exponent: float = 0.5, scarcity: float = 2.0
     if "aliyun_com_gpu_mem" in workload and workload.aliyun_com_gpu_mem.any():
         message = f"least-stranded scores pods that request {GPU_MEMORY} as if they needed no GPU. They still must fit."
         emit_warnings([Notice("unscored-gpu-memory", message)])
+    # Only the pods that request GPUs count. `amounts`, `scales` and `steps` each have CPU first and memory second.
     has_gpu = workload.gpu_request > 0
     gpus = workload.gpu_request[has_gpu]
     accepts = workload.accepts_model[has_gpu]
     amounts = workload.cpu_milli[has_gpu], workload.memory_bytes[has_gpu]
+    # An amount x is on step sqrt(x * scale), so the largest request is on step _TOP.
     scales = [_TOP**2 / amount.max(initial=1.0) for amount in amounts]
     # Requests are rounded down like free amounts, so that a pod counts as fitting if it needs exactly what is free.
     steps = [np.sqrt(amount * scale).astype(int) for amount, scale in zip(amounts, scales, strict=True)]
+    # `sizes` has the distinct GPU requests in ascending order, and `size` has each pod's index into them.
     rounded = gpus if len(np.unique(gpus)) <= _SIZES else np.ceil(gpus * _SIZES) / _SIZES
     sizes, size = np.unique(np.where(gpus > 1, np.ceil(gpus), rounded), return_inverse=True)
 
     # By GPU model, CPU step, memory step and size: the fraction of pods that need no more. No pod has size 0.
     shape = (_TOP + 1, _TOP + 1, len(sizes) + 1)
+    # Count each pod in its cell, for every model that it accepts. A pod with several GPUs weighs more. The cumulative
+    # sums then add to each cell the pods that need less on any axis.
     cells = np.ravel_multi_index((*steps, size + 1), shape)
     weights = accepts.T * np.sqrt(np.maximum(gpus, 1.0))
     by_model = [np.bincount(cells, weight / max(weight.sum(), 1.0), math.prod(shape)) for weight in weights]
     fitting = np.reshape(by_model, (-1, *shape)).cumsum(1).cumsum(2).cumsum(3)
     load = np.zeros(accepts.shape[1]) if accepts.all() else _model_load(gpus, accepts, workload.model_capacity)
+    # usable     : by row (see `row_for`) and size, how usable free capacity is, from 0 to 1
+    # share_size : by the free thousandths of one GPU, the largest size that fits, as a column of `usable`
+    # idle_size  : the same by the number of idle GPUs
+    # gpus_per   : the GPUs that one millicore, and one byte, can supply. 1e9 means that no pod needs the resource
     return {
         "usable": fitting.reshape(-1, len(sizes) + 1) ** exponent,
         "share_size": np.searchsorted(sizes[sizes < 1], np.arange(1001) / 1000, side="right"),
@@ -68,6 +77,7 @@ def usability_tables(workload: Any, exponent: float = 0.5, scarcity: float = 2.0
 
 def _model_load(gpus: Floats, accepts: Mask, capacity: Floats) -> Floats:
     """Return the share of each model's GPUs that pods which name models would need in a full cluster."""
+    # Spread each such pod's request evenly over the GPUs that it accepts. Then scale the workload to fill the cluster.
     names_models = ~accepts.all(axis=1)
     per_accepted_gpu = np.where(names_models, gpus / np.maximum(accepts @ capacity, 1.0), 0.0)
     load = per_accepted_gpu @ accepts * capacity.sum() / max(gpus.sum(), 1e-3)
@@ -88,12 +98,14 @@ def least_stranded(
     if cpu_left < 0.0 or memory_left < 0.0 or request > len(node.gpu_free):
         return 0.0, -1
 
+    # The row of `usable` for this node's model with so much free CPU and memory.
     def row_for(cpu: float, memory: float) -> int:
         cpu_step = int(min(math.sqrt(cpu * scales[0]), _TOP))
         memory_step = int(min(math.sqrt(memory * scales[1]), _TOP))
         return (model * (_TOP + 1) + cpu_step) * (_TOP + 1) + memory_step
 
-    # Unsigned indices spare the test for negative ones.
+    # `partial` and `whole` give the usable GPUs in one partly free GPU, and in some idle GPUs. Unsigned indices spare
+    # the test for negative ones.
     def partial(row: int, share: float) -> Any:
         # With a power above 1, one large gap is worth more than two small ones, so shares do not spread over idle GPUs.
         return share * math.sqrt(share) * usable[np.uint32(row), np.uint32(share_size[np.uint32(share * 1000 + 0.5)])]
@@ -101,6 +113,7 @@ def least_stranded(
     def whole(row: int, count: int) -> Any:
         return count * usable[np.uint32(row), np.uint32(idle_size[np.uint32(count)])]
 
+    # The free GPUs that lack the CPU or the memory to be used.
     def shortfall(gpus: float, cpu: float, memory: float) -> Any:
         return max(gpus - min(cpu * gpus_per[0], memory * gpus_per[1]), 0.0)
 
@@ -111,6 +124,7 @@ def least_stranded(
     idle = 0
     first_idle = chosen = -1
     best = -math.inf
+    # Add up `gain` over the partly free GPUs, and try the pod's share on each of them.
     for gpu in range(len(node.gpu_free)):
         share = node.gpu_free[gpu]
         free += share
@@ -125,6 +139,7 @@ def least_stranded(
                 if change > best:
                     best = change
                     chosen = gpu
+    # Then try idle GPUs. What the pod leaves of the last one becomes a partly free GPU.
     kept = whole(after, idle)
     gain += kept - whole(before, idle)
     taken = math.ceil(request)

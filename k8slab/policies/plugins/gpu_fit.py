@@ -73,6 +73,7 @@ def has_accepted_model(nodes: NodeColumns, pods: PodColumns, pod: int) -> Mask:
     # Reversed, so that the first label that a node has decides.
     for label in reversed(MODEL_LABELS):
         if (column := nodes.labels.get(label)) is not None:
+            # `named` marks the nodes with a value for this label. The final False is for code -1, a node without it.
             named = np.array([*map(bool, column.values), False])[column.codes]
             accepted[named] = np.array([value in models for value in column.values])[column.codes[named]]
     return accepted
@@ -86,6 +87,7 @@ def model_of_nodes(nodes: NodeColumns) -> Codes[str]:
     for label in reversed(MODEL_LABELS):
         if (column := nodes.labels.get(label)) is not None:
             by_code = [numbers.setdefault(value, len(numbers)) if value else -1 for value in column.values]
+            # Translate this label's codes to the shared numbers. The final -1 is for a node without the label.
             own = np.array([*by_code, -1], dtype=np.int32)[column.codes]
             codes = np.where(own < 0, codes, own)
     return Codes(codes, tuple(numbers))

@@ -101,6 +101,7 @@ class _ImageIndex:
             for image in images:
                 for name in image.names:
                     self.sizes.setdefault(name, {}).setdefault(code, image.size_bytes)
+        # The entries of `sizes` that have been used, as int64[2, n]: the indices of the lists, and the sizes.
         self._as_arrays: dict[str, Ints] = {}
 
     def size_by_list(self, image: str) -> Ints:
@@ -137,7 +138,8 @@ def _scaled_size(nodes: NodeColumns, image: str) -> tuple[int, np.ndarray[Any, n
     """
     size_at = image_index(nodes.images.values).size_by_list(image)[nodes.images.codes]
     has_image = (size_at >= 0) & nodes.alive
-    node_count, total = np.count_nonzero(has_image), np.count_nonzero(nodes.alive)
+    node_count = np.count_nonzero(has_image)
+    total = np.count_nonzero(nodes.alive)
     if not node_count:
         return 0, has_image
     return int(float(size_at[np.argmax(has_image)]) * (float(node_count) / float(total))), has_image

@@ -216,6 +216,8 @@ class RequestedToCapacityRatio(_Strategy):
         x, y = self.shape[0]
         # The shape's scores run from 0 to 10, and node scores from 0 to 100.
         line = np.full(percent.shape, 10 * y, dtype=np.int64)
+        # Each segment overwrites the score of the nodes beyond its start: by interpolation within the segment, and with
+        # the score of its end beyond it.
         for next_x, next_y in self.shape[1:]:
             step = truncated_divide(10 * (next_y - y) * (percent - x), np.asarray(next_x - x))
             line = np.where(percent > x, np.where(percent <= next_x, 10 * y + step, 10 * next_y), line)
@@ -335,13 +337,15 @@ class BalancedAllocation(ResourceScore):
     def _balance(self, decision: Decision, used: Ints) -> Floats:
         """Return trunc(100 * (1 - standard deviation of the utilization fractions)). used : int64[R, N]"""
         rows = [row for row, _ in self.weighted(decision.schema)]
+        # The following arrays are [resource, node]. Each node counts only the resources that it has.
         rows = [row for row in rows if decision.held[row] or not is_scalar(decision.schema.names[row])]
         allocatable = decision.nodes.allocatable[rows]
         has_resource = allocatable > 0
         fractions = np.minimum(1.0, used[rows] / np.maximum(allocatable, 1))
         count = has_resource.sum(axis=0)
         total, squares, difference = (np.zeros(count.shape) for _ in range(3))
-        # row by row, since float sums depend on the order
+        # Sum row by row, since float sums depend on the order. For a node with two resources, `difference` ends as the
+        # second fraction minus the first.
         for row, present in zip(fractions, has_resource, strict=True):
             total += np.where(present, row, 0.0)
             difference = np.where(present, row - difference, difference)

@@ -1,4 +1,9 @@
-"""PodTopologySpread: spread matching pods evenly over zones, hosts or other topology domains."""
+"""PodTopologySpread: spread matching pods evenly over zones, hosts or other topology domains.
+
+A selector class is a set of pods that selectors cannot tell apart, and its constraints are prepared once. A layout
+gives each node a slot, which is the number of its domain, or 0 if it has none. A counter counts pods by slot, and its
+gains say what one pod of each selector class adds. See `policies.selection`.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +26,7 @@ from k8slab.policies.selection.counters import DomainCounter, Gains, Layout
 from k8slab.policies.selection.specs import selector_keys, service_index, spec_table
 from k8slab.policies.snapshot import SchedulingSnapshot
 
+# The arguments are the topology key, maxSkew, whether the constraint is hard, and the selector.
 SYSTEM_DEFAULTS: Final = (
     SpreadConstraint(HOSTNAME, 3, False, None),
     SpreadConstraint(ZONE, 5, False, None),
@@ -257,6 +263,7 @@ def _count(
     selector = constraint.selector
 
     def gains() -> tuple[Gains, Gains]:
+        """Return the gains of the pods on the nodes, and of the pods that a trial adds or removes."""
         namespaces = (labels[NAMESPACE],) if NAMESPACE in labels else ()
         selected = classes.selected(in_namespaces(namespaces, selector))
         # Two quirks of v1.34. An empty selector matches all pods but counts none. Pods that are added or removed within
@@ -265,6 +272,7 @@ def _count(
         return counted, dict.fromkeys(selected, 1)
 
     gain, trial_gain = snapshot.cached(("spread", labels.get(NAMESPACE), selector), gains)
+    # Equal selectors share the cached gains, so id(gain) identifies the pods that a counter counts.
     if constraint.topology_key == HOSTNAME and not constraint.hard:
         counted, layout, keyed = snapshot.cached("node layouts", lambda: _node_layouts(snapshot))
         return SpreadCount(constraint, snapshot.counter(("node", id(gain)), counted, gain), layout, keyed, 0)
@@ -312,6 +320,7 @@ def _domain_layouts(
 
 def _owner_selector(objects: ApiObjects, labels: Mapping[str, str], owner: Owner | None) -> Selector:
     """Merge the selectors of a pod's services and controller. The labels include NAMESPACE."""
+    # The requirements from plain maps of labels, by key, so that a later one replaces an earlier one.
     equal: dict[str, Requirement] = {}
     for number in service_index(objects.services).matching(labels):
         equal |= {rule.key: rule for rule in objects.services[number].selector or ()}

@@ -74,6 +74,7 @@ class TableCache:
         self._state = state
         self._built_in = _built_in_part(policy) if scheduling and len(policy.profiles) == 1 else policy
         self._is_supported = has_kernels(self._built_in) and not unsupported_field(policy)
+        # `_synced` builds the tables, and builds them again when `_check_specs` has found a new label key.
         self._tables: ResidentTables | None = None
         self._label_keys: tuple[str, ...] = ()
         # The objects that the tables were last checked against, compared by identity.

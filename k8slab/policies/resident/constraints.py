@@ -1,7 +1,8 @@
 """The inter-pod constraints of one selector class, in terms of groups of pods and layouts.
 
-The rules are those of the plugins NodePorts, PodTopologySpread and InterPodAffinity. The rows are those of
-`kernels.scheduling.inter_pod.InterPodTables`.
+The rules follow the plugins NodePorts, PodTopologySpread and InterPodAffinity. Each constraint becomes a row of
+`kernels.scheduling.inter_pod.InterPodTables`. A layout maps nodes to topology domains (see `layouts`), and a counter
+counts one group of pods (see `pod_groups`) in each domain of one layout.
 """
 
 from __future__ import annotations
@@ -130,6 +131,7 @@ class ClassConstraints:
         return Selected(in_namespaces(namespaces, constraint.selector or None), with_terminating=False)
 
     def _spread_nodes(self, constraint: SpreadConstraint, scope: tuple[str, ...]) -> LayoutRule:
+        """Return the layout of the nodes whose pods a constraint counts. They must have all label keys of `scope`."""
         spec = self._spec
         rule = LayoutRule(constraint.topology_key, scope)
         if constraint.honor_affinity and (spec.node_selector or spec.node_required is not None):
@@ -148,6 +150,7 @@ class ClassConstraints:
         return [*existing, *map(self._incoming, self._spec.anti_affinity)]
 
     def _affinity(self) -> list[Row]:
+        """Return the AFFINITY row of each topology key: counter, layout, and whether the pod matches itself."""
         terms = self._spec.affinity
         selectors = [incoming_selector(term, self._objects) for term in terms]
         # Only a pod that matches all terms counts.
@@ -158,10 +161,12 @@ class ClassConstraints:
         return [(*self._count(Selected(selector), key), int(selects(selector, self._labels))) for key in keys]
 
     def _preferred(self, plugin: InterPodAffinity) -> list[Row]:
+        """Return the rows of PREFERRED: counter, layout and weight, which is negative for anti-affinity."""
         rows: list[Row] = [(*self._incoming(term), weight) for weight, term in self._spec.near_preferred]
         rows += [(*self._incoming(term), -weight) for weight, term in self._spec.far_preferred]
         if plugin.ignore_preferred_of_existing and not rows:
             return []
+        # The terms of existing pods count too. "near" and "far" are preferred terms, and "hard" is required affinity.
         for listed in self._existing_terms():
             kind, weight, _ = listed
             if kind in ("near", "far"):

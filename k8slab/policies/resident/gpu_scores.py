@@ -1,4 +1,7 @@
-"""The GPU scores and the device choice of the FGD policies, for the resident tables."""
+"""The GPU scores and the device choice of the FGD policies, for the resident tables.
+
+See `policies.devices` for the shapes of pods and the target workload.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,9 @@ class GpuScores:
         self.rule = RULES[plugin.choice]
         self._policies = np.array([getattr(gpu, score.kernel) for score, _ in scores], dtype=np.int64)
         self._weights = np.array([weight for _, weight in scores], dtype=np.float64)
+        # Only the clustering score reads the tags, which count a node's pods by their kind of GPU request.
         self._reads_tags = gpu.CLUSTERING in self._policies
+        # Whether the target workload is the pods that the state has seen. `prepare` then renews the next two fields.
         self._follows_estimate = not plugin.typical and gpu.FGD in (self.rule, *self._policies)
         self._estimate: PodColumns | None = None
         self._counts = configured_counts(plugin)
@@ -61,6 +66,7 @@ class GpuScores:
             self._dimensions = dimensions
             cpu, memory, no_devices, no_model = np.zeros((4, width), dtype=np.int64)
             self._nodes = gpu.idle_nodes(cpu, memory, no_devices, no_model, max_devices)
+            # A node's version grows when the node changes. Cached scores are recomputed where it has grown.
             self._version = np.zeros(width, dtype=np.int64)
             self._scratch = gpu.scratch_for(self._nodes, to_kernel_shapes([], ()), 0)
             self._renew_target()

@@ -1,6 +1,7 @@
 """Mappings from nodes to topology domains, which follow the nodes that join, change and leave.
 
-A domain has a slot only while it has a node, so the counts per host do not grow with the nodes that have left.
+A layout gives each node a slot, which is the number of its domain, or 0 if it has none. A domain has a slot only while
+it has a node, so the counts per host do not grow with the nodes that have left.
 """
 
 from __future__ import annotations
@@ -55,10 +56,11 @@ class _Domains:
 
     def __init__(self) -> None:
         self.capacity = 0
-        self._slots: dict[Hashable, int] = {}
-        self._values: dict[int, Hashable] = {}
-        self._sizes: Counter[Hashable] = Counter()
-        self._free: list[int] = []
+        # A domain is identified by its label value.
+        self._slots: dict[Hashable, int] = {}  # By domain, its slot.
+        self._values: dict[int, Hashable] = {}  # By node, its domain.
+        self._sizes: Counter[Hashable] = Counter()  # By domain, its number of nodes.
+        self._free: list[int] = []  # The slots of the domains that have lost their last node.
 
     def join(self, node: int, value: Hashable) -> int:
         """Put a node into a domain, and return the slot."""
@@ -96,6 +98,7 @@ class Layouts:
         self.slots = np.zeros((0, width), dtype=np.int32)
         self.members: Ints = np.zeros((0, 1), dtype=np.int64)
         self._numbers: dict[LayoutRule, int] = {}
+        # By topology key. All layouts with one key share its slots.
         self._domains: dict[str, _Domains] = {}
 
     def capacity(self, layout: int) -> int:
@@ -117,6 +120,7 @@ class Layouts:
             rows = np.flatnonzero(nodes.alive).tolist()
             for row, value in zip(rows, _values(rule.key, nodes, rows, rows), strict=True):
                 slots[row] = domains.slot_of(row) or domains.join(row, value)
+            # Multiplying by the mask gives slot 0 to the nodes that the rule leaves out.
             slots[: len(nodes)] *= rule.includes(nodes)
             self._grow_members()
             self.slots = np.vstack([self.slots, slots])

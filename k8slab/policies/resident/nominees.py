@@ -18,6 +18,8 @@ def prepare_nominees(tables: ResidentTables, pods: PodColumns) -> Nominees | Non
     # empty. The tables have no such counts.
     if nominated.pods.leaving.any() or any(item.hard and item.selector == () for spec in specs for item in spec.spread):
         return None
+    # The kernel takes the nominated pods sorted by node: those of node n are at positions first[n] to first[n + 1].
+    # `own` is the position of each pod to place among them, or -1 if it is not nominated.
     order = nominated.node_rows.argsort(kind="stable")
     # The terms of new classes must be known before the constraints of the pods are encoded.
     nominee_classes = tables.classes_of(nominated.pods.rows[order])
@@ -46,11 +48,13 @@ def decide_with_nominees(tables: ResidentTables, pods: PodColumns, tie_break: Ti
     chosen = np.full(len(pods), -1, dtype=np.int64)
     refusals = np.empty(len(tables.nodes), dtype=np.int64)
     feasible = np.zeros_like(tables.arrays().present)
+    # `next_feasible` skips to the next pod that fits somewhere, and writes why each node rejects it, or 0.
     pod = next_feasible(tables.arrays(), nominees, 0, refusals)
     while pod < len(pods):
         feasible[: len(refusals)] = refusals == 0
         nominee = nominees.own[pod]
         if nominee >= 0:
+            # The pod is being placed, so its nomination no longer reserves anything. Find the node that it names.
             nominees.is_pending[nominee] = False
             node = nominees.first.searchsorted(nominee, side="right") - 1
             # A feasible nominated node is used even if other nodes would score higher.
@@ -60,6 +64,7 @@ def decide_with_nominees(tables: ResidentTables, pods: PodColumns, tie_break: Ti
         pod = next_feasible(tables.arrays(), nominees, pod + 1, refusals)
     devices = None
     if tables.has_devices:
+        # The undo log has one entry for each placed pod, in order.
         held = tables.arrays().gpus.held
         devices = np.zeros((len(pods), held.shape[1]), dtype=np.int64)
         devices[chosen >= 0] = held[: tables.log_size]

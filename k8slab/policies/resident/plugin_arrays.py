@@ -26,9 +26,11 @@ class PluginArrays:
         self._rereads_nodes = any(reads_usage(item.source) or reads_other_pods(item.source) for item in self._plugins)
         self._has_declared_inputs = any(item.source.declared for item in self._plugins)
         self.reads_capacity = False
+        # The result of `_encode`, and the workload and the names of the pods' arrays for which it holds.
         self._encoded: NodePlugins | None = None
         self._workload: PodColumns | None = None
         self._pod_arrays: set[str] = set()
+        # Whether `_node_values` and `_gpus`, which `for_pods` sets, are current.
         self._has_node_values = False
 
     def nodes_changed(self) -> None:
@@ -51,8 +53,8 @@ class PluginArrays:
             self._node_values: Floats = self._layout.node_values(nodes).take(np.arange(width), axis=1, mode="clip")
             self._gpus: Floats = np.zeros((width, devices if self._layout.reads_gpus else 0))
             self._has_node_values = True
-        self._encoded.parameters[:, 0] = nodes.time_s
-        part, total = np.empty((2, max(width, len(pods))))
+        self._encoded.parameters[:, 0] = nodes.time_s  # The first parameter of each plugin is the time.
+        part, total = np.empty((2, max(width, len(pods))))  # Two scratch buffers.
         pod_values = self._layout.pod_values(pods)
         return self._encoded._replace(nodes=self._node_values, gpus=self._gpus, pods=pod_values, part=part, total=total)
 

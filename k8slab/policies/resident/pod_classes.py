@@ -32,6 +32,7 @@ class ResidentClasses:
     shape            : int64[>= C]  equal for classes with the same request, constraint class and first hard spread key
     """
 
+    # For checkpoints: these containers only grow, so their length is enough to restore them.
     _append_only = ("_numbers", "_shapes")
 
     def __init__(
@@ -42,6 +43,7 @@ class ResidentClasses:
         self._topology = topology
         self._static = static
         self._tracks_devices = tracks_devices(policy)
+        # The number of each class by its request and selector class, and the number of each shape by its key.
         self._numbers: dict[Hashable, int] = {}
         self._shapes: dict[Hashable, int] = {}
         fit = next(item for item in policy.filters if isinstance(item, NodeResourcesFit))
@@ -57,6 +59,7 @@ class ResidentClasses:
 
     def find(self, pods: PodColumns) -> Ints:
         """Return the class of each pod, int64[n], and add the new classes."""
+        # Only the pods `first` are looked up. `group` maps each pod to one of them, or is None if they are all pods.
         group, first = pods_to_look_up(pods, self._label_keys)
         known = len(self)
         columns = [(key, pods.labels[key]) for key in self._label_keys if key in pods.labels]
@@ -76,6 +79,7 @@ class ResidentClasses:
         return found if group is None else found[group]
 
     def _add(self, pods: PodColumns, new: dict[int, SelectorClass]) -> None:
+        """Fill the arrays for the classes that `find` has just numbered. `new` has one of `pods` for each, in order."""
         self._make_room()
         added = slice(len(self) - len(new), len(self))
         samples = np.array([*new], dtype=np.int64)

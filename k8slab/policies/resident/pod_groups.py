@@ -51,7 +51,11 @@ PodGroup = Selected | Carrying
 
 
 class _SelectorIndex(Generic[_T]):
-    """Items with a selector, each listed under the least used values that its selector requires."""
+    """Finds the items whose selector matches some labels, without testing every selector.
+
+    An item is listed under the labels of one `In` requirement of its selector, since a match must have one of them.
+    Items without such a requirement are unlisted, and are always tested.
+    """
 
     def __init__(self) -> None:
         self._by_label: GrowingTable[_Label, list[tuple[Selector, _T]]] = GrowingTable(list)
@@ -85,14 +89,18 @@ class PodGroups:
     carried : the number of distinct terms and host ports
     """
 
+    # For checkpoints: this list only grows, so its length is enough to restore it.
     _append_only = ("classes",)
 
     def __init__(self) -> None:
         self.classes: list[SelectorClass] = []
         self.ports: list[HostPort] = []
+        # By label, the numbers of the classes that have it.
         self._by_label: GrowingTable[_Label, list[int]] = GrowingTable(list)
+        # The affinity terms of all classes, and the groups that `members` has listed, by their selectors.
         self._terms: _SelectorIndex[ListedTerm] = _SelectorIndex()
         self._selectors: _SelectorIndex[Selected] = _SelectorIndex()
+        # By group and then by class: what one pod of the class adds to the size of the group.
         self._carriers: GrowingTable[Carrying, dict[int, int]] = GrowingTable(dict)
         self._selected: GrowingTable[Selected, dict[int, int]] = GrowingTable(dict)
 
@@ -125,7 +133,8 @@ class PodGroups:
             if isinstance(item, HostPort):
                 self.ports.append(item)
             else:
-                self._terms.add(item[2].selector, item)
+                term = item[2]
+                self._terms.add(term.selector, item)
         return self._carriers[Carrying(item)]
 
     def terms_selecting(self, number: int) -> list[ListedTerm]:

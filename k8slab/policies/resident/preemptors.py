@@ -50,6 +50,7 @@ def filter_pod(policy: Policy, state: ClusterStatePort, tables: ResidentTables, 
     arrays = tables.arrays()
     if _spreads_over_terminating_pods(state, pod) or _has_shared_port(arrays, nominees.incoming_class[0]):
         return None
+    # By node, a bit for each reason for which it rejects the pod. The kernel returns the first pod that fits.
     refusals = np.empty(len(tables.nodes), dtype=np.int64)
     fits = next_feasible(arrays, nominees, 0, refusals) == 0
     # The first filter that rejects a node decides whether evictions can help there.
@@ -94,6 +95,7 @@ def _has_shared_port(tables: Tables, pod_class: int) -> bool:
     """
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, pod_class]
+    # Host ports are stored as anti-affinity rows with the mark IS_PORT. Their counters count the users by node.
     rows = inter_pod.rows[inter_pod.start[ANTI_AFFINITY, key] : inter_pod.start[ANTI_AFFINITY, key + 1]]
     counters = inter_pod.counter[rows[rows[:, placement.IS_PORT] > 0, COUNTER]]
     return any((tables.counts[first : first + size + 1] > 1).any() for _, first, size in counters.tolist())

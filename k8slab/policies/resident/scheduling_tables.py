@@ -31,7 +31,12 @@ from k8slab.policies.user import UserScore
 
 
 class SchedulingTables(ResidentTables):
-    """Applies a whole policy in `decide` and `place_part`. The trials of the base class would apply only `built_in`."""
+    """Applies a whole policy in `decide` and `place_part`. The trials of the base class would apply only `built_in`.
+
+    built_in : the policy without the parts that this class adds
+
+    `prepare` must succeed before pods are placed, because it sets `_user_scores`, `_sample` and `_encoded`.
+    """
 
     def __init__(self, policy: Policy, built_in: Policy, state: ClusterStatePort, label_keys: tuple[str, ...]) -> None:
         policy, device_filter, device_scores = without_device_plugins(policy)
@@ -77,6 +82,7 @@ class SchedulingTables(ResidentTables):
         return True
 
     def _derive_from_nodes(self, pods: PodColumns) -> bool:
+        """Set `_sample` and `_user_scores`, and read the GPUs. Return False if the kernels do not apply."""
         nodes = self.nodes
         sampling = self._whole_policy.sampling
         if sampling is not None:
@@ -122,6 +128,7 @@ class SchedulingTables(ResidentTables):
         """Raise PluginFailed, after which the tables cannot be used, if a per-node plugin fails."""
         if self._gpu_scores is None:
             return self._scan(classes, tie_break, slice(part.start, part.stop), among, self._user_scores)
+        # GPU scores change with each placed pod, so the scan runs pod by pod.
         chosen = np.empty(len(part), dtype=np.int64)
         _, seed, pod_rows = tie_break
         for index, pod in enumerate(part):
@@ -130,6 +137,7 @@ class SchedulingTables(ResidentTables):
             if self._user_scores is not None:
                 bonus = bonus + self._user_scores
             node = chosen[index] = self._scan(classes, tie_break, slice(pod, pod + 1), among, bonus).item()
+            # The scan has taken a device by the default rule. Move the pod's share if the policy chooses another.
             if node >= 0 and (device := self._gpu_scores.device_for(pod_class, node, seed, pod_rows.item(pod))) >= 0:
                 move_share(self._gpus, self.log_size - 1, node, device)
         return chosen

@@ -1,4 +1,8 @@
-"""The results of the static plugins for the pods that are being placed, while nodes change."""
+"""The results of the static plugins for the pods that are being placed, while nodes change.
+
+A static plugin reads only a node's own attributes, such as its labels and taints. A constraint class is a set of pods
+with equal static results. Nodes with equal `node_key` have equal results too, so these can be copied.
+"""
 
 from __future__ import annotations
 
@@ -36,11 +40,13 @@ class StaticRows:
     A row is updated when it is next needed. The plugins run again unless the key of each changed node is known.
     """
 
+    # For checkpoints: this dictionary only grows, so its length is enough to restore it.
     _append_only = ("_numbers",)
 
     def __init__(self, policy: Policy, width: int) -> None:
         self._policy = policy
         self._ignores_hostnames = ignores_hostnames(policy, ())
+        # The number of each constraint class, by the pod fields that define it.
         self._numbers: dict[Hashable, int] = {}
         # The number of changes to nodes so far, and that number after each node's last change.
         self._changes = 0
@@ -90,6 +96,7 @@ class StaticRows:
     def _update(self, samples: dict[int, int], pods: PodColumns, nodes: NodeColumns) -> None:
         """Update the rows of some constraint classes, given one of `pods` for each."""
         keys = {number: self._keys_of_changed(number, pods.spec(pod), nodes) for number, pod in samples.items()}
+        # Copy the remembered results where every changed node has some. The other classes are `unknown`.
         unknown = {}
         for number, changed in keys.items():
             if changed and all(key in self._by_key for key in changed.values()):
@@ -101,6 +108,7 @@ class StaticRows:
             self._included[number] = self._changes
         if not unknown:
             return
+        # Run the plugins on all nodes for the unknown classes, and remember the results of the changed nodes.
         self._store([*unknown], self.evaluate(pods.take(np.array([*unknown.values()])), nodes))
         if len(self._by_key) > _MAX_RESULTS:
             self._by_key.clear()
@@ -139,6 +147,7 @@ class StaticRows:
         snapshot = bare_snapshot(nodes, replace(pods, specs=pods.specs.compact()))
         rows, tables = static_tables(self._policy, snapshot, np.zeros(len(nodes)), [*range(len(pods))])
         scored = len(pods) if self._policy.scores else 0
+        # `static_tables` stores equal rows once. These four arrays give each pod's row in each table.
         allowed, bonus, taints, preferences = rows
         return StaticTables(
             allowed=tables.allowed[allowed],

@@ -2,6 +2,10 @@
 
 A pod event costs time for the counters that the pod belongs to, and a node event for the pods on that node. A new class
 of pod adds rows. Only a selector with a new label key, a new resource or a new journal makes the tables start again.
+
+The tables are resident in that they stay in memory from one decision to the next. A class is a set of pods that no
+compiled plugin can tell apart (see `pod_classes`). Placements and trials change the tables and record each change in
+the undo log, or log for short. Undoing the log makes the tables match the state again.
 """
 
 from __future__ import annotations
@@ -42,6 +46,7 @@ _CLASS_EVENTS: Final = frozenset(np.flatnonzero(_CHANGES_CLASS).tolist())
 _NO_ROWS: Final[Ints] = np.zeros(0, dtype=np.int64)
 _NO_DEVICES: Final[Ints] = np.zeros((0, 0), dtype=np.int64)
 _NO_DEPARTURES: Final = _NO_ROWS, _NO_ROWS
+# Whether ties are broken at random, the seed, and the rows of the pods, which key the random choices.
 TieBreak = tuple[bool, np.uint64, Ints]
 
 
@@ -65,8 +70,12 @@ class TemplateResults(NamedTuple):
 class ResidentTables:
     """The tables of one profile, for W node rows: the state's rows, then spare rows. Get them from `TableCache`.
 
+    The order of calls is `sync`, `find_classes` or `classes_of`, `prepare`, any placements and changes of nodes, and
+    `undo(0)`. `decide` makes all calls after `sync`.
+
     label_keys : the pod labels that selectors use
     nodes      : the state's columns as of the last `sync`
+    is_exact   : whether float64 holds all amounts so far without rounding
     """
 
     def __init__(self, policy: Policy, state: ClusterStatePort, label_keys: tuple[str, ...]) -> None:
@@ -78,12 +87,16 @@ class ResidentTables:
         self._topology = Topology(policy, 0)
         self._static = StaticRows(policy, 0)
         self._classes = ResidentClasses(policy, state.schema, label_keys, self._topology, self._static)
+        # float64[R, W] each: allocatable, Requested and NonZeroRequested.
         self._allocatable: Floats = np.zeros((len(state.schema), 0))
         self._requested = self._allocatable.copy()
         self._nonzero = self._allocatable.copy()
+        # By node row: whether the node exists now, which includes the additions and removals of a trial.
         self._present: Mask = np.zeros(0, dtype=np.bool_)
         self._gpus = Gpus(_NO_DEVICES, _NO_ROWS, np.zeros(0), np.zeros(0), _NO_DEVICES)
+        # int64[W, D]: the capacity of each GPU device.
         self._device_capacity = _NO_DEVICES
+        # The bound pods of each node, as linked lists.
         self._bound = PodsByNodeIndex(*np.zeros((5, 0), dtype=np.int64))
         self._log = kernels.Log(np.zeros((0, kernels.POD + 1), dtype=np.int64), np.zeros(1, dtype=np.int64), _NO_ROWS)
         # By pod row: the current class, or -1 if it is not known, and the class as which a bound pod is counted.
@@ -99,6 +112,7 @@ class ResidentTables:
         # By template of `add_hosts`: in which of the layouts `_host_rules` it has a domain.
         self._hosts: dict[NodeTemplate, Mask] = {}
         self._host_rules: list[LayoutRule] = []
+        # The position in the state's journal up to which the tables are current.
         self._version = state.version
         self._make_room_for_pods()
         rows = np.arange(len(self.nodes))
@@ -167,6 +181,7 @@ class ResidentTables:
         requested = state.requested.take(touched, axis=1)
         used = devices.used.take(touched, axis=0)
         moves = kernels.Moves(pods, pod_nodes, self._class_of[pods], touched, requested, used)
+        # The kernel fails if a bound pod has no class yet. Classify the pods then, and repeat the call.
         if not kernels.follow(self.arrays(), moves, self._device_capacity):
             self._classify(pods[pod_nodes >= 0])
             kernels.follow(self.arrays(), moves._replace(classes=self._class_of[pods]), self._device_capacity)
@@ -188,6 +203,7 @@ class ResidentTables:
         self._static.nodes_changed(rows)
 
     def _read_domains(self, rows: Ints) -> None:
+        """Move these nodes to their current domains. Their pods leave the counters first, and return afterward."""
         nodes = self.nodes
         layouts = self._topology.layouts
         kernels.set_present(self.arrays(), rows, -1)
@@ -260,6 +276,7 @@ class ResidentTables:
         if not self.prepare_constraints(classes):
             return False
         rows = self._static.rows(self._classes.constraint_class[classes], pods, self.nodes)
+        # The keys before PORTS_KEY are a class's rows in the static tables, and all tables use the same row.
         self._classes.arrays.key[: scan.PORTS_KEY, classes] = rows
         return self.is_exact
 
@@ -371,6 +388,7 @@ class ResidentTables:
     def undo(self, size: int) -> None:
         """Revert the changes from this size of the log on."""
         kernels.undo(self.arrays(), size)
+        # Forget the nodes whose addition was undone. `node_count` shrinks with each of them.
         end = self.node_count
         while self._additions and self._additions[-1] >= size:
             self._additions.pop()
@@ -410,6 +428,7 @@ class ResidentTables:
 
     def judges_nodes_alone(self, classes: Ints, pods: PodColumns) -> bool:
         """Return whether, for these prepared pods, removing a node has the same effect as rejecting it."""
+        # The tables before INCREMENTS hold constraints. A class has some if one of its lists there is not empty.
         start = self._topology.tables().start[:INCREMENTS]
         keys = self._classes.arrays.key[scan.SELECTOR_KEY, classes]
         has_constraints = np.count_nonzero(start[:, keys + 1] - start[:, keys])
@@ -450,6 +469,7 @@ class ResidentTables:
             static_bonus = taints = preferences = np.zeros(allowed.shape)
         gpus = self._gpus if self.has_devices else None
         logged = self.log_size
+        # After earlier changes, some nodes may be removed, and the GPUs of these pods belong after the logged entries.
         if logged:
             allowed = allowed & self._present
             gpus = gpus and gpus._replace(held=gpus.held[logged:])
@@ -458,6 +478,7 @@ class ResidentTables:
         static = scan.StaticTables(
             allowed, static_bonus if bonus is None else static_bonus + bonus, taints, preferences
         )
+        # Host ports are encoded as anti-affinity, so the kernel's own table of ports stays empty.
         no_ports = np.zeros((0, len(self._present)), dtype=np.bool_)
         chosen = np.full(count, -1, dtype=np.int64)
         if len(arrays.totals):

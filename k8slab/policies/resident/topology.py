@@ -1,6 +1,8 @@
 """The inter-pod tables of the kernels, in a form that grows.
 
-The constraints of a class are encoded when one of its pods is first placed, and only then do they get counters.
+A selector class is a set of pods that the inter-pod plugins cannot tell apart. A counter counts one group of pods in
+each topology domain of one layout (see `pod_groups` and `layouts`). The constraints of a class are encoded when one of
+its pods is first placed, and only then do they get counters.
 """
 
 from __future__ import annotations
@@ -40,6 +42,7 @@ class _Lists:
     def __init__(self) -> None:
         self.start: Ints = np.zeros((TABLES, 2), dtype=np.int64)
         self.rows: Ints = np.zeros((0, MAX_COUNT + 1), dtype=np.int64)
+        # The number of rows in use, including the rows of lists that have been replaced.
         self._size = 0
 
     def make_room(self, classes: int) -> None:
@@ -78,6 +81,7 @@ class Topology:
     totals : int64[>= T]
     """
 
+    # For checkpoints: these containers only grow, so their length is enough to restore them.
     _append_only = ("_class_numbers", "_counter_layouts")
 
     def __init__(self, policy: Policy, width: int) -> None:
@@ -95,14 +99,19 @@ class Topology:
         self._seen: Mask = np.zeros(0, dtype=np.bool_)
         self._lists = _Lists()
         self._lists.make_room(len(self._class_numbers))
+        # The classes whose constraints in `_lists` are current.
         self._encoded: set[int] = set()
         # By group, then by layout: the number of the counter.
         self._counters: GrowingTable[PodGroup, dict[int, int]] = GrowingTable(dict)
+        # The layout of each counter.
         self._counter_layouts: list[int] = []
         # The layout, first slot and capacity of the counters that have memory.
         self._allocated: Ints = np.zeros((0, 3), dtype=np.int64)
+        # `layouts.total_capacity` at the last `allocate`.
         self._total_capacity = 0
+        # By class: the (counter, increment) pairs of one of its pods.
         self._increments: GrowingTable[int, list[Row]] = GrowingTable(list)
+        # The classes for which `_counter` has added pairs, which `encode` has yet to copy to `_lists`.
         self._changed_increments: set[int] = set()
 
     def tables(self) -> InterPodTables:
@@ -128,6 +137,7 @@ class Topology:
             self._increments[number] += [(counter, gain) for counter in self._counters.get(group, {}).values()]
         self._lists.make_room(number + 1)
         self._lists.put(INCREMENTS, number, self._increments[number])
+        # The class has brought a new term or host port, which can constrain the other classes.
         if self._groups.carried > carried:
             self.forget_constraints()
         return number

@@ -20,7 +20,8 @@ from k8slab.domain.selectors import SelectorIndex, in_namespaces
 
 _T = TypeVar("_T")
 _R = TypeVar("_R")
-# A term with its field in the spec, and with its weight, which is negative for anti-affinity and 1 if it is required.
+# A term as (kind, weight, term). "anti" is required anti-affinity and "hard" is required affinity, both with weight 1.
+# "near" is preferred affinity, and "far" is preferred anti-affinity, whose weight is negative.
 ListedTerm = tuple[Literal["anti", "near", "far", "hard"], int, PodTerm]
 # The number of results that `cached_by_identity` keeps for each function.
 _KEPT: Final = 8

@@ -44,6 +44,7 @@ class CompiledTrial(Trial):
         self._tables = tables
         self._classes = classes
         self._samples = samples
+        # The kernels keep their search positions by shape (see `ResidentClasses`), and need this many entries for them.
         self._shapes = 1 + int(tables.arrays().shape[classes].max(initial=0))
         self._templates: dict[NodeTemplate, TemplateResults] = {}
 
@@ -72,6 +73,7 @@ class CompiledTrial(Trial):
         if self._tables.has_devices:
             assert is_extended(self._state), "only the extended port has devices"
             amounts = self._state.pod_devices.amounts[pods]
+            # The kernel expects the GPUs of these pods in the log entries that it is about to write.
             held = arrays.gpus.held[self.checkpoint() :][: len(pods)]
             held[:] = 0
             held[:, : amounts.shape[1]] = amounts
@@ -88,6 +90,7 @@ class CompiledTrial(Trial):
         return feasible
 
     def is_skewed(self, pod: int, node: int) -> bool:
+        # The bits of the filters before PodTopologySpread. A node is skewed only if none of them rejects it first.
         earlier = 0
         for item in takewhile(lambda item: type(item) is not plugins.PodTopologySpread, self._policy.filters):
             earlier |= placement.BY_STATIC_FILTER if is_static(item) else REFUSAL_BITS.get(type(item), 0)
@@ -106,6 +109,7 @@ class CompiledTrial(Trial):
         return targets
 
     def _place_by_scores(self, classes: Ints, among: Ints | None, *, stops: bool) -> Ints:
+        # The tie-break: not random, so its seed and its pod rows are only placeholders.
         lowest_row = False, np.uint64(0), classes
         if among is None:
             return self._tables.place_by_scores(classes, lowest_row, stops=stops)
@@ -117,6 +121,7 @@ class CompiledTrial(Trial):
         for pod in range(len(classes)):
             mark = self.checkpoint()
             node = self._tables.place_by_scores(classes[pod : pod + 1], lowest_row, bonus=bonus).item(0)
+            # A node without a bonus is outside `among`, so the pod fits none of the nodes in `among`.
             if node >= 0 and bonus[node]:
                 targets[pod] = node
                 continue
@@ -142,6 +147,7 @@ class CompiledTrial(Trial):
         )
         done = 0
         nodes = np.flatnonzero(self._tables.arrays().present)
+        # The kernel returns early when the log needs more room, and continues from `done`.
         while done < len(drains.nodes):
             done = placement.drain_in_order(self._arrays(len(drains.pods) + len(drains.nodes)), arrays, done, nodes)
         return arrays.outcomes

@@ -103,6 +103,7 @@ class SnapshotTrial(Trial):
         targets = np.full(len(pods), -1, dtype=np.int64)
         if not len(pods):
             return targets
+        # With no pods placed and no nodes removed so far, the batch needs no snapshot of this trial.
         if (
             among is None
             and not stops
@@ -116,6 +117,7 @@ class SnapshotTrial(Trial):
         for number, pod in enumerate(pods.tolist()):
             targets[number] = node = _choose(self.evaluate(pod), among)
             if node >= 0:
+                # This keeps the snapshot current, so the change is recorded without `_change`, which would drop it.
                 snapshot.assume(self._index[pod], node)
                 self._changes.append(_Placed(pod, node))
             elif stops:
