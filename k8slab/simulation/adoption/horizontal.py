@@ -1,4 +1,8 @@
-"""Convert HorizontalPodAutoscaler objects, and give their targets the load that the autoscalers last observed."""
+"""Convert HorizontalPodAutoscaler objects, and give their targets the load that the autoscalers last observed.
+
+An autoscaler's status has averages per pod, but the simulation needs totals, which stay the same when the number of
+pods changes. So each average is multiplied by the number of pods that it was taken over.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +31,7 @@ from k8slab.units import parse_quantity
 Scalable = ImportedDeployment | ImportedStatefulSet
 
 _DEFAULT_UTILIZATION: Final = 80
+# The fields that can hold the target or the current value of a metric. The first field that is set counts.
 _AMOUNTS: Final = ("averageUtilization", "averageValue", "value")
 
 
@@ -88,6 +93,7 @@ def read_autoscaler(
 
 
 def _metric_entries(hpa: ApiObject) -> list[Fields]:
+    """Return the metrics of an autoscaler, or the default metric of Kubernetes if it lists none."""
     if entries := hpa.spec.items("metrics"):
         return entries
     resource = {"name": CPU, "target": {"type": "Utilization", "averageUtilization": _DEFAULT_UTILIZATION}}
@@ -97,6 +103,7 @@ def _metric_entries(hpa: ApiObject) -> list[Fields]:
 def _metric(
     hpa: ApiObject, entry: Fields, pods: PodCounts, report: Report, modeled: Collection[str]
 ) -> Mapping[str, Any]:
+    """Convert one entry of spec.metrics. A custom metric gets a constant total as its "source"."""
     kind = entry.choice("type", tuple(SOURCES))
     source = entry.inside(SOURCES[kind])
     observed = _observed(hpa, kind, source)
@@ -107,6 +114,8 @@ def _metric(
         return {"type": "Resource", "resource": {"name": source.get("name"), "target": source.get("target")}}
     if kind == "Resource":
         return entry.content
+
+    # A custom metric keeps its observed value, or else its target value. An average is converted to a total.
     key, value = observed or _first_amount(source.inside("target")) or ("value", Fraction(0))
     if key == "averageValue" and observed is None:
         value *= pods.desired
@@ -132,6 +141,7 @@ def _observed(hpa: ApiObject, kind: str, source: Fields) -> tuple[str, Fraction]
 
 
 def _identity(source: Fields) -> tuple[str, str, frozenset[Requirement]]:
+    """Return what identifies a metric in both the spec and the status: its name, container and selector."""
     metric = source.inside("metric")
     selector = parse_selector(metric.get("selector"), metric.where("selector"))
     return _metric_name(source), source.text("container"), frozenset(selector or ())
@@ -142,6 +152,7 @@ def _described_object(source: Fields) -> tuple[str, str]:
 
 
 def _first_amount(values: Fields) -> tuple[str, Fraction] | None:
+    """Return the name and the value of the first field of `_AMOUNTS` that is set, or None."""
     return next(((key, values.quantity(key)) for key in _AMOUNTS if values.get(key) is not None), None)
 
 
@@ -159,7 +170,8 @@ def _with_usage(part: Scalable, hpa: ApiObject, pods: PodCounts) -> Scalable:
         found = observed or _first_amount(source.inside("target"))
         if found is None:
             continue
-        per_pod = request * found[1] / 100 if found[0] == "averageUtilization" else found[1]
+        field_name, value = found
+        per_pod = request * value / 100 if field_name == "averageUtilization" else value
         if resource == CPU:
             # The autoscaler averages over the ready pods only.
             count = pods.desired if observed is None else pods.ready

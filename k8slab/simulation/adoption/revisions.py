@@ -1,4 +1,8 @@
-"""Group the pods of a controller by the template that they were created from, and read its update strategy."""
+"""Group the pods of a controller by the template that they were created from, and read its update strategy.
+
+A revision is one version of a controller's pod template, with the pods of that version. Outside a rollout, a controller
+has one revision in use. The "current" revision is the one whose template the controller has now.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +22,9 @@ from k8slab.datasets.kubernetes.replicas import strategy_fields
 from k8slab.limits import MAX_INT32
 from k8slab.simulation.adoption.pod_templates import created_at, newest
 
+# The kinds that have rollouts. The values repeat the keys, typed as `Kind`.
 ROLLING_KINDS: Final[dict[str, Kind]] = {kind: kind for kind in ("Deployment", "StatefulSet", "DaemonSet")}
-# The status fields that count all pods of a controller, and its updated pods.
+# The status fields that count all pods of a controller, and its updated pods, for kinds with their own field names.
 _STATUS_COUNTS: Final = {"DaemonSet": ("currentNumberScheduled", "updatedNumberScheduled")}
 
 
@@ -62,6 +67,7 @@ class RevisionFinder:
     """Finds the revisions of the controllers in a dump."""
 
     def __init__(self, dump: Dump) -> None:
+        # The ReplicaSets of each Deployment, except those whose template is missing from the dump.
         self.replica_sets: defaultdict[ApiObject, list[ApiObject]] = defaultdict(list)
         for replica_set, owner in deployments_by_replica_set(dump).items():
             if _has_template(replica_set):
@@ -76,17 +82,21 @@ class RevisionFinder:
         template = templates.template_pod(controller)
         live = controller.previous or controller
         revisions = self._revisions(controller, pods)
-        # First find the revision that is current before any manifest replaces the live template.
+
+        # Step 1: find the revision that is current before any manifest replaces the live template.
         if controller.previous is None and is_applied(controller, pods):
             # Only a manifest is known, so the newest revision whose pods match its template is current.
             current = next((revision for revision in reversed(revisions) if revision.matches(template)), None)
         elif controller.kind in ROLLING_KINDS and live.is_live:
+            # The controller exists in the cluster, so its status and its ReplicaSets tell which revision is current.
             current = _current_of_live(live, revisions)
         else:
             # Without rollouts or a live status, all pods count as one revision.
             revisions = [Revision(revisions[-1].name, pods)] if revisions else []
             current = next(iter(revisions), None)
-        # Then apply the manifest. A Job has no rollouts.
+
+        # Step 2: if a manifest is applied over the live controller, its template may change the current revision. A Job
+        # has no rollouts.
         if controller.previous is not None and controller.kind != "Job":
             earlier = templates.template_pod(controller.previous)
             # An applied template that differs from the live one starts a rollout, or returns to an earlier revision.
@@ -95,8 +105,9 @@ class RevisionFinder:
                     # The replaced revision keeps the live template, even if the input lacks its ReplicaSet.
                     current.template = current.template or earlier
                 current = _rolled_back(template, earlier, revisions)
+
+        # Step 3: if no revision has the template, a new revision starts without pods.
         if current is None:
-            # No revision has the template, so a new one starts without pods.
             current = Revision(digest([controller.full_name, *(revision.name for revision in revisions)]))
         current.template = template
         earlier_in_use = [
@@ -105,6 +116,7 @@ class RevisionFinder:
         return earlier_in_use, current
 
     def _revisions(self, controller: ApiObject, pods: list[ApiObject]) -> list[Revision]:
+        """Group the pods by the hash in their labels, add the ReplicaSets, and return the revisions, oldest first."""
         found: dict[str, Revision] = {}
         for pod in pods:
             name = pod.labels.get(TEMPLATE_HASH if controller.kind == "Deployment" else REVISION_HASH, "")
@@ -135,24 +147,30 @@ def _current_of_live(live: ApiObject, revisions: list[Revision]) -> Revision | N
     """
     template = templates.template_pod(live)
     used = [revision for revision in revisions if revision.pods or revision.size]
-    # A StatefulSet names its current revision. The revision "" has the pods without a hash label.
+
+    # 1. The status of a StatefulSet names its current revision. The revision "" has the pods without a hash label.
     if updated := live.status.text("updateRevision"):
         return next((revision for revision in used if revision.name in (updated, "")), None)
+
+    # 2. A ReplicaSet has the controller's template, or a DaemonSet's pod has the controller's generation. The
+    # revisions in use are tried first.
     generation = str(live.metadata.inside("annotations").get(DAEMON_GENERATION) or "")
-    # The revisions in use are tried first.
     for revision in (*used, *revisions):
         if revision.template is not None and templates.same_template(revision.template, template):
-            # Pods without a hash label are not matched to their ReplicaSet, which then seems to have no pods. The
-            # oldest revision in use takes its place.
+            # If some pods lack the hash label, they are not matched to their ReplicaSet, which then seems to have no
+            # pods. In that case, the oldest revision in use is returned instead of the ReplicaSet's revision.
             return revision if revision.pods or all(other.name for other in used) else used[0]
         if generation and any(pod.labels.get("pod-template-generation") == generation for pod in revision.pods):
             return revision
-    # Webhooks change pods, so a difference alone does not show a rollout. The status must confirm it.
-    total, updated = _STATUS_COUNTS.get(live.kind, ("replicas", "updatedReplicas"))
-    none_updated = live.spec.flag("paused") or (live.status.get(total) and not live.status.get(updated))
+
+    # 3. A single revision in use is current, unless the controller is paused or its status says that no pod is
+    # updated. Its pods may differ from the template, but that does not show a rollout, because webhooks change pods.
+    total_field, updated_field = _STATUS_COUNTS.get(live.kind, ("replicas", "updatedReplicas"))
+    none_updated = live.spec.flag("paused") or (live.status.get(total_field) and not live.status.get(updated_field))
     if len(used) == 1 and not none_updated:
         return used[0]
-    # Compare the pods with the template only where neither a ReplicaSet nor a generation has ruled the revision out.
+
+    # 4. The newest revision whose pods match the template is current, unless step 2 has ruled that revision out.
     candidates = [
         revision for revision in used if revision.template is None and not generation and revision.matches(template)
     ]

@@ -79,6 +79,7 @@ def make_fault_sampler(fault: Fault, initial: InitialFaults) -> FaultSampler:
     if isinstance(fault, ListedFailures):
         return lambda node: _draw_listed(fault, node)
     nodes = getattr(fault, "nodes", ())
+    # A fault that does not override `draw` affects no node. A list of node names cannot include an added node.
     if type(fault).draw is Fault.draw or (nodes and not isinstance(nodes, Mapping)):
         return lambda node: NO_FAULTS
     labels = dict(nodes)
@@ -94,6 +95,7 @@ def _draw_independent(fault: Fault, initial: InitialFaults, node: AddedNode) -> 
 
 
 def _draw_for_group(fault: GroupFailures, initial: InitialFaults, node: AddedNode) -> FaultTimes:
+    """Give a node the outages of its group: those of any initial member, or else newly drawn ones."""
     value = node.labels.get(fault.label)
     if value is None or (fault.values and value not in fault.values):
         return NO_FAULTS
@@ -116,8 +118,9 @@ def _draw_listed(fault: ListedFailures, node: AddedNode) -> FaultTimes:
             at, duration, effect, value = fault.event(number)
             if effect in (TAINT, DELETE) and duration == PERMANENT_NS and at < node.at_ns:
                 continue  # A deletion or a lasting taint happens once, to the nodes that exist then.
-            columns = np.array([at], dtype=np.int64), effect, np.array([node.row]), np.array([duration], dtype=np.int64)
-            parts.append(fault_times(*columns, value))
+            start_ns = np.array([at], dtype=np.int64)
+            duration_ns = np.array([duration], dtype=np.int64)
+            parts.append(fault_times(start_ns, effect, np.array([node.row]), duration_ns, value))
     return _clip_to_node(combine_faults(parts), node)
 
 
@@ -145,6 +148,7 @@ class _CorrelatedSampler:
 
     def __post_init__(self) -> None:
         targets, label = self.initial.targets, self.fault.label
+        # This is the stream from which the initial faults were drawn, so `strikes` repeats their primary failures.
         rng = self.initial.streams.generator(f"faults/{self.fault.name}")
         at, failed = self.fault.strikes(targets, self.initial.until_ns, rng)
         for row in np.unique(failed).tolist():
@@ -153,6 +157,7 @@ class _CorrelatedSampler:
             self.primary_failures.setdefault(value, []).append((targets.names[row], at[failed == row]))
 
     def draw(self, node: AddedNode) -> FaultTimes:
+        """Draw three kinds of outage: the node's primary failures, those that it follows, and those that it causes."""
         value = node.labels.get(self.fault.label)
         if value is None:
             return NO_FAULTS
@@ -172,6 +177,7 @@ class _CorrelatedSampler:
         return times.take(times.start_ns < self.initial.until_ns)
 
     def _follow(self, at: Ints, row: int, pair: str) -> FaultTimes:
+        """Draw the outages by which a node follows a neighbor's failures at times `at`. `pair` names the stream."""
         if not len(at):
             return NO_FAULTS
         rng = self.initial.streams.generator(f"faults/{self.fault.name}/{pair}")
