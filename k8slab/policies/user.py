@@ -1,4 +1,10 @@
-"""User plugins: plain functions of arrays that name their inputs and need no registration."""
+"""User plugins: plain functions of arrays that name their inputs and need no registration.
+
+A plugin is a function such as `f(free_cpu_milli, spot, score)`. The name of each parameter selects an array: either a
+standard input, or a `NodeInput` that the decorator declares. The last parameter is the output, which the function
+fills. `UserPlugin` looks up the arrays and calls the function, and `UserScore` and `UserFilter` adapt it to the plugin
+interfaces. In array shapes, R is the number of resources and N the number of nodes.
+"""
 
 from __future__ import annotations
 
@@ -44,6 +50,7 @@ class NodeInput:
         """Return an input, bool[N], that is True where this one differs from `value`."""
         return NodeInput(f"{self.describe} != {value!r}", lambda nodes: _as_mask(self.read(nodes) != value))
 
+    # Defining __eq__ removes the default hash, so it is restored.
     __hash__ = object.__hash__
 
     def __repr__(self) -> str:
@@ -241,7 +248,11 @@ class kernel:  # lowercase, like numba's decorators
 
 @dataclass(frozen=True, eq=False)
 class UserPlugin:
-    """A user function with its declared inputs; see `score_plugin` and `filter_plugin`."""
+    """A user function with its declared inputs; see `score_plugin` and `filter_plugin`.
+
+    parameters : the names of the function's parameters. The last one is the output
+    declared   : the inputs that the decorator declares, by parameter name
+    """
 
     name: str
     function: Callable[..., Any]
@@ -283,6 +294,7 @@ class UserPlugin:
                     f"plugin {self.name!r}: input {name!r} has shape {values.shape}, not ({len(decision.nodes)},)"
                 )
             return _read_only(values)
+        # A standard input is named SOURCE or SOURCE_COLUMN, such as "free" or "free_cpu_milli".
         source, _, column = name.partition("_")
         owner = decision if source in ("used", "free", "request") else decision.nodes
         all_resources = _read_only(getattr(owner, source))
@@ -301,6 +313,7 @@ class UserPlugin:
 
 
 def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[str, Any], out: str) -> UserPlugin:
+    """Check a function's parameters and wrap the function. `out` is the required name of the last parameter."""
     parameters = tuple(inspect.signature(function).parameters)
     plugin_name = str(name or getattr(function, "__name__", type(function).__name__))
     if not parameters or parameters[-1] != out:
@@ -330,7 +343,11 @@ def _user_plugin(function: Callable[..., Any], name: str | None, declared: dict[
 
 @dataclass(frozen=True, eq=False)
 class UserScore:
-    """A user score plugin with its weight. Integer values keep it eligible for the compiled paths."""
+    """A user score plugin with its weight. Integer values keep it eligible for the compiled paths.
+
+    normalizing : the argument `normalize` of `score_plugin`
+    highest     : an upper bound on the score, which is unknown for a user function
+    """
 
     plugin: UserPlugin
     weight: float

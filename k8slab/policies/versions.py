@@ -24,10 +24,12 @@ _FORMAT: Final = re.compile(r"v?1\.(\d{1,3})(?:\.(\d{1,3})(?:[-+][\w.+-]+)?)?", 
 _MINORS: Final = range(34, 38)
 # The patch number that stands for the newest patch of a minor release.
 _NEWEST_PATCH: Final = 999
+# The (minor, patch) from which the messages about taints and preemption have a new wording.
 _NEW_EVENT_TEXT: Final = (34, 2)  # kubernetes/kubernetes#134740 and #135023
 _CLAIMS_PLUGIN: Final = "DynamicResources"
 _FIRST_WITH_DEVICE_SCORE: Final = 35  # kubernetes/kubernetes#134711
 _FIRST_WITH_FEATURES: Final = 36  # kubernetes/kubernetes#136042
+# The two parts of a policy's summary that depend on the release.
 _SUMMARY_VERSION: Final = re.compile(r"kube-scheduler 1\.[\d.]+,")
 _SUMMARY_REASON: Final = re.compile(r" It follows Kubernetes .*")
 
@@ -109,6 +111,8 @@ def at_release(profile: Policy, release: KubernetesVersion | None) -> Policy:
     version = release or _DEFAULT
     later = profile.later_plugins
     filters = list(profile.filters)
+
+    # Rebuild the scores. Then add or remove the plugins that exist only in later releases.
     scores = [(version.score_plugin(score), weight) for score, weight in profile.scores]
     if later.checks_features:
         filters = [item for item in filters if not isinstance(item, NodeDeclaredFeatures)]

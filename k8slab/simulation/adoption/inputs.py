@@ -1,4 +1,12 @@
-"""Build the cluster, workloads, autoscalers and namespaces of a simulation from Kubernetes objects."""
+"""Build the cluster, workloads, autoscalers and namespaces of a simulation from Kubernetes objects.
+
+To "adopt" a dump is to convert its objects so that a simulation continues from the state that they show. `adopt` is the
+entry point, and the other modules of this package each convert one kind of object. A "part" is one item of a
+simulation's workload, such as a Deployment or a table of pods.
+
+What-if questions convert many edited copies of one dump. `dump.reused(function, *arguments)` saves most of that work:
+it returns an earlier result of the function if the arguments are equal.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +71,11 @@ _SUPERSEDED: Final = ("quota", "missing-replicas")
 
 @dataclass(frozen=True)
 class Adoption:
-    """The arguments of a simulation that continues a dump. The cluster carries the notices."""
+    """The arguments of a simulation that continues a dump. The cluster carries the notices.
+
+    parts     : the pods without a node, and a simulated workload for each controller
+    workloads : the converted controllers, before autoscalers gave them a load. A later `adopt` can reuse them
+    """
 
     cluster: Cluster
     parts: tuple[Part, ...]
@@ -135,6 +147,8 @@ def adopt(
     """
     if not dump.of("Node"):
         pipeline.raise_no_nodes(dump)
+
+    # Convert the controllers. `resolved` has the pods of the input, and the pods that controllers would create.
     nodes = dump.reused(node_table, ExtendedResources(dump).nodes())
     resolved = pipeline.resolve_pods(dump, nodes, simulated=True)
     workloads = converted = adopt_workloads(
@@ -146,7 +160,9 @@ def adopt(
         lambda share: progress(0.15 + 0.5 * share),
         delays=delays,
     )
-    # The simulated controllers create the pods that are missing.
+
+    # Build the cluster from the pods of the input. `pod.controller` is set only on the pods that the reader has created
+    # from a template, and the simulated controllers create those pods themselves.
     pods = [pod for pod in resolved if pod.controller is None]
     namespaces = adopt_quotas(dump)
     marker = _PodMarker(pods, workloads, namespaces)
@@ -160,11 +176,15 @@ def adopt(
         for name, labels in history_labels(dump, unfinished).items():
             marker.delays[name] = marker.delays.get(name, {}) | labels
     cluster = _cluster(dump, pipeline.cluster_columns_of(dump, nodes, pods), marker)
+
+    # A pod without a node is waiting, unless it is nominated for a node: the cluster already has the nominated pods.
     unbound = [pod for pod, node in nodes_of_pods.items() if not node]
     waiting = [pod for pod in unbound if cluster.names.row(nominated_node(pod)) < 0]
     _report_untainted_nodes(dump)
     _report_pods(dump.reused(_unusual_pods, unfinished, marker), marker, dump.report)
     selection.report_unmodeled(waiting, nodes, dump.report)
+
+    # Convert the pod autoscalers, the node autoscaler and the descheduler.
     autoscalers: list[Any] = []
     if pod_autoscalers:
         measured = () if usage is None else with_measured_cpu(usage, dump, workloads)
@@ -206,6 +226,7 @@ def read_adoption(
         usage=usage,
         descheduler=dump.descheduler_policy is not None or any(isinstance(item, Descheduler) for item in autoscalers),
         catalogue=None if catalogue is None else as_catalogue(catalogue, "catalogue", dump),
+        # A node autoscaler of the caller replaces the node autoscaler of the dump.
         node_pools=all(_scaled_by(item) != "" for item in autoscalers),
     )
     for item in autoscalers:
@@ -244,6 +265,7 @@ def read_autoscalers(items: Sequence[Any], cluster: Cluster, parts: Sequence[Par
     dump = Dump()
     autoscalers = [item for item in items if not is_manifest(item)]
     for source in filter(is_manifest, items):
+        # A string without a dot, slash or line break is probably the name of an autoscaler, and not a path or YAML.
         if isinstance(source, str) and not os.path.exists(source) and not any(mark in source for mark in "./\n"):
             raise InputError(
                 f"autoscalers contains an item of type str; expected HorizontalAutoscaler, another autoscaler or the "
@@ -276,17 +298,23 @@ def is_manifest(item: object) -> bool:
 
 
 class _PodMarker:
-    """Adds to pod columns what only a simulation needs: the owning workload, readiness, and the limits."""
+    """Adds to pod columns what only a simulation needs: the owning workload, readiness, and the limits.
+
+    `adopt` sets `delays` and `now_ns` before the first call of `mark`. Markers with equal inputs compare equal, so that
+    `Dump.reused` can return the pods that an earlier marker has marked.
+    """
 
     def __init__(self, pods: list[ApiObject], workloads: list[AdoptedWorkload], namespaces: list[Namespace]) -> None:
         self._pods = pods
         self._workloads = [item for item in workloads if item.pods]
+        # The pods of each workload, in a form that `__eq__` can compare.
         self._owned = [(item.part.name, item.controller.kind, item.pods) for item in self._workloads]
         # By pod name, the labels with its grace period, its timers and its history.
         self.delays: dict[str, dict[str, str]] = {}
         # The time at which the ages of the pods are taken, or None for no ages.
         self.now_ns: int | None = None
         self._revision_of = {name: revision for item in workloads for name, revision in item.revisions.items()}
+        # The namespaces with a quota that counts limits.
         self._with_limits = {
             namespace.name
             for namespace in namespaces
@@ -355,8 +383,11 @@ def _may_own(controller: ApiObject, pod: ApiObject) -> bool:
 
 
 def _cluster(dump: Dump, columns: dict[str, Any], marker: _PodMarker) -> Cluster:
+    """Build the cluster from the arguments of `Cluster.of`, with its bound and nominated pods marked."""
     if bound := columns["bound"]:
-        # The names are compared by identity, so they stand for all columns of one conversion.
+        # `Names` objects compare by identity, and each conversion of pods creates a new one. As the first argument, the
+        # names therefore decide whether the earlier result applies. The source is left out of the comparison, because
+        # it does not affect the marks.
         marked = dump.reused(_marked_pods, bound["names"], {**bound, "source": ""}, marker)
         columns["bound"] = replace(marked, source=bound["source"])
     if nominated := columns["nominated"]:

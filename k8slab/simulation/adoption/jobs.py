@@ -23,7 +23,9 @@ def job_fields(job: ApiObject, pods: list[ApiObject], now_ns: int | None, *, dea
     now_ns   : the time of the dump, if it is known
     deadline : whether activeDeadlineSeconds applies
     """
-    spec, status, parallelism = job.spec, (job.previous or job).status, desired_job_pods(job, pods)
+    spec = job.spec
+    status = (job.previous or job).status  # A manifest that is applied over a live Job has no status of its own.
+    parallelism = desired_job_pods(job, pods)
     succeeded = sum(pod.status.get("phase") == "Succeeded" for pod in pods)
     succeeded = max(succeeded, status.integer("succeeded", 0, MAX_INT32, 0))
     completions = spec.integer("completions", 0, MAX_INT32, parallelism + succeeded)
@@ -31,6 +33,8 @@ def job_fields(job: ApiObject, pods: list[ApiObject], now_ns: int | None, *, dea
         None if spec.get(key) is None else spec.integer(key, 0, MAX_INT32)
         for key in ("backoffLimitPerIndex", "maxFailedIndexes", "activeDeadlineSeconds")
     )
+
+    # status.failedIndexes lists numbers and ranges, such as "1,3-5".
     ranges = re.findall(r"(\d+)(?:-(\d+))?", str(status.get("failedIndexes") or ""))
     failed_indexes = sum(int(last or first) - int(first) + 1 for first, last in ranges)
     started_ns = None if seconds is None else status.timestamp_ns("startTime")
@@ -45,6 +49,8 @@ def job_fields(job: ApiObject, pods: list[ApiObject], now_ns: int | None, *, dea
         max_failed_indexes=None if max_failed is None else max_failed - failed_indexes,
         deadline_ns=max(0, seconds * SECOND_NS - elapsed_ns) if deadline and seconds is not None else NEVER,
     )
+
+    # Subtract the completions and the failures that the Job already has.
     failures_allowed = spec.integer(
         "backoffLimit", 0, MAX_INT32, _DEFAULT_BACKOFF_LIMIT if per_index is None else MAX_INT32
     )
@@ -68,6 +74,7 @@ def _action_on_disruption(policy: Fields) -> str:
         values = exit_codes.get("values") or []
         if not isinstance(values, list):
             exit_codes.fail("values", values, "a list of exit codes")
+        # The rule must match the exit codes of both signals.
         by_code = exit_codes.content and all(
             (code in values) == (exit_codes.choice("operator", ("In", "NotIn")) == "In") for code in _SIGNAL_CODES
         )

@@ -41,6 +41,8 @@ def with_recommendation(pod: ApiObject, autoscaler: ApiObject, ranges: Sequence[
     by_name = {item.text("containerName"): item for item in listed}
     containers = {item.text("name"): item.inside("resources") for item in pod.spec.items("containers")}
     policies = {name: by_name.get(name) or by_name.get("*") or Fields(autoscaler, {}, "") for name in containers}
+
+    # For each resource, bound the recommendations by the pod's range, the container's range and the policy, in order.
     requests: dict[str, ExactAmounts] = {}
     for resource in (CPU, MEMORY):
         wanted = {
@@ -74,6 +76,10 @@ def _size(resources: Fields, resource: str, ranges: Sequence[LimitRangeItem]) ->
 
 
 def _recommended(resources: Fields, target: ExactAmounts, policy: Fields) -> dict[str, Any]:
+    """Return a container's resources with the target requests.
+
+    A limit keeps its ratio to the request. If the policy controls only requests, the limit caps the request instead.
+    """
     requests = effective_requests(resources)
     limits = resources.quantities("limits")
     for resource, amount in target.items():
@@ -105,7 +111,15 @@ def with_running_requests(template: ApiObject, running: ApiObject, earlier: ApiO
 
 
 def _mutated(new: Fields, running: Fields, earlier: Fields, has_defaults: bool) -> dict[str, Any] | None:
-    """Return the resources of a new container, or None if the resources in its template apply."""
+    """Return the resources of a new container, or None if the resources in its template apply.
+
+    new     : the container in the current template
+    running : the same container in a running pod
+    earlier : the same container in the template of the running pod
+
+    Where `running` differs from `earlier`, admission has changed the request. The new container gets that request too
+    if the template still has the same request and image, or if it exceeds the request of the edited template.
+    """
     if running.get("resources") == earlier.get("resources"):
         return None
     written = effective_requests(new.inside("resources"))
@@ -115,6 +129,7 @@ def _mutated(new: Fields, running: Fields, earlier: Fields, has_defaults: bool) 
     requests = dict(written)
     limits = new.inside("resources").quantities("limits")
     for resource, actual in effective_requests(running.inside("resources")).items():
+        # Admission has not changed this request, or the request is only the default of a LimitRange.
         if actual == before.get(resource) or (resource not in before and has_defaults):
             continue
         is_unchanged = written.get(resource) == before.get(resource)

@@ -1,7 +1,11 @@
 """Describe a new node of an instance type: its architecture, its pod limit and its allocatable resources.
 
-Plans, Karpenter and cluster-autoscaler all use this description. It comes from the dump's nodes of that type, or else
-from the catalog, or else from the provider's published rule if that reproduces the dump's nodes.
+Plans, Karpenter and cluster-autoscaler all use this description. If the dump has a node of the type, a new node is like
+that node. Otherwise, the description starts from the catalog's entry (the "listed" type), and the dump's nodes of other
+types (the "samples") show how this cluster sets its pod limits and reserves resources.
+
+On AWS, each pod needs an address of a network interface, so the interfaces of a type limit its pods. A managed node
+group of EKS also caps the pod limit at 110 or 250.
 """
 
 from __future__ import annotations
@@ -63,7 +67,12 @@ class Description(NamedTuple):
 
 
 class _Sample(NamedTuple):
-    """A node of the dump, and its type's entry in the catalog, if any."""
+    """A node of the dump, and its type's entry in the catalog, if any.
+
+    machine  : the node's capacity and pod limit
+    reserved : the part of the capacity that is not allocatable
+    listed   : the catalog's entry
+    """
 
     machine: Machine
     reserved: Reserved
@@ -71,6 +80,8 @@ class _Sample(NamedTuple):
 
 
 class _PodLimit(NamedTuple):
+    """The pod limit of a new node, and the assumption that the limit rests on, if any."""
+
     pods: int
     assumption: Assumption | None
 
@@ -104,10 +115,13 @@ def node_type(cluster: Cluster, row: int, nodes: Mapping[str, ApiObject]) -> Ins
 def types_of_nodes(cluster: Cluster, nodes: Mapping[str, ApiObject]) -> dict[str, InstanceType]:
     """Return the types of these nodes by name. "" stands for the nodes without one. Virtual nodes are left out."""
     rows = np.flatnonzero(~virtual_nodes(cluster) & np.array([name in nodes for name in cluster.names], dtype=np.bool_))
-    if POOL_LABEL in cluster.labels:  # Only the nodes that Karpenter has launched have the provider's labels.
+    # The first node of each type describes the type. Nodes that Karpenter has launched are sorted to the front,
+    # because only they have the provider's labels.
+    if POOL_LABEL in cluster.labels:
         rows = rows[np.argsort(cluster.labels[POOL_LABEL].codes[rows] < 0, kind="stable")]
     codes = cluster.labels[TYPE_LABEL].codes[rows] if TYPE_LABEL in cluster.labels else np.zeros_like(rows)
-    types = (node_type(cluster, row, nodes) for row in rows[np.unique(codes, return_index=True)[1]].tolist())
+    first_of_each_type = np.unique(codes, return_index=True)[1]
+    types = (node_type(cluster, row, nodes) for row in rows[first_of_each_type].tolist())
     return {item.name: item for item in types if item is not None}
 
 
@@ -142,6 +156,7 @@ class NodeDescriptions:
     ) -> None:
         self._keys = keys
         self._observed = types_of_nodes(cluster, nodes)
+        # The samples are one node of each type. Nodes with another operating system count only if none runs Linux.
         linux = [item for item in self._observed.values() if item.labels.get(OS, LINUX) == LINUX]
         observed = linux or list(self._observed.values())
         listed = {providers.type_name(item): item for item in catalogue.values()}
@@ -158,6 +173,8 @@ class NodeDescriptions:
             return Description(like_node(listed, self._observed[name], self._keys))
         if providers.runs_macos(name):
             return None
+
+        # No node has this type, so estimate the amounts that differ from the catalog's.
         listed = with_provider_labels(listed, self._keys)
         amounts = listed.amounts()
         limit = self._pod_limit(listed)
@@ -183,11 +200,15 @@ class NodeDescriptions:
     # -- the pod limit ---------------------------------------------------------------------------
 
     def _pod_limit(self, listed: InstanceType) -> _PodLimit:
+        """Return the pod limit of a type without nodes. On AWS, two further rules may lower the limit."""
         name = providers.type_name(listed)
         amounts = listed.amounts()
         limit = self._listed_pod_limit(amounts[PODS]) if PODS in listed.resources else self._unlisted_pod_limit(name)
         if providers.provider_of(name) is not providers.Provider.AWS:
             return limit
+
+        # If the samples cannot use some interfaces, the new node cannot use them either. `full` is its limit with all
+        # interfaces.
         if full := providers.interface_pod_limit(name) or (PODS in listed.resources and amounts[PODS]):
             for shortfall in self._shortfalls:
                 pods = max(full - shortfall.interfaces * providers.pods_per_interface(full) - shortfall.pods, 0)
@@ -212,6 +233,11 @@ class NodeDescriptions:
         return found
 
     def _listed_pod_limit(self, pods: int) -> _PodLimit:
+        """Return the limit of a type for which the catalog lists a limit of `pods`.
+
+        A sample whose limit is below its own listed limit shows a setting of the kubelet, unless its limit is the cap
+        of managed node groups. The lowest such setting applies to the new node too.
+        """
         lower = []
         assumption = None
         for machine, _, listed in self._samples:
@@ -224,6 +250,16 @@ class NodeDescriptions:
         return _PodLimit(min(lower), Assumption.PODS_LIKE_NODES) if lower else _PodLimit(pods, assumption)
 
     def _unlisted_pod_limit(self, name: str) -> _PodLimit:
+        """Return the limit of a type for which the catalog lists none.
+
+        The first case that applies decides:
+
+        1. The provider is unknown: the lowest limit of the samples, at most the default of Kubernetes.
+        2. The type's interfaces are unknown: the lowest limit of the samples.
+        3. Each sample's limit follows from its interfaces, with or without the managed cap: the type's interfaces
+           decide.
+        4. Otherwise: the lowest limit of the samples, at most what the type's interfaces allow.
+        """
         lowest = min((sample.machine.pods for sample in self._samples), default=DEFAULT_PODS)
         if providers.provider_of(name) is None:
             return _PodLimit(min(lowest, DEFAULT_PODS), Assumption.PODS_LIKE_NODES if lowest < DEFAULT_PODS else None)
@@ -238,18 +274,24 @@ class NodeDescriptions:
         }
         if all(machine.pods == limit for machine, limit in unexplained.items()):
             return _PodLimit(by_interfaces, Assumption.PODS_BY_INTERFACES)
+        # Limits that are this high indicate prefix delegation, with which the interfaces allow many more pods.
         if all(machine.pods > limit or machine.pods >= DEFAULT_PODS for machine, limit in known.items()):
             by_interfaces = (by_interfaces - HOST_NETWORK_PODS) * _PREFIX_SIZE + HOST_NETWORK_PODS
         return _PodLimit(min(lowest, by_interfaces), Assumption.PODS_LIKE_NODES)
 
     @cached_property
     def _interface_limits(self) -> dict[Machine, int]:
+        """The pod limit that the network interfaces allow, for each sample whose interfaces are known."""
         machines = (sample.machine for sample in self._samples)
         return {machine: limit for machine in machines if (limit := providers.interface_pod_limit(machine.name))}
 
     @cached_property
     def _has_managed_limits(self) -> bool:
-        """Return whether the nodes are in managed node groups, or show their limits, and none exceeds those."""
+        """Whether the pod cap of managed node groups applies.
+
+        No sample may exceed the cap. In addition, all nodes must be in managed groups, or a sample must have a lower
+        limit than its interfaces allow.
+        """
         if any(sample.machine.pods > _managed_limit(sample.machine.cpu_milli) for sample in self._samples):
             return False
         return self._are_managed or any(machine.pods < limit for machine, limit in self._interface_limits.items())
@@ -257,7 +299,11 @@ class NodeDescriptions:
     # -- CPU and memory --------------------------------------------------------------------------
 
     def _is_machine_size(self, listed: InstanceType) -> bool:
-        """Return whether a catalog has the size of a machine, as a price list does, and not what is allocatable."""
+        """Return whether a catalog's entry gives the size of the whole machine, and not its allocatable resources.
+
+        Such an entry has whole cores and no separate capacity. It is also of a known provider, or the catalog lists the
+        full CPU capacity for a sample that reserves some CPU.
+        """
         if listed.capacity is not None or listed.amounts()[CPU] % 1000:
             return False
         return providers.provider_of(providers.type_name(listed)) is not None or any(
@@ -266,13 +312,24 @@ class NodeDescriptions:
         )
 
     def _reported_memory(self, nominal_bytes: int) -> int:
-        """Return the memory capacity of a machine. It is the nominal one only if the dump's nodes have theirs."""
+        """Return the memory capacity that a node reports, given the memory that the machine is sold with.
+
+        The capacity is lower if any sample has less memory than the catalog lists. For a sample that is not in the
+        catalog, any reserved memory counts as such evidence.
+        """
         for machine, reserved, listed in self._samples:
-            if machine.memory_bytes < listed.amounts()[MEMORY] if listed else reserved.memory_bytes:
+            hides_memory = machine.memory_bytes < listed.amounts()[MEMORY] if listed else reserved.memory_bytes
+            if hides_memory:
                 return _without_hidden_memory(nominal_bytes)
         return nominal_bytes
 
     def _reserved(self, machine: Machine) -> tuple[Reserved, Assumption]:
+        """Estimate what the system reserves on a machine.
+
+        If no sample reserves anything, the machine reserves nothing. If rules of the provider reproduce the samples,
+        the closest rule applies, plus the most memory by which a sample exceeds that rule. Otherwise, the reservation
+        is scaled from the sample whose memory is nearest by ratio.
+        """
         if not any(any(sample.reserved) for sample in self._samples):
             return Reserved(0, 0), Assumption.NOTHING_RESERVED
         provider = providers.provider_of(machine.name)

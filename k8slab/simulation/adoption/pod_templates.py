@@ -1,4 +1,9 @@
-"""Derive the pods that a controller will create from its template and its existing pods."""
+"""Derive the pods that a controller will create from its template and its existing pods.
+
+Admission webhooks change pods, for example by injecting a sidecar, and a dump does not show their rules. So an existing
+pod of the workload serves as the "model": whatever it has in addition to its template is assumed to come from
+admission, and new pods get it too. The result of a dry run on the API server, if there is one, takes precedence.
+"""
 
 from __future__ import annotations
 
@@ -61,6 +66,8 @@ def next_pod(
     model_template : the template that `model` was created from, if it is known
     autoscaler     : the VerticalPodAutoscaler of the workload
     """
+
+    # Start from the pod that the dry run returned, or else from the template, with the additions that the model shows.
     on_server = admission_of(template)
     if on_server is not None and on_server.has_pod:
         pod = on_server.applied_to(template)
@@ -71,10 +78,14 @@ def next_pod(
         result = _admitted(NextPod(template), admission)
     else:
         result = _like_model(template, model, model_template, admission)
+
+    # A dry run that returned no pod still gives a rejection, or the amounts that exceeded a quota.
     if on_server is not None:
         pod = on_server.enlarged(result.pod)
         resized = result.resized if pod is result.pod else _DRY_RUN
         result = result._replace(pod=pod, rejection=on_server.rejection or result.rejection, resized=resized)
+
+    # Last, apply the recommendation of the VerticalPodAutoscaler.
     if autoscaler is None or result.rejection:
         return result
     # Webhooks run after the LimitRanger plugin has filled in the defaults.
@@ -89,10 +100,16 @@ def next_pod(
 def _like_model(
     template: ApiObject, model: ApiObject, model_template: ApiObject | None, admission: Admission
 ) -> NextPod:
+    """Return the next pod of a template, with the changes that admission has made to the pod `model`.
+
+    If the model is a current pod of this very template, the next pod is a copy of it. Otherwise, the template gets the
+    model's added fields, changed requests and injected containers, and must pass admission.
+    """
     injected = _injected(model, model_template, template)
     names = tuple(container.text("name") for key in CONTAINER_LISTS for container in injected[key])
     has_defaults = admission.has_limit_ranges(template.namespace)
-    # The requests of an existing pod may come from a LimitRange that has changed since.
+    # The requests of an existing pod may come from a LimitRange that has changed since. A model with a `controller` was
+    # created by the reader, with the current LimitRanges.
     is_up_to_date = model.controller is not None or not has_defaults
     if is_up_to_date and model_template is template and templates.matches_template(model, template):
         return NextPod(copy_of(model, template), injected=names)
@@ -129,6 +146,7 @@ def _injected(model: ApiObject, model_template: ApiObject | None, template: ApiO
     turned_off = model_template is not template and any(
         str(key).endswith("inject") and str(value).lower() in ("false", "disabled") for key, value in settings.items()
     )
+    # A model that shares no container with its template is not comparable with it.
     if turned_off or not template_names & _container_names(model):
         return {key: [] for key in CONTAINER_LISTS}
     known = template_names | _container_names(template)
@@ -142,7 +160,12 @@ def _container_names(pod: ApiObject) -> set[str]:
 def _with_additions(
     template: ApiObject, model: ApiObject, earlier: ApiObject | None, admission: Admission
 ) -> ApiObject:
-    """Give a template the labels, scheduling constraints and default requests that admission gave to a pod."""
+    """Give a template the labels, scheduling constraints and default requests that admission gave to a pod.
+
+    earlier : the template of the pod `model`, or None if it is unknown
+
+    A RuntimeClass adds constraints of its own, so nothing is copied if the two templates name different classes.
+    """
     if earlier is None or earlier.spec.get("runtimeClassName") != template.spec.get("runtimeClassName"):
         return template
     spec = dict(template.spec.content)
@@ -185,7 +208,11 @@ def _named_resources(container: Fields) -> list[str]:
 
 
 def copy_of(pod: ApiObject, template: ApiObject) -> ApiObject:
-    """Return a copy of a pod without its individual parts: the name, node, claims and status."""
+    """Return a copy of a pod without its individual parts: the name, node, claims and status.
+
+    The copy takes the name and the node from `template`. It also takes the volumes of a StatefulSet's pod from there,
+    because they name the pod's own claims, and the required node affinity of a DaemonSet's pod, which names its node.
+    """
     kind = template.controller.kind if template.controller is not None else ""
     metadata = {
         **template.metadata.content,

@@ -42,6 +42,10 @@ def with_provider_labels(instance_type: InstanceType, keys: Collection[str]) -> 
 
 
 def _properties(instance_type: InstanceType, scheme: str) -> dict[str, str]:
+    """Return the properties of a type that labels can refer to, such as "cpu" or "family".
+
+    `scheme` is "instance" for the labels of AWS, and "sku" for the labels of Azure.
+    """
     capacity = instance_type.capacity_amounts()
     cores = capacity[CPU] // 1000
     found = {"cpu": str(cores), "memory": str(_nominal_mib(capacity[MEMORY] / 2**20, cores))}
@@ -52,6 +56,8 @@ def _properties(instance_type: InstanceType, scheme: str) -> dict[str, str]:
     is_azure = scheme == "sku"
     if parts := (_AZURE_NAME if is_azure else _AWS_NAME).fullmatch(name):
         return found | parts.groupdict("1")  # an Azure size without a version is version 1
+
+    # The name is not one of the provider's names, so derive the category and the size from the family and the cores.
     if letters := _CATEGORIES.get(instance_type.family):
         found["family" if is_azure else "category"] = letters[is_azure]  # the second letter is Azure's
     size = {1: "medium", 2: "large", 4: "xlarge"}.get(cores, f"{cores // 4}xlarge")

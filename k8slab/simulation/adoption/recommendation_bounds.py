@@ -62,6 +62,7 @@ def within_pod_range(
     wanted = {name: targets.get(name, size.request) for name, size in sizes.items()}
     requests = sum(wanted.values())
     limits = sum(sizes[name].limit_for(amount) for name, amount in wanted.items())
+    # Scaled amounts are rounded to millicores or bytes, in the direction that keeps the sum within the bound.
     scale = _units_per_whole(resource)
     if limits and requests < bounds.minimum:  # Upstream does not raise the requests of a pod without limits.
         factor = bounds.minimum / requests
@@ -77,7 +78,8 @@ def within_container_range(target: Fraction, size: Size, bounds: Bounds, resourc
     if not size.limit:
         return max(target, bounds.minimum)
     scale = _units_per_whole(resource)
-    max_request = Fraction(math.floor(bounds.maximum / size.limit_for(Fraction(1)) * scale), scale)
+    limit_per_request = size.limit_for(Fraction(1))
+    max_request = Fraction(math.floor(bounds.maximum / limit_per_request * scale), scale)
     return Bounds(bounds.minimum, max_request).clamp(target)
 
 

@@ -1,4 +1,8 @@
-"""Read how long the pods of a dump take to start and to stop, and the timers that were running when it was taken."""
+"""Read how long the pods of a dump take to start and to stop, and the timers that were running when it was taken.
+
+A timer is a change that a pod is waiting for: it becomes ready, is evicted because of a taint, or finishes terminating.
+The simulation gets each timer as a pod label with the remaining seconds.
+"""
 
 from __future__ import annotations
 
@@ -95,6 +99,8 @@ def timer_labels(dump: Dump, pods: list[ApiObject]) -> dict[str, dict[str, str]]
             timers.append(readiness)
     if not timers:
         return {}
+
+    # Convert the times to seconds after the dump. A pod that should have been ready long ago gets no timer.
     now_ns = _time_of_dump(dump, timers)
     labels: dict[str, dict[str, str]] = {}
     for timer in timers:
@@ -143,11 +149,14 @@ def _readiness(pod: ApiObject, *, on_unhealthy_node: bool) -> _Timer | None:
     if on_unhealthy_node:
         # The node controller changes only the pod's condition, so the containers are as the kubelet last saw them.
         were_ready = all(item.get("ready") for item in containers)
+        # The pod is ready as soon as its node recovers, so its timer has already expired.
         return _Timer(pod.full_name, READY_IN, 0, is_visible=False) if were_ready else None
     started_ns = pod.status.timestamp_ns("startTime")
+    # A pod that has restarted is failing, and not starting.
     if started_ns is None or any(item.get("restartCount") for item in containers):
         return None
     startup_ns = probed_startup_ns(pod)
+    # Without probes that delay it, a running pod would already be ready.
     if not startup_ns and pod.status.get("phase") != "Pending":
         return None
     return _Timer(pod.full_name, READY_IN, started_ns + startup_ns)
@@ -179,6 +188,7 @@ def _timestamps(dump: Dump) -> Iterator[int | None]:
         yield from (entry.timestamp_ns("lastTransitionTime") for entry in item.status.items("conditions"))
         yield from (taint.timestamp_ns("timeAdded") for taint in item.spec.items("taints"))
         if (gone_ns := item.metadata.timestamp_ns("deletionTimestamp")) is not None:
+            # deletionTimestamp is the end of the grace period, so the deletion was requested earlier.
             seconds = item.metadata.integer("deletionGracePeriodSeconds", 0, 2**63 - 1, _DEFAULT_GRACE_SECONDS)
             yield gone_ns - seconds * SECOND_NS
 

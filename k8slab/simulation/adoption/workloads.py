@@ -1,4 +1,9 @@
-"""Convert the workload controllers of a dump into simulated workloads, and find the pods that each one owns."""
+"""Convert the workload controllers of a dump into simulated workloads, and find the pods that each one owns.
+
+A "live" controller exists in the cluster, as opposed to a manifest. If a manifest is applied over a live controller,
+`controller.previous` is the live one. Before this module runs, the reader "expands" controllers: it creates their
+missing pods from their templates, and only those pods have `pod.controller` set. A "part" is the simulated workload.
+"""
 
 from __future__ import annotations
 
@@ -105,6 +110,7 @@ def adopt_workloads(
     controllers = pods_by_controller(dump, [pod for pod in pods if pod.controller is None])
     for number, (controller, owned) in enumerate(controllers.items()):
         progress(number / len(controllers))
+        # A controller whose pods are refused stays in the simulation, although it is inactive.
         if inactive_reason(controller, owned) not in ("", REPLICA_FAILURE) or _is_done(controller, owned):
             continue
         name = controller.full_name
@@ -126,6 +132,12 @@ def _is_done(controller: ApiObject, pods: list[ApiObject]) -> bool:
 
 
 class _Converter:
+    """Converts the controllers of one dump.
+
+    In the methods, `owned` has a controller's pods in the input, and `created` has the pods that the expansion has
+    created for it.
+    """
+
     def __init__(self, dump: Dump, job_duration: Distribution | Duration, job_deadlines: bool, delays: bool) -> None:
         self._delays = delays
         self._dump = dump
@@ -136,6 +148,7 @@ class _Converter:
         self._job_duration = job_duration
         self._job_deadlines = job_deadlines
         self._reader = PodReader(keep_node=True)
+        # Both kinds of autoscaler are keyed by the kind, namespace and name of their target.
         self._autoscalers = {}
         for autoscaler in dump.of("HorizontalPodAutoscaler"):
             target = autoscaler.spec.inside("scaleTargetRef")
@@ -163,10 +176,14 @@ class _Converter:
         old, current = self._finder.find(controller, unfinished)
         strategy = read_strategy(controller)
         is_rollout = bool(old) and controller.kind in ROLLING_KINDS
+        # A draft is a new template of a paused controller. Its rollout has not started.
         is_draft = is_rollout and strategy.paused and not current.pods and current.replica_set is None
         if is_draft:
             current.name = str(len(old) + 1)  # See `rollouts.is_draft`.
-        model = current  # The revision whose pods show what admission adds.
+
+        # Build the workload of the current revision. `model` is the revision whose pods show what admission adds: the
+        # current revision if it has pods, and otherwise preferably the newest old revision with pods.
+        model = current
         if old and not current.pods:
             model = max(old, key=lambda item: (bool(item.pods), item.created_at))
         pod = self._next_pod(controller, current, model, created, is_rollout)
@@ -174,10 +191,14 @@ class _Converter:
         self._add_controller_fields(fields, controller, unfinished)
         part = self._part(name, controller, owned, fields)
         adopted = AdoptedWorkload(controller, part, unfinished, {}, injected=pod.injected, resized=pod.resized)
+
+        # If the input has no pods but a manifest changes the template, the run starts with pods of the live template.
         if not unfinished and (first := self._without_pods(name, controller)) is not None:
             return adopted._replace(part=replace(part, earlier=(first,)))
         if not is_rollout:
             return adopted
+
+        # During a rollout, each old revision becomes a workload of its own in `earlier`.
         old_pods = {item.name: self._next_pod(controller, item, item, [], True) for item in old}
         earlier = tuple(replace(part, **self._pod_fields(pod), revision=key) for key, pod in old_pods.items())
         rollout = _rollout(controller, old, current, number=len(old) if is_draft else len(old) + 1)
@@ -225,8 +246,10 @@ class _Converter:
         template = revision.template
         example = newest(model.pods or ([] if is_rollout else created))
         if template is None:
+            # The input lacks the template of this old revision, so an existing pod stands in for it.
             assert example is not None
             return NextPod(copy_of(example, template_pod(controller.previous or controller)))
+        # During a rollout, the pod needs the label that tells its revision.
         if is_rollout and controller.kind == "Deployment":
             owners = owner_references("ReplicaSet", f"{controller.name}-{revision.name}")
             template = with_metadata(template, {TEMPLATE_HASH: revision.name}, ownerReferences=owners)
@@ -260,6 +283,8 @@ class _Converter:
         if controller.kind != "StatefulSet":
             return ImportedDeployment(name, **common, replicas=replicas)
         parallel = controller.spec.text("podManagementPolicy") == "Parallel"
+        # Ordered pods start one after another. Without a startup time, all of them would start in one instant, which is
+        # allowed only up to MOST_AT_ONCE pods.
         if replicas > MOST_AT_ONCE and not parallel and not common.get("startup"):
             common = {**common, "startup": "1s"}
         return ImportedStatefulSet(
@@ -271,6 +296,7 @@ class _Converter:
         )
 
     def _replicas(self, controller: ApiObject, pods: list[ApiObject]) -> int:
+        """Return the desired replicas. If the spec gives no number, the workload keeps at least its active pods."""
         autoscaler = self._autoscalers.get((controller.kind, controller.namespace, controller.name))
         replicas = desired_replicas(controller, autoscaler, Report())
         if controller.spec.get("replicas") is not None:
@@ -279,17 +305,24 @@ class _Converter:
 
 
 def _rollout(controller: ApiObject, old: list[Revision], current: Revision, number: int) -> Rollout:
-    """Return the state of a rollout, without its templates."""
+    """Return the state of a rollout, without its templates.
+
+    old    : the earlier revisions in use, oldest first
+    number : the number of revisions that the workload has had, not counting a draft
+    """
     live = controller.previous or controller
     sizes = [revision.size for revision in (*old, current)]
     replicas = live.spec.integer("replicas", 0, MAX_INT32, sum(sizes)) if live.is_live else sum(sizes)
+    # A manifest has just replaced the only revision with pods, and no ReplicaSet gives that revision's size.
     if sum(map(bool, sizes)) == 1 and len(old) == 1 and old[0].replica_set is None and controller.previous:
         sizes = [replicas, 0]  # The controller replaces any missing pods.
+    # The stable revision is the one from before the rollout. Only the status of a StatefulSet names it.
     stable = live.status.text("currentRevision")
     return Rollout(
         old=(),
         sizes=tuple(sizes) if controller.kind == "Deployment" else (),
         replicas=replicas,
+        # The first of the limits is the surge.
         max_replicas=replicas + read_strategy(live).limits("Deployment", replicas)[0],
         stable=stable if any(revision.name == stable for revision in (*old, current)) else old[0].name,
         number=number,

@@ -190,7 +190,7 @@ def _without_label(pods: Workload, chosen: Mask, key: str) -> Workload:
 
 
 def _mapped(column: Codes[V], chosen: Mask, change: Callable[[V], V]) -> Codes[V]:
-    """Apply a function to the values of some rows."""
+    """Apply a function to the values of the rows in `chosen`. A row without a value (code -1) stays without one."""
     count = len(column.values)
     # The changed values follow the original ones, so a chosen row's code grows by `count`. The last entry is code -1.
     values = Codes.of([*column.values, *map(change, column.values), None])
@@ -213,7 +213,9 @@ def _changed(
             raise UnknownName("workload", name, known)
 
     def change_listed(pods: Workload) -> Workload:
+        """Change the rows of a table of pods that belong to the chosen workloads."""
         owners = pods.labels.get(WORKLOAD) or Codes.none(len(pods))
+        # One entry per code of `owners`. The last entry is for code -1, a pod without a workload.
         is_chosen = [owner in names if names else owner not in daemon_sets for owner in (*owners.values, None)]
         return change_pods(pods, np.array(is_chosen)[owners.codes])
 

@@ -56,6 +56,7 @@ def minimum_nodes(simulation: RunInputs, counts: Mapping[str, int]) -> dict[str,
     if not isinstance(counts, Mapping) or not counts:
         raise InputError(f"counts={counts!r}; expected a number of nodes by node group, such as {{'workers': 3}}")
     cluster = simulation.cluster
+    # `change` fills this list. The `initial` size of each entry is the number of nodes to add to the cluster.
     added: list[NodeGroup] = []
 
     def change(autoscaler: NodeAutoscaler) -> NodeAutoscaler:
@@ -91,6 +92,7 @@ def _static_pool(group: NodeGroup, count: int) -> NodePool:
 
 
 def _initial_size(cluster: Cluster, group: str) -> int:
+    """Return the number of nodes that a group has at the start."""
     columns = [cluster.labels[key] for key in (GROUP_LABEL, MEMBER_LABEL) if key in cluster.labels]
     return sum(any(column[row] == group for column in columns) for row in range(len(cluster)))
 
@@ -154,6 +156,7 @@ def spot_only_groups(autoscaler: NodeAutoscaler) -> list[NodeGroup]:
     """
 
     def family(group: NodeGroup) -> object:
+        """Return a value that is equal for groups that can replace each other."""
         return group.labels[POOL_LABEL] if isinstance(autoscaler, Karpenter) else group.instance_type.amounts()
 
     groups = groups_of(autoscaler)

@@ -178,6 +178,7 @@ def _quota_amounts(config: KueueConfig, cluster: Cluster, row: int) -> dict[str,
 
 def _share_out(queues: list[list[Quota]], flavors: set[str], resource: str, amount: int) -> None:
     """Add an equal part of an amount to the first quota of each queue that has the resource in one of the flavors."""
+    # By the index of each queue that gets a part, the position of the quota to raise.
     positions = {}
     for number, quotas in enumerate(queues):
         matching = [

@@ -1,6 +1,9 @@
 """Read a DeschedulerPolicy (descheduler/v1alpha2).
 
 As for the descheduler, an unknown field is an error only in the `args` of a plugin.
+
+The argument `unmodeled` of the functions below is an output list. They append the settings that are valid but are not
+simulated.
 """
 
 from __future__ import annotations
@@ -31,10 +34,12 @@ _API_VERSION: Final = "descheduler/v1alpha2"
 _EVICTOR: Final = "DefaultEvictor"
 # This plugin evicts only pods that have ended, which hold no resources.
 _FAILED_PODS: Final = "RemoveFailedPods"
+# The known field names, here and in `_ARGUMENTS`, are separated by spaces.
 _POLICY_FIELDS: Final = (
     "apiVersion kind metadata profiles nodeSelector maxNoOfPodsToEvictPerNode maxNoOfPodsToEvictPerNamespace "
     "maxNoOfPodsToEvictTotal evictionFailureEventNotification metricsCollector metricsProviders gracePeriodSeconds"
 )
+# The extension points of a profile. At these four points, only the DefaultEvictor can be enabled.
 _EVICTOR_POINTS: Final = ("filter", "preevictionfilter", "presort", "sort")
 _POINTS: Final = ("deschedule", "balance", *_EVICTOR_POINTS)
 _ARGUMENTS: Final = {
@@ -57,6 +62,7 @@ _ARGUMENTS: Final = {
 }
 _DEFAULT_PROTECTIONS: Final = ("PodsWithLocalStorage", "DaemonSetPods", "SystemCriticalPods", "FailedBarePods")
 _EXTRA_PROTECTIONS: Final = ("PodsWithPVC", "PodsWithoutPDB", "PodsWithResourceClaims")
+# One term of a selector: KEY, !KEY, KEY=VALUE, KEY!=VALUE, KEY in (A, B) or KEY notin (A, B).
 _SELECTOR_TERM: Final = re.compile(
     r"\s*(?P<absent>!)?\s*(?P<key>[\w./-]+)\s*"
     r"(?:(?P<sign>==?|!=)\s*(?P<value>[\w.-]*)|(?<=\s)(?P<set>in|notin)\s*\((?P<values>[^)]*)\))?\s*(?:,|$)"
@@ -231,7 +237,7 @@ def _read_strategy(name: str, arguments: Fields) -> Strategy:
                 counts_init_restarts=arguments.flag("includingInitContainers"),
             )
         case names.LIFETIME:
-            # Without a limit, pods of any age match the other filters.
+            # The default of -1 stands for no limit: pods of any age then match the other filters.
             return replace(strategy, max_lifetime_s=arguments.integer("maxPodLifeTimeSeconds", 0, MAX_INT32, -1))
     return strategy
 
@@ -281,6 +287,7 @@ def _check_keys(fields: Fields, known: str) -> None:
 
 
 def _choices(fields: Fields, key: str, options: Collection[str]) -> tuple[str, ...]:
+    """Return a list of strings. Raises UnknownName if a value is not among the options."""
     for value in fields.texts(key):
         if value not in options:
             raise UnknownName("value", value, list(options), f"In {fields.where(key)}.")

@@ -19,8 +19,8 @@ _TEXT_GROUP: Final = re.compile(r"^\s*Name:\s+(\S+)\s+Health:(.*)", re.MULTILINE
 class ListedGroup(NamedTuple):
     """A node group under its name at the cloud provider. The counts are None if only a flag lists the group.
 
-    registered : the nodes that have joined the cluster
-    target     : those, and the nodes that were requested
+    registered : the number of nodes that have joined the cluster
+    target     : the number of nodes that the group should have, including the nodes that have not joined yet
     """
 
     name: str

@@ -1,4 +1,9 @@
-"""Configure cluster-autoscaler from a dump that contains it."""
+"""Configure cluster-autoscaler from a dump that contains it.
+
+The flags come from the workload that runs the autoscaler, and the node groups from its status ConfigMap or from the
+flags. The "members" of a group are its existing nodes. Each member gets a label with the name of its group, by which
+the simulated autoscaler recognizes it.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +28,7 @@ from k8slab.simulation.node_autoscaling.cluster_autoscaler import ClusterAutosca
 from k8slab.simulation.node_autoscaling.instance_catalogue import InstanceCatalogue
 from k8slab.simulation.node_autoscaling.instance_types import NodeGroup
 
+# The size limits of a group if neither the status nor the flags list any groups.
 _ASSUMED_MIN_SIZE: Final = 1
 _ASSUMED_MAX_SIZE: Final = 1000
 # Before 1.33, the expander was random, and a kube-system pod blocked its node at any age.
@@ -55,6 +61,8 @@ def adopt_cluster_autoscaler(
     if dump.of("NodePool"):
         dump.report.add("autoscaler-off", "a run has one node autoscaler, and the dump has NodePools of Karpenter")
         return [], cluster
+
+    # Describe each listed group by its members. A group without members cannot be described.
     listed, members = _groups_and_members(dump, installation)
     reader = GroupReader(cluster, catalogue, dump.report)
     groups: list[NodeGroup] = []
@@ -68,6 +76,8 @@ def adopt_cluster_autoscaler(
     if not groups:
         dump.report.add("autoscaler-off", "no node belongs to a known node group")
         return [], cluster
+
+    # Configure the autoscaler, and report the nodes that it does not manage.
     members = {group.name: members[group.name] for group in groups}
     autoscaler = _configured(ClusterAutoscaler(groups=groups), dump, installation, GROUP_LABEL in cluster.labels)
     for group in groups:
@@ -106,7 +116,8 @@ def _find_installation(dump: Dump) -> _Installation | None:
         dump.report.add("second-autoscaler", other.title)
     workload = controllers[0] if controllers else None
     flags = None if workload is None else components.autoscaler_flags(workload.content)
-    status = _config_map(dump, components.autoscaler_config_maps(flags or Flags())[0])
+    status_name = components.autoscaler_config_maps(flags or Flags())[0]
+    status = _config_map(dump, status_name)
     return _Installation(workload, flags, status) if workload or status else None
 
 
@@ -166,17 +177,23 @@ def _configured(
     for message in flags.invalid:
         dump.report.add("autoscaler-input", message)
     settings: dict[str, Any] = {**_defaults_of_version(dump, found.workload), **flags.settings}
+
+    # The group label differs between any two groups. If k8slab adds the label, it must not make similar groups look
+    # different. If the real nodes have the label, it is ignored only if a flag says so.
     if not has_group_label:
         settings["balancing_ignore_labels"] = (GROUP_LABEL, *settings.get("balancing_ignore_labels", ()))
     elif GROUP_LABEL not in flags.values.get("balancing-ignore-label", ()):
         ignored = settings.get("balancing_ignore_labels", ())
         settings["balancing_ignore_labels"] = tuple(key for key in ignored if key != GROUP_LABEL)
+
+    # The flag lists the expanders in the order in which they apply.
     chain = settings.get("expander", "").split(",")
     if "priority" in chain:
         autoscaler = _with_priorities(autoscaler, dump, components.autoscaler_config_maps(flags)[1])
         if not autoscaler.priorities:  # As upstream, the expander then prefers no group.
             settings["expander"] = [name for name in chain if name != "priority"] or "random"
     settings["ignored_flags"] = (*flags.unmodeled, *flags.unknown_names())
+    # The settings are applied one by one, so that an invalid value does not discard the valid ones.
     for key, value in settings.items():
         try:
             autoscaler = replace(autoscaler, **{key: value})

@@ -40,11 +40,12 @@ def _violates(node: ApiObject, rule: Requirement) -> bool:
 
 
 def _has_earlier_hash(node: ApiObject, pool: ApiObject) -> bool:
+    """Return whether a node was launched with another hash than the pool has now."""
     node_annotations = node.metadata.inside("annotations")
     pool_annotations = pool.metadata.inside("annotations")
-    if not (node_annotations.get(_HASH) and pool_annotations.get(_HASH)) or node_annotations.get(
-        _HASH_VERSION
-    ) != pool_annotations.get(_HASH_VERSION):
+    # Hashes are comparable only if both exist and the same version of the hash function has computed them.
+    has_both_hashes = node_annotations.get(_HASH) and pool_annotations.get(_HASH)
+    if not has_both_hashes or node_annotations.get(_HASH_VERSION) != pool_annotations.get(_HASH_VERSION):
         return False
     return bool(node_annotations.get(_HASH) != pool_annotations.get(_HASH))
 

@@ -1,7 +1,9 @@
 """Find the nodes of each group of cluster-autoscaler.
 
-Only the cloud provider knows them, but it derives the names of groups, the names of machines and a label of each node
-from the name of their pool.
+A "pool" is a set of nodes that the user has created at the cloud provider, and a label of each node names its pool. A
+"group" is what the autoscaler scales. A pool has one group, or several, such as one per zone. A dump does not say which
+group a node is in. However, providers derive the names of groups and machines from the name of the pool, so this module
+matches the names.
 """
 
 from __future__ import annotations
@@ -54,8 +56,13 @@ def group_name(node: ApiObject) -> str:
 def find_members(
     nodes: Iterable[ApiObject], groups: Sequence[ListedGroup], report: Report
 ) -> dict[str, list[ApiObject]]:
-    """Return the nodes of each group that has any, by its name."""
+    """Return the nodes of each group that has any, by its name.
+
+    A node belongs to the group that its machine is named after, or else to the only suitable group that is named after
+    its pool. A group that remains without nodes is matched with a pool by its size, if that is unambiguous.
+    """
     pools = nodes_by_pool(nodes)
+    # A group that is known to be empty cannot have members.
     inhabited = [group for group in groups if group.registered != 0 or group.target]
     pool_of_group = {group.name: _pool_named_by(group.name, pools) for group in inhabited}
     members = defaultdict(list)
@@ -67,10 +74,17 @@ def find_members(
                 members[name].append(node)
             else:
                 unmatched[pool].append(node)
-    left = [group for group in inhabited if group.name not in members]
-    for group in left:
+
+    # Guess the rest: a group gets the unmatched nodes of a pool if only this pool and this group have that size. A
+    # group of unknown size could have any size.
+    without_members = [group for group in inhabited if group.name not in members]
+    for group in without_members:
         same_size = [pool for pool in unmatched.values() if group.registered in (None, len(pool))]
-        rivals = [other for other in left if group.registered is None or other.registered in (None, group.registered)]
+        rivals = [
+            other
+            for other in without_members
+            if group.registered is None or other.registered in (None, group.registered)
+        ]
         if len(same_size) == 1 and len(rivals) == 1:
             members[group.name] = same_size[0]
             report.add("guessed-group", group.name)
@@ -99,6 +113,7 @@ def _pool_named_by(group: str, pools: Iterable[str]) -> str:
     if stem in pools:
         return stem
     if match := _GROUP_OF_POOL.fullmatch(stem):
+        # Only the alternative of the matching provider has captured a name.
         return next(filter(None, match.groups()))
     contained = [pool for pool in pools if pool and re.search(rf"(^|[-_.]){re.escape(pool)}($|[-_.])", stem)]
     return max(contained, key=len, default="")
@@ -110,11 +125,11 @@ def _machine_names(node: ApiObject) -> list[str]:
 
 
 def _group_of_machine(node: ApiObject, groups: Iterable[str]) -> str:
-    """Return the group whose name, with one suffix, is that of a node's machine, or ""."""
+    """Return the group that a node's machine is named after, as in GROUP-SUFFIX, or ""."""
     stems = {name.rpartition("-")[0] for name in _machine_names(node)}
-    if scale_set := re.search(
-        r"virtualMachineScaleSets/([^/]+)|^(.+-vmss)\w{6}$", node.spec.text("providerID") or node.name
-    ):
+    # On Azure, the group is a scale set, whose name is part of the provider ID or of the node's name.
+    identifier = node.spec.text("providerID") or node.name
+    if scale_set := re.search(r"virtualMachineScaleSets/([^/]+)|^(.+-vmss)\w{6}$", identifier):
         stems = {scale_set[1] or scale_set[2]}
     return _only_group_for(node, [group for group in groups if _stem(group) in stems])
 

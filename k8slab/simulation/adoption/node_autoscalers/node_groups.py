@@ -86,10 +86,12 @@ class GroupReader:
             spec = cluster.bound.specs[pod]
             if spec is not None and spec.owner is not None and spec.owner.kind == "Node":
                 for name, request in zip(cluster.bound.schema.names, cluster.bound.requests[pod].tolist(), strict=True):
+                    # A resource that the node has keeps at least one unit.
                     amounts[name] = max(amounts[name] - request, min(amounts[name], 1))
         return replace(observed, resources=as_quantities(amounts), capacity=observed.capacity or observed.resources)
 
     def _priced(self, observed: InstanceType, group: str, labels: Mapping[str, str]) -> InstanceType:
+        """Return an observed type with the catalog's price and boot time. An unlisted type keeps its estimate."""
         name = observed.name or group
         if self._catalogue is None or name not in self._catalogue:
             self._report.add("group-price", name)

@@ -1,4 +1,9 @@
-"""Convert Karpenter NodePool objects (karpenter.sh/v1), and assign existing nodes to their pools."""
+"""Convert Karpenter NodePool objects (karpenter.sh/v1), and assign existing nodes to their pools.
+
+The simulated Karpenter divides each pool into node groups: one per combination of instance type, zone and values of the
+pool's custom labels. An existing node is managed if it is assigned to one of these groups. A "row" is the index of a
+node in the cluster. A "drifted" node no longer matches its pool, so Karpenter replaces it.
+"""
 
 from __future__ import annotations
 
@@ -76,6 +81,8 @@ def adopt_node_pools(
     report_older_version(dump)
     if POOL_LABEL not in cluster.labels:
         return [karpenter], cluster
+
+    # Label each managed node with its group. A node that has a pool label but no group is reported.
     for row in np.flatnonzero(cluster.labels[POOL_LABEL].codes >= 0).tolist():
         if row not in reader.group_of_row:
             dump.report.add("unmanaged-node", cluster.names[row])
@@ -110,7 +117,9 @@ class _PoolReader:
     - The zone. The requirement selects zones.
     - Any other label that the cloud provider sets. Its value is unknown, so the requirement is reported, unless the
       types certainly lack the label.
-    - One of the pool's own labels, which are all the rest. The pool chooses its value when it launches a node.
+    - A custom label, which is any other label. The pool chooses its value when it launches a node.
+
+    `read` adds the nodes of each pool to `group_of_row`, so that mapping is complete only after all pools are read.
     """
 
     def __init__(
@@ -123,18 +132,22 @@ class _PoolReader:
         self._nodes = {node.name: node for node in dump.of("Node")}
         running = [] if cluster.bound is None else [cluster.bound]
         specs = {spec for part in (*parts, *running) for spec in pod_specs(part)}
-        # Everything that any pod requires or prefers of a node's labels.
+        # `_selected` has every requirement or preference that any pod has for the labels of a node.
         self._selected = sorted({rule for spec in specs for rule in _node_rules(spec)}, key=repr)
+        # The instance types need only the provider labels that a pool or a pod refers to.
         required = (rule for pool in dump.of("NodePool") for rule in _requirements(pool))
         keys = dict.fromkeys(rule.key for rule in (*required, *self._selected))
         self._types = offered_types(cluster, self._nodes, catalogue, keys, dump.report)
-        # The keys of the labels that the instance types describe.
+        # `_described` has the keys of the labels whose values are known for the instance types.
         self._described = {TYPE_LABEL, CAPACITY_TYPE, *PLATFORM_LABELS}.union(*(item.labels for item in self._types))
         self.group_of_row: dict[int, str] = {}
 
     def read(self, pool: ApiObject) -> NodePool | None:
         """Return a pool, or None if it cannot launch any node."""
-        requirements, template = _requirements(pool), pool.spec.inside("template")
+        requirements = _requirements(pool)
+        template = pool.spec.inside("template")
+
+        # Find what the pool can launch: instance types, zones and values of custom labels.
         types = [item for item in self._types if all(self._suits(item, rule) for rule in requirements)]
         on_zones = [rule for rule in requirements if rule.key == ZONE]
         zones = _zones(self._cluster, on_zones)
@@ -143,11 +156,14 @@ class _PoolReader:
         members = {row: node_labels(self._cluster, row) for row in rows}
         labels = template.inside("metadata").pairs("labels") or {}
         choices = self._label_choices(pool, requirements, labels, members.values())
+        # The pool is unusable if its requirements exclude every type, every value of a label, or every zone.
         if not (types and all(choices.values())) or (on_zones and self._cluster.zones and not zones):
             self._report.add("no-instance-type", pool.name)
             return None
         if template.inside("metadata", "annotations").get(DO_NOT_DISRUPT) in ("true", True):
             labels[DO_NOT_DISRUPT] = "true"
+
+        # Convert the pool, and assign its existing nodes to its groups.
         self._report_ignored(pool)
         min_values = self._min_values(pool, types)
         drifted = self._drifted_nodes(pool, requirements, rows)
@@ -163,7 +179,7 @@ class _PoolReader:
                 min_values=min_values or None,
                 **_settings(pool),
             )
-            current = {row: has for row, has in members.items() if row not in drifted}
+            current = {row: existing_labels for row, existing_labels in members.items() if row not in drifted}
             self._assign(current, converted.groups(types), list(choices))
             self._assign_drifted(drifted, converted.groups([], drifted_types))
             return self._with_bounds(converted, pool, types, [row for row in rows if row not in self.group_of_row])
@@ -206,7 +222,7 @@ class _PoolReader:
         fixed: Mapping[str, str],
         members: Iterable[Mapping[str, str]],
     ) -> dict[str, list[str]]:
-        """Return the values that the pool can give to each of its own labels, and report unknown provider labels.
+        """Return the values that the pool can give to each of its custom labels, and report unknown provider labels.
 
         fixed   : the labels of the pool's template. Such a label can have only its value there
         members : the labels of each existing node of the pool
@@ -246,21 +262,31 @@ class _PoolReader:
         return min_values
 
     def _assign(self, members: Mapping[int, Mapping[str, str]], groups: Sequence[NodeGroup], own: list[str]) -> None:
-        """Find each node's group: the one of its type, capacity type and zone that shares the most own labels."""
+        """Assign each node to a group in `group_of_row`. A node for which no group exists stays unmanaged.
+
+        members : the labels of each node, by row
+        own     : the keys of the pool's custom labels
+
+        Among the groups with the node's instance type, capacity type and zone, the node gets the first group that
+        agrees with it in the most custom labels.
+        """
         candidates: dict[tuple[str, str, str], list[NodeGroup]] = {}
         for group in groups:
             labels = _labels_of(group.instance_type)
             candidates.setdefault((labels[TYPE_LABEL], labels[CAPACITY_TYPE], group.zone), []).append(group)
-        for row, has in members.items():
-            found = candidates.get((has.get(TYPE_LABEL, ""), has.get(CAPACITY_TYPE, _ON_DEMAND), has.get(ZONE, "")), [])
-            shared = [sum(group.labels[key] == has.get(key) for key in own) for group in found]
+        for row, member_labels in members.items():
+            type_name = member_labels.get(TYPE_LABEL, "")
+            capacity_type = member_labels.get(CAPACITY_TYPE, _ON_DEMAND)
+            zone_name = member_labels.get(ZONE, "")
+            found = candidates.get((type_name, capacity_type, zone_name), [])
+            shared = [sum(group.labels[key] == member_labels.get(key) for key in own) for group in found]
             if found:
                 self.group_of_row[row] = found[shared.index(max(shared))].name
 
     def _with_bounds(
         self, converted: NodePool, pool: ApiObject, types: list[InstanceType], unmanaged: list[int]
     ) -> NodePool:
-        """Add the limits and replicas, less what the pool's nodes take that the simulation does not manage."""
+        """Return the pool with its limits and replicas, reduced by what its unmanaged nodes (given by row) use."""
         used = [item.capacity_amounts() for row in unmanaged if (item := node_type(self._cluster, row, self._nodes))]
         limits: dict[str, Any] = {}
         for name, value in pool.spec.quantities("limits").items():
@@ -299,12 +325,18 @@ def _node_rules(spec: PodSpec) -> Iterator[Requirement]:
 
 
 def _candidate_values(rules: list[Requirement], selected: list[Requirement], in_use: list[str]) -> list[str]:
-    """Return the values of a label that are worth offering. The first is for pods that select none."""
+    """Return the values of a label that are worth offering. The first is for pods that select none.
+
+    rules    : the pool's requirements on the label
+    selected : the requirements and preferences of pods, on any label
+    in_use   : the values that the pool's existing nodes have
+    """
     if listed := [value for rule in rules if rule.operator == "In" for value in rule.values]:
         return listed
     # Karpenter draws a random number within the bounds unless a pod names a value.
     named = [rule for rule in (*rules, *selected) if rule.key == rules[0].key]
     bounds = [(rule.operator, value) for rule in named if rule.operator in ("Gt", "Lt") for value in rule.values]
+    # For each bound, offer the nearest number that satisfies it.
     numbers = [str(int(value) + (1 if operator == "Gt" else -1)) for operator, value in bounds if value.isdecimal()]
     return ["0", *numbers, *(value for rule in named if rule.operator == "In" for value in rule.values), *in_use]
 
@@ -314,6 +346,7 @@ def _requirements(pool: ApiObject) -> list[Requirement]:
 
 
 def _requirement(entry: Fields) -> Requirement:
+    """Convert a requirement. Karpenter's operators Gte and Lte become Gt and Lt with the neighboring integer."""
     key, operator, values = entry.required_text("key"), entry.choice("operator", _OPERATORS), entry.texts("values")
     if operator not in ("Gte", "Lte"):
         return Requirement(key, operator, values)
@@ -321,6 +354,7 @@ def _requirement(entry: Fields) -> Requirement:
         entry.fail("values", list(values), "one integer")
     if operator == "Lte":
         return Requirement(key, "Lt", (str(int(values[0]) + 1),))
+    # Every value is at least 0, so "Gte 0" only requires that the label exists.
     return Requirement(key, "Gt", (str(int(values[0]) - 1),)) if int(values[0]) else Requirement(key, "Exists")
 
 

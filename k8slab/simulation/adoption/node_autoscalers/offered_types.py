@@ -17,6 +17,7 @@ from k8slab.simulation.node_autoscaling.instance_types import TYPE_LABEL, Instan
 from k8slab.simulation.node_autoscaling.node_prices import NodePrices
 from k8slab.simulation.node_autoscaling.providers import with_named_hardware
 
+# The assumed ratio of the spot price to the on-demand price if there is no catalog.
 _SPOT_FACTOR: Final = 0.35
 
 
@@ -44,6 +45,7 @@ def offered_types(
 
 def _described(descriptions: NodeDescriptions, catalogue: InstanceCatalogue, report: Report) -> list[InstanceType]:
     types = []
+    # The keys of this dictionary are an ordered set.
     assumptions: dict[str, None] = {}
     for description in filter(None, map(descriptions.describe, catalogue.values())):
         types.append(description.instance_type)
@@ -56,6 +58,7 @@ def _described(descriptions: NodeDescriptions, catalogue: InstanceCatalogue, rep
 
 
 def _listed_as_spot(types: list[InstanceType], catalogue: InstanceCatalogue) -> Iterator[InstanceType]:
+    """Yield a spot version of each type that has a known spot price but no spot entry of its own in the catalog."""
     prices = NodePrices(catalogue)
     for item in types:
         price = prices.as_spot(item, {})
