@@ -139,6 +139,7 @@ def draw_renewals(
     FAULTS.check(count * (until_ns / max(uptime.mean_ns + downtime.mean_ns, 1)), "expected faults (until / mtbf)")
     parts = []
     now = np.zeros(count, dtype=np.int64)
+    # `now` has the time at which each process was last repaired. `running` lists the processes that have not ended.
     running = np.arange(count)
     while len(running):
         start = now[running] + uptime.draw(len(running), rng)
@@ -202,9 +203,10 @@ def merge_intervals(node_row: Ints, start_ns: Ints, end_ns: Ints) -> tuple[Ints,
     node, start, end = node_row[order], start_ns[order], end_ns[order]
     if not len(node):
         return node, start, end
-    first, latest_end = _find_boundaries(node, start, end)
-    last = np.append(np.flatnonzero(first)[1:] - 1, len(node) - 1)
-    return node[first], start[first], latest_end[last]
+    is_first, latest_end = _find_boundaries(node, start, end)
+    # Each merged interval ends with the input interval just before the next merged interval begins.
+    last = np.append(np.flatnonzero(is_first)[1:] - 1, len(node) - 1)
+    return node[is_first], start[is_first], latest_end[last]
 
 
 def merged_index(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
@@ -224,16 +226,19 @@ def merged_index(node_row: Ints, start_ns: Ints, end_ns: Ints) -> Ints:
 def _find_boundaries(node: Ints, start: Ints, end: Ints) -> tuple[npt.NDArray[np.bool_], Ints]:
     """Return (starts a merged interval: bool[F], latest end so far: int64[F]) for input sorted by node and start."""
     latest_end = _running_end(node, end)
+    # An interval starts a merged interval if it is its node's first, or if it starts after all earlier ones have ended.
     return np.append(True, (node[1:] != node[:-1]) | (start[1:] > latest_end[:-1])), latest_end
 
 
 def _running_end(node: Ints, end: Ints) -> Ints:
     """Return the running maximum of `end` within each node. `node` must be ascending."""
-    # Use ranks instead of times, so that each node's values exceed the previous node's and one accumulate suffices.
+    # A running maximum of the times would carry over from one node to the next. So each end is replaced by its rank in
+    # the order (node, end). All ranks of a node exceed those of earlier nodes, so the maximum restarts by itself.
     by_end = np.lexsort((end, node))
     rank = np.empty(len(end), dtype=np.int64)
     rank[by_end] = np.arange(len(end))
     return end[by_end][np.maximum.accumulate(rank)]
 
 
+# The result of `draw_renewals` if no failure occurs.
 _NOTHING: Final = (_NONE,) * 3

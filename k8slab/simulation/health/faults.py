@@ -226,6 +226,8 @@ class CorrelatedFailures(Fault):
         primary_ns, failed = self.strikes(targets, until_ns, rng)
         if not len(primary_ns):
             return combine_faults([])
+        # These arrays have one entry for each pair of a primary failure and a node in its group. The primary node fails
+        # at once, and each other node may follow after a lag.
         failure, member, is_primary = _neighborhoods(targets.groups(self.label), failed)
         follows = is_primary | (rng.random(len(failure)) < self.probability)
         lag = np.where(is_primary, 0, Weibull(self.ns("lag")).draw(len(failure), rng))
@@ -404,6 +406,8 @@ class FlappingHeartbeats(Fault):
         index, start, length = draw_renewals(
             len(rows), Weibull(self.ns("mtbf")), self.weibull("duration"), until_ns, rng
         )
+        # Each round draws one silent interval and the following pause for every episode that is still going on. `now`,
+        # `end` and `index` have one entry per such episode.
         parts = []
         now = start.copy()
         end = start + length
@@ -655,23 +659,38 @@ KINDS: Final[dict[str, type[Fault]]] = {
 
 def _expand_groups(groups: Sequence[Ints], index: Ints, start: Ints, duration: Ints, effect: int) -> FaultTimes:
     """Return one fault for each node of each affected group. `index` has the group of each outage."""
+    # `size` has the number of nodes in each outage. Without groups, `index` is empty too.
     size = np.array([len(group) for group in groups], dtype=np.int64)[index] if len(groups) else index
     rows = np.concatenate([*(groups[group] for group in index.tolist()), np.zeros(0, dtype=np.int64)])
     return fault_times(np.repeat(start, size), effect, rows, np.repeat(duration, size))
 
 
 def _neighborhoods(groups: Sequence[Ints], failed: Ints) -> tuple[Ints, Ints, Any]:
-    """Return (failure index, node, whether it is the primary) for each node in each failure's group."""
+    """List the nodes in the group of each primary failure.
+
+    groups : the node rows of each group
+    failed : the node row of each primary failure
+
+    Returns three arrays with one entry per pair of a failure and a node in its group: the index of the failure, the
+    node, and whether the node is the one that failed. For example, the groups [4, 5] and [6] with failed = [5, 6] give
+    [0, 0, 1], [4, 5, 6] and [False, True, True].
+    """
+    # `nodes` lists the groups one after another, and group g begins at `group_start[g]`.
     nodes = np.concatenate(groups)
-    size = np.array([len(group) for group in groups], dtype=np.int64)
-    group_of = np.repeat(np.arange(len(groups)), size)
-    begin = np.cumsum(size) - size
+    group_size = np.array([len(group) for group in groups], dtype=np.int64)
+    group_of_position = np.repeat(np.arange(len(groups)), group_size)
+    group_start = np.cumsum(group_size) - group_size
+
+    # Look up each failed node in `nodes` to find its group.
     by_row = np.argsort(nodes)
-    group = group_of[by_row[np.searchsorted(nodes[by_row], failed)]]
-    count = size[group]
+    position_of_failed = by_row[np.searchsorted(nodes[by_row], failed)]
+    group = group_of_position[position_of_failed]
+
+    # Repeat each failure once per member of its group. `offset` counts 0, 1, ... within each failure.
+    count = group_size[group]
     failure = np.repeat(np.arange(len(failed)), count)
     offset = np.arange(len(failure)) - np.repeat(np.cumsum(count) - count, count)
-    member = nodes[begin[group][failure] + offset]
+    member = nodes[group_start[group][failure] + offset]
     return failure, member, member == failed[failure]
 
 

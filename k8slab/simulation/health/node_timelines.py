@@ -1,4 +1,9 @@
-"""Faults and heartbeats of a run's nodes, drawn at the start for initial nodes and on arrival for added ones."""
+"""Faults and heartbeats of a run's nodes, drawn at the start for initial nodes and on arrival for added ones.
+
+A node's faults are known in advance for the whole run. So are its heartbeats, and therefore the intervals in which the
+failure detector suspects the node (its "suspicions"). Whenever a node gets further faults, its suspicions are computed
+again. The `source` of a fault is the index of its specification among the enabled ones.
+"""
 
 from __future__ import annotations
 
@@ -55,13 +60,18 @@ class NodeTimelines:
         self._enabled = tuple(faults)
         self._initial = heartbeats
         self._detector = detector
+        # The batches of faults: first those of the initial nodes, and then one per call of `_record`.
         self._drawn = [drawn]
+        # By node row, the faults from all batches but the first.
         self._by_node: dict[int, list[FaultTimes]] = {}
+        # When each added node joined, in row order. The added nodes follow the initial nodes.
         self._joined: list[int] = []
+        # A detector that may suspect a healthy node must be given every heartbeat, and not only those near faults.
         self._exhaustive = not heartbeats.trusts_healthy_nodes(detector)
         suspicions = heartbeats.suspicions(detector, exhaustive=self._exhaustive)
         self.suspicion_feed = SimulatedHeartbeats(_with_initial_suspicions(world, drawn, suspicions), world.until_ns)
-        # By node row, the node's name and join time, and the faults that were drawn for it in advance.
+        # By node row, the node's name and join time, and the faults that were drawn for it in advance. `first_fault_ns`
+        # adds an entry, and `_draw` takes it when the node joins.
         self._predrawn: dict[int, tuple[tuple[str, int], FaultTimes]] = {}
         correlated = any(isinstance(fault, CorrelatedFailures) for fault in faults)
         self._can_predraw = not correlated and heartbeats.cause_no_suspicion(NO_FAULTS, detector)
@@ -91,9 +101,11 @@ class NodeTimelines:
         return self._build_heartbeats(np.array(self._joined, dtype=np.int64), self.faults)
 
     def _build_heartbeats(self, joined: Ints, faults: FaultTimes) -> Heartbeats:
+        """Return the heartbeats of the initial nodes, and of added nodes that joined at the times `joined`."""
         initial = self._initial
         if not len(joined):
             return replace(initial, faults=faults)
+        # An added node ignores its phase, and the join time -1 marks an initial node.
         new_phases_ns = np.zeros(len(joined), dtype=np.int64)
         joined = np.concatenate([np.full(len(initial.phase_ns), -1), joined])
         return Heartbeats(
@@ -104,6 +116,7 @@ class NodeTimelines:
         """Add listed faults during the run. None of them may start in the past."""
         world = self._world
         self._enabled += (fault,)
+        # Listed faults use no random numbers, so any generator will do.
         self.add(fault, fault.draw(targets_of(world), world.until_ns, np.random.default_rng(0)), node_faults)
 
     def add(self, fault: Fault, drawn: FaultTimes, node_faults: NodeFaults) -> None:
@@ -147,6 +160,7 @@ class NodeTimelines:
         affected = set(drawn.node_row.tolist())
         if len(drawn.start_ns):
             self._record(drawn, node_faults)
+        # A correlated failure can also affect existing nodes. Otherwise, a quick check usually rules out any suspicion.
         if affected - new or not self._initial.cause_no_suspicion(drawn, self._detector):
             self._recompute_suspicions(np.array(sorted(new | affected), dtype=np.int64), now_ns)
 
@@ -171,24 +185,30 @@ class NodeTimelines:
         return [(other, columns.names[other]) for other in members.tolist() if other != row]
 
     def _recompute_suspicions(self, rows: Ints, now_ns: int) -> None:
-        """Recompute the detector's suspicions for these nodes only."""
+        """Recompute the detector's suspicions for these nodes only. `rows` must be ascending."""
         initial = self._initial
         initial_count = len(initial.phase_ns)
         is_initial = rows < initial_count
+
+        # Collect the faults of these nodes.
         parts = [part for row in rows.tolist() for part in self._by_node.get(row, ())]
         if is_initial.any():
             parts.append(self._drawn[0].take(np.isin(self._drawn[0].node_row, rows[is_initial])))
         faults = _by_start(parts)
+
+        # Describe the nodes as a cluster of their own, in which a node's number is its position in `rows`. An initial
+        # node has its phase and the join time -1. An added node has the phase 0 and its join time.
         index = np.searchsorted(rows, faults.node_row)
         joined = np.array(
             [-1 if row < initial_count else self._joined[row - initial_count] for row in rows.tolist()], dtype=np.int64
         )
-        phase = (
-            np.where(is_initial, initial.phase_ns[np.where(is_initial, rows, 0)], 0)
-            if initial_count
-            else np.zeros_like(rows)
-        )
+        if initial_count:
+            phase = np.where(is_initial, initial.phase_ns[np.where(is_initial, rows, 0)], 0)
+        else:
+            phase = np.zeros_like(rows)
         heartbeats = Heartbeats(phase, faults._replace(node_row=index), initial.until_ns, initial.interval_ns, joined)
+
+        # Evaluate the detector, and convert the positions back to rows.
         suspicions = heartbeats.suspicions(self._detector, exhaustive=self._exhaustive)
         self.suspicion_feed.renew(rows, suspicions._replace(node_rows=rows[suspicions.node_rows]), now_ns)
 

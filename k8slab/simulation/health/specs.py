@@ -1,4 +1,10 @@
-"""Health settings of a simulation, and construction of the controllers that they configure."""
+"""Health settings of a simulation, and construction of the controllers that they configure.
+
+`build_health` draws the node faults of a run and connects these controllers: `NodeFaults` applies the faults,
+`NodeHealthMonitor` marks nodes by their heartbeats, `NodeLifecycleController` taints them and evicts their pods through
+the `Evictor`, and `PodProber` and `PodRestarts` probe and restart containers. In this module, an "owner" is the index
+of a pod's workload, or negative for a pod without one.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +57,7 @@ from k8slab.units import duration_ns
 if TYPE_CHECKING:
     from k8slab.simulation.distributions import Duration
 
+# The restart policy of the pods of Jobs.
 _JOB_POLICY: Final = "Never"
 
 
@@ -254,6 +261,7 @@ def fail_node(world: World, node: str, effect: str, duration_ns: int | None, nam
     event = {"at": f"{world.clock.now()}ns", "duration": duration, "node": node, "effect": effect}
     fault = ListedFailures(name=name, events=[event])
     check_partitions(world, listed_effects([fault]))
+    # `_add_node_events` sets `on_add`, so None means that the run has no `NodeEvents` controller yet.
     if node_faults.on_add is None:
         _add_node_events(world, (), node_faults, ensure_evictor(world)[0])
     timelines.inject(fault, node_faults)
@@ -303,7 +311,11 @@ def _draw_faults(world: World, faults: Sequence[Fault]) -> FaultTimes:
 
 
 class _HealthControllers:
-    """Builds and connects the health controllers of one run."""
+    """Builds and connects the health controllers of one run.
+
+    drawn : the faults of the initial nodes
+    slow  : whether any node may be slowed down during the run
+    """
 
     def __init__(
         self, world: World, settings: Health, drawn: FaultTimes, timelines: NodeTimelines, *, slow: bool
@@ -330,6 +342,7 @@ class _HealthControllers:
             restarted=lambda rows: monitor.restarted(rows),
             stopped=self.evictor.end_early,
         )
+        # Both mappings are by owner, and `_register_probes` fills them for the workloads that have probes.
         self._startup_ns: dict[int, int] = {}
         self._probes = self._register_probes(settings.probes)
         self.prober = PodProber(
@@ -341,6 +354,7 @@ class _HealthControllers:
             lambda rows, ready_ns: monitor.report(rows, ready_ns),
             world.kubelets.down,
         )
+        # A slow node affects its pods only through their probes.
         slow = slow and bool(self._probes)
         # By node row, the factor by which the node is slowed down.
         self._slow: dict[int, float] = {}
@@ -372,7 +386,8 @@ class _HealthControllers:
         for controller in controllers:
             world.calendar.add(controller)
         if slow:
-            # Only pods of workloads have probes.
+            # The second argument predicts which starts matter during a fast-forward interval. It lists none, because
+            # only the pods of workloads have probes.
             world.kubelets.on_start(self._started, lambda starts: [])
 
     def add_pod_faults(self, faults: Sequence[Fault]) -> None:
@@ -467,6 +482,7 @@ class _HealthControllers:
         return any(taint.key == UNSCHEDULABLE for taint in taints)
 
     def _register_probes(self, probes: Mapping[str, Probes]) -> dict[int, Probes]:
+        """Return the probes by owner. Also store each workload's startup time, and set when its pods become ready."""
         workloads = self._world.workloads
         known = {}
         for name, workload_probes in probes.items():

@@ -1,4 +1,8 @@
-"""Record a queue's order for `kernels.jobs.aging`, if only the waits of the jobs change in it."""
+"""Record a queue's order for `kernels.jobs.aging`, if only the waits of the jobs change in it.
+
+Such an order, which ages the jobs, changes with time. `recording.record` turns the order function into a program that
+the compiled queue loop can evaluate without calling Python.
+"""
 
 from __future__ import annotations
 
@@ -37,6 +41,7 @@ def aging_order(queue: QueuePolicy, table: JobTable) -> AgingOrder:
     program = record(queue.order, table) if queue.backfill_order is None else None
     if program is None:
         return NO_AGING
+    # Column 0 of an instruction is its operation. For INPUT, column 1 tells which changing attribute it loads.
     inputs = program.code[program.code[:, 0] == INPUT, 1]
     if inputs.tolist() != [WAIT_S] or not _holds_for_single_jobs(program, queue.order, table):
         return NO_AGING
@@ -44,9 +49,13 @@ def aging_order(queue: QueuePolicy, table: JobTable) -> AgingOrder:
 
 
 def _holds_for_single_jobs(program: Program, order: Order, table: JobTable) -> bool:
-    """The recording sees all jobs at once, so it is wrong for an order such as `estimate_s / estimate_s.max()`."""
+    """Return whether the program gives the same keys as the order function for a sample of single jobs.
+
+    The recording sees all jobs at once, so it is wrong for an order such as `estimate_s / estimate_s.max()`.
+    """
     now_ns = int(table.submit_ns[: table.count].max()) + SECOND_NS
     inputs = OrderInputs(table, now_ns, lambda: np.ones(len(table.tenants)))
+    # `job` is an array with one job number. The program reads its wait from, and writes its keys to, register column 0.
     for job in np.linspace(0, table.count - 1, _CHECKED_JOBS).astype(np.int64)[:, None]:
         program.registers[program.code[:, 0] == INPUT, :1] = (now_ns - table.submit_ns[job]) / SECOND_NS
         with np.errstate(all="ignore"):

@@ -80,6 +80,7 @@ def build_job_scheduler(
 
 
 def _has_peer_on_down_node(sources: JobSources, table: JobTable, rows: Ints) -> Mask:
+    """Return bool[n]: whether each pod belongs to a job that has a pod on a node that is down."""
     jobs = table.jobs_of(rows)
     stalled = [
         job

@@ -1,4 +1,10 @@
-"""Run a simulation until its traces and Jobs are done, and describe what a run has left undone."""
+"""Run a simulation until its traces and Jobs are done, and describe what a run has left undone.
+
+The end of such a run is not known in advance. So the run advances to a target time, such as the latest end of a running
+pod, and then chooses the next target, until no pod with a finite run time is left. The run "stalls" if pods wait but
+none runs. `_Stall` then decides whether anything can still let them start. A "trace" is a `Workload`, a table of pods
+with their arrival times and durations.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +30,12 @@ from k8slab.units import counted, duration_ns, format_duration
 
 # How long pods may wait on an otherwise idle cluster, if a controller could still make room for them.
 STALL_TIMEOUT_NS: Final = 3600 * SECOND_NS
+# The shortest interval at which a stalled run is examined.
 _POLL_NS: Final = 60 * SECOND_NS
+# A run that reaches its time limit is repeated with a limit that is this many times later, for _HORIZONS attempts.
 _HORIZON_GROWTH: Final = 4
 _HORIZONS: Final = 4
+# A run is taken to be endless if each running job has been stopped this often without saving any work.
 _MAX_FUTILE_STOPS: Final = 200
 _STEPS_PER_RESTART_CHECK: Final = 64
 
@@ -65,6 +74,7 @@ def horizons(parts: Sequence[Part], *, draws_ahead: bool) -> Iterator[int]:
         yield LATEST_NS
         return
     for attempt in range(_HORIZONS):
+        # The first limit is generous: twice the time without any waiting, plus a day.
         yield min((2 * earliest_end_ns(parts) + DAY_NS) * _HORIZON_GROWTH**attempt, LATEST_NS)
 
 
@@ -73,6 +83,7 @@ def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
     targets = completion_targets(world)
     forwarder = world.calendar.fast_forwarder
     if isinstance(world.scheduler, JobScheduler) and forwarder is not None and _has_only_traces(world):
+        # First let the compiled queue loop run as far as it can.
         check = _RestartCheck(world)
         # Every event belongs to a trace, so the queue loop cannot pass the end.
         while forwarder.fast_forward(
@@ -80,6 +91,8 @@ def run_to_completion(world: World, on_step: Callable[[int], None]) -> bool:
         ):
             on_step(world.clock.now())
             check()
+
+    # Then advance from target to target. The generator's return value is the result.
     while True:
         try:
             target_ns = next(targets)
@@ -94,7 +107,8 @@ class _RestartCheck:
     def __init__(self, world: World) -> None:
         self._world = world
         self._last_arrival_ns = last_arrival_ns(world.workload_parts)
-        # The number of unfinished pods and their saved work, and each job's number of stops when that pair changed.
+        # `_saved` has the number of unfinished pods and their saved work, as of the last call that saw progress.
+        # `_stops` has each job's number of stops at that call.
         self._saved = (-1, 0.0)
         self._stops: Ints = np.zeros(0, dtype=np.int64)
 
@@ -135,6 +149,9 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
         steps += 1
         if steps % _STEPS_PER_RESTART_CHECK == 0:  # the check reads all pods
             check()
+
+        # `active` has the pods that wait or run. `rows` shrinks to the trace pods that may still finish, which include
+        # those that wait for a parent job. `next_ns` is the next planned action of a Job's controller.
         now_ns = world.clock.now()
         active = _unfinished(world, rows)
         rows = np.concatenate([active, _held(world, rows)])
@@ -144,6 +161,8 @@ def completion_targets(world: World) -> Generator[int, None, bool]:
             next_ns = world.workloads.next_ns(now_ns)
         if not len(active) and next_ns is None:
             return True
+
+        # The next target is the latest end of a running pod, or a controller's next action if that is later.
         if world.parts.kueue is not None:
             next_ns = next_ns or world.parts.kueue.kueue.next_ns
         target_ns = max(_latest_end_ns(world, active), next_ns or 0)
@@ -165,15 +184,22 @@ def _finite_job_pods(world: World) -> Ints:
 
 
 class _Stall:
-    """Decides how long a run goes on while pods wait and nothing runs."""
+    """Decides how long a run goes on while pods wait and nothing runs.
+
+    The caller calls `end` whenever the run makes progress, and `next_ns` whenever it does not. A stall has two phases.
+    Until a timeout, or as long as more capacity is expected, the waiting pods are examined at growing intervals. After
+    that, the run goes on only for jobs that a queue, a filter or Kueue holds back on purpose.
+    """
 
     def __init__(self, world: World) -> None:
         self._world = world
         # If only the pods of traces cause events, nothing can make room once none of them runs.
         is_self_contained = world.is_event_driven and all(bare.is_trace for bare in world.jobs.bare)
         self._timeout_ns = 0 if is_self_contained else STALL_TIMEOUT_NS
+        # How long the current stall has lasted.
         self._stalled_ns = 0
         self._idle_since_ns: int | None = None  # since when no pod runs and no further capacity is expected
+        # The second phase. It starts anew whenever the number of unfinished pods, `_unfinished`, changes.
         self._deferral: Deferral | None = None
         self._unfinished = 0
 
@@ -239,6 +265,7 @@ def _planned_timeout_ns(world: World) -> int:
 
 
 def _finite_trace_pods(world: World) -> Ints:
+    """Return the pods of traces that have a finite run time."""
     rows = np.concatenate([np.zeros(0, dtype=np.int64), *(bare.rows for bare in world.jobs.bare if bare.is_trace)])
     return np.asarray(rows[world.kubelets.lifetime(rows) < LATEST_NS])
 

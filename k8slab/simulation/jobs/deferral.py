@@ -26,6 +26,7 @@ class Deferral:
     def __init__(self, world: World) -> None:
         self._world = world
         self._since_ns = world.clock.now()
+        # The distinct times at which the queue has asked to be called.
         self._planned_ns: set[int] = set()
 
     def next_ns(self) -> int | None:
@@ -33,6 +34,7 @@ class Deferral:
         world = self._world
         planned_ns = getattr(world.scheduler, "planned_ns", NEVER)
         keeps_waiting = world.clock.now() - self._since_ns < _PATIENCE_NS
+        # Waiting helps only if the queue has asked to be called again, or if a filter depends on the time.
         if planned_ns < NEVER:
             self._planned_ns.add(planned_ns)
             keeps_waiting |= len(self._planned_ns) <= _PATIENCE_CALLS

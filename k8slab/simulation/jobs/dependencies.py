@@ -16,7 +16,11 @@ from k8slab.simulation.runtime.world import World
 
 
 class Dependencies:
-    """Holds the pods of traces whose parents are unfinished. A parent is complete when all its pods have succeeded."""
+    """Delays the pods of traces whose parent jobs are unfinished. A job is finished when all its pods have succeeded.
+
+    The arrivals controller calls `_hold` for the pods that are due, and leaves out those for which it returns True.
+    `run_once` follows the journal, and lets these pods arrive when their last parent finishes. Jobs are keyed by name.
+    """
 
     name = "dependencies"
     rank: int = Rank.ARRIVALS - 1
@@ -24,6 +28,9 @@ class Dependencies:
     def __init__(self, world: World) -> None:
         self._state = world.state
         self._arrivals = world.arrivals
+
+        # Over all traces, `names` has the job of each pod, and `cells` has the position and text of each dependency
+        # cell.
         names: list[str] = []
         cells: list[tuple[int, str]] = []
         for trace in (part for part in world.workload_parts if isinstance(part, Workload)):
@@ -31,16 +38,21 @@ class Dependencies:
                 cells += [(len(names) + row, text) for row, text in filled_cells(trace.labels[DEPENDS_ON])]
             names += job_names(trace.labels, trace.names)
         parents = read_dependencies(names, cells, lambda row: "the workload")
+        # By job: the number of its unfinished pods, the number of its unfinished parents, and the jobs that wait for
+        # it.
         self._unfinished_pods = Counter(names)
         self._unfinished_parents = Counter({job: len(others) for job, others in parents.items()})
         self._children = defaultdict[str, list[str]](list)
         for job, others in parents.items():
             for parent in others:
                 self._children[parent].append(job)
+        # The job of each trace pod, by its row in the state.
         self._job_of: dict[int, str] = {}
         for pods in (world.state.pod_columns(bare.rows) for bare in world.jobs.bare if bare.is_trace):
             self._job_of.update(zip(pods.rows.tolist(), job_names(pods.labels, pods.names), strict=True))
+        # By job, the rows of its delayed pods.
         self._held = defaultdict[str, list[int]](list)
+        # The version of the state up to which the journal has been read.
         self._seen = world.state.version
         world.arrivals.hold = self._hold
         # Each job of a chain with run times of 0 takes further rounds within one time step.

@@ -6,6 +6,10 @@ An interval ends when another controller is due, or before a time step that the 
 a preemption, a watched node, a container fault or a job that it does not handle. The loop keeps its queue and timers
 between intervals, and reads them anew from the scheduler only if something else has changed the state. Taints that keep
 no job off a node do not count, because they change only the score index.
+
+To "load" the loop is to copy the scheduler's state into the arrays of `kernels.jobs.queue_loop`. The loop records its
+events, and `_apply` then replays them into the cluster state. The "score index" is the placement service's cache of
+node scores, from which the loop chooses nodes.
 """
 
 from __future__ import annotations
@@ -34,6 +38,7 @@ from k8slab.simulation.jobs.loop_inputs import EVENT_CODES, MODES, NO_CHOOSER, L
 from k8slab.simulation.jobs.node_chooser import node_chooser
 from k8slab.simulation.runtime.world import World
 
+# A gate is a callback that admits jobs to the queue. Only the subclass for Kueue has a real one.
 _NO_GATE: Final = CFUNCTYPE(None)(lambda: None)
 # Events per call, so that progress callbacks run regularly.
 MAX_EVENTS: Final = 32_768
@@ -45,7 +50,12 @@ _MAX_SKIPS: Final = 32
 
 
 class Loaded(NamedTuple):
-    """The arguments of `queue_loop.advance` that persist between intervals."""
+    """The arguments of `queue_loop.advance` that persist between intervals.
+
+    sort    : the callback with which the loop lets Python sort the queue
+    gate    : the callback that admits jobs to the queue
+    waiting : the jobs that the loop must add to its queue at the start of the next call
+    """
 
     loop: loop_state.Loop
     placing: loop_state.Placing
@@ -65,13 +75,15 @@ class QueueFastForwarder:
         self._service = service
         self._chooser = node_chooser(world)
         self._index_owner = service if self._chooser is None else self._chooser.service
+        # The loaded loop, or None if the loop cannot continue. Either result stays valid as long as
+        # `_current_conditions` returns `_conditions` and the state has `_version`. `fast_forward` sets all three.
         self._loaded: Loaded | None = None
-        # The conditions under which `_loaded` is current. If it is None, Python must make the next change.
         self._conditions: tuple[int, ...] = ()
         self._version = -1
         # The score index and the `_node_inputs` that `_loaded` was built from.
         self._index: object = None
         self._nodes: list[object] = []
+        # The events since the last load, the loads in a row that did not pay off, and the loads still to be skipped.
         self._events = _LEAST_EVENTS
         self._failures = self._skips = 0
         self.covers: tuple[ControllerPort, ...] = (world.arrivals, world.kubelets, world.workloads, scheduler)
@@ -91,10 +103,14 @@ class QueueFastForwarder:
         """Simulate the time steps before `before_ns`. Return False, with nothing changed, if none is simulated."""
         world = self._world
         now_ns = world.clock.now()
+
+        # End the interval when a controller that the loop does not simulate is due.
         controllers: list[ControllerPort] = [world.workloads, self._scheduler, *lookahead]
         for controller in controllers:
             if (due_ns := controller.next_ns(now_ns)) is not None:
                 before_ns = min(before_ns, due_ns)
+
+        # The interval must contain an arrival or a completion, and Python must first handle the pods that end now.
         arrival_ns = world.arrivals.next_ns(now_ns)
         completion_ns = (self._scheduler.progress or world.kubelets).next_ns(now_ns)
         has_events = any(at_ns is not None and at_ns < before_ns for at_ns in (arrival_ns, completion_ns))
@@ -102,6 +118,8 @@ class QueueFastForwarder:
             return False
         if not allow_pending and self._scheduler.waiting:
             return False
+
+        # Load the loop again if anything but harmless taints has changed since the last interval.
         conditions = self._current_conditions(watched_nodes)
         if conditions != self._conditions or (self._version != world.state.version and not self._follow_taints()):
             self._loaded = self._load(watched_nodes) if self._is_worth_loading() else None
@@ -115,6 +133,7 @@ class QueueFastForwarder:
         return advanced
 
     def _current_conditions(self, watched_nodes: Collection[int]) -> tuple[int, ...]:
+        """Return what the loop depends on besides the journal: the number of outage changes, and the watched nodes."""
         return self._world.kubelets.outage_transitions, *watched_nodes
 
     def _follow_taints(self) -> bool:
@@ -163,6 +182,8 @@ class QueueFastForwarder:
         view = self._index_owner.index_for(self._inputs.rows)
         if view is None:
             return None
+
+        # Judge the previous load, and skip more loads the longer they have not paid off.
         paid_off = self._events >= _LEAST_EVENTS + state.pod_count // _PODS_PER_EVENT
         self._failures = 0 if paid_off else self._failures + 1
         self._skips = min(self._failures // 2, _MAX_SKIPS)
@@ -185,6 +206,7 @@ class QueueFastForwarder:
         return self._inputs.new_loop(watched_nodes, MAX_EVENTS)
 
     def _advance(self, loaded: Loaded, before_ns: int, allow_pending: bool) -> bool:
+        """Run the loop, apply its events, and return whether it has simulated any time step."""
         queue_loop.advance(*loaded, before_ns, MAX_EVENTS, allow_pending)
         if self._chooser is not None and self._chooser.error is not None:
             raise self._chooser.error
@@ -195,9 +217,11 @@ class QueueFastForwarder:
         end_ns = self._end_ns(loop)
         if end_ns >= 0:
             self._apply(loop, end_ns, placing.chooser.devices[:count] if placing.chooser.address else None)
+            # The loop stores 1 + the job whose turn it is, so that 0 means none.
             self._scheduler.parts.tracker.turn = counts.item(loop_state.TURN) - 1
             if placing.scans:
-                # Scans leave the index stale. Counting finds the changed nodes without a sort; arrivals have node -1.
+                # The loop has scored all nodes for each pod instead of updating the index, so the changed nodes must be
+                # rescored. Counting finds them without a sort. The shift by 1 drops the arrivals, whose node is -1.
                 events_per_node = np.bincount(loop.events.node[:count] + 1)[1:]
                 rescore(placing.position[np.flatnonzero(events_per_node)], placing.scores)
         is_done = not counts[loop_state.RUNNING] and self._world.arrivals.next_ns(0) is None
@@ -221,11 +245,13 @@ class QueueFastForwarder:
         at_ns = loop.events.at_ns[:count]
         pods = loop.events.pod[:count]
         event_type = loop.events.event_type[:count]
+        # The loop has already handled the completions that the kubelets have scheduled until then.
         world.kubelets.take_before(end_ns + 1)
         self._change_state(loop, shared_devices)
         world.clock.sleep_until(end_ns)
         (bound,) = (event_type == BOUND).nonzero()
         world.kubelets.skip_journal()
+        # Only a gate can withdraw a running job, which unbinds its pods.
         if len(loop.state.gated):
             world.kubelets.stop(pods[event_type == loop_state.UNBOUND], end_ns)
         world.kubelets.started(pods[bound], at_ns[bound])
@@ -282,13 +308,16 @@ def queue_fast_forwarder(world: World, kind: type[QueueFastForwarder] = QueueFas
         from k8slab.simulation.jobs.preemptive_fast_forward import preemptive_fast_forwarder
 
         return preemptive_fast_forwarder(world, scheduler, service)
+    # The loop supports only some queue settings and run settings.
     if QUEUE_LOOP.unsupported([parts.queue, *world.settings]) or parts.queue.when_blocked not in MODES:
         return None
+    # It needs jobs, and models neither a policy that ignores capacity (`force`) nor admission by quotas (`gate`).
     if parts.force or world.arrivals.gate is not None or not parts.table.count:
         return None
     if world.parts.kueue is not None and world.parts.kueue.kueue.nodes is not None:
         return None  # Topology-aware admission reads the nodes, which the loop does not update in the state.
     progress = scheduler.progress
+    # It models the progress of jobs only without speeds, elastic jobs (which have a `nominal` size) and Kueue.
     if progress is not None and (progress.speeds or parts.table.nominal.any() or world.parts.kueue is not None):
         return None
     return kind(world, scheduler, service)

@@ -1,4 +1,9 @@
-"""Convert the job scheduler's state to the inputs of `kernels.jobs.queue_loop`."""
+"""Convert the job scheduler's state to the inputs of `kernels.jobs.queue_loop`.
+
+`kernels.jobs.loop_state` documents each array that is built here. J is the number of jobs, P of pods and S of shapes.
+Jobs have the same "shape" if they have equal pods, node constraints, topology keys and priorities, so that either all
+of them fit or none does. A pod's "row" is its index in the cluster state.
+"""
 
 from __future__ import annotations
 
@@ -76,6 +81,8 @@ class LoopInputs:
         first = table.first[: table.count].copy()
         size = table.size[: table.count].copy()
 
+        # The pods of workloads and irregular pods need Python. A job is handled if it has no such pod and needs all
+        # its pods.
         needs_python = state.pod_owner >= 0
         needs_python[members] |= self._parts.model.irregular_pods(members, first)
         self.handled: Mask = (table.min_count[: table.count] == size) & ~table.per_job(np.logical_or, needs_python)
@@ -111,6 +118,7 @@ class LoopInputs:
         """Return bool[J]: the jobs whose pods arrive at different times."""
         table = self._parts.table
         at_ns, arriving = self._world.arrivals.ahead(NEVER)
+        # The pods that have already arrived count as arriving at -1.
         arrival_ns = np.full(self._world.state.pod_count, -1)
         arrival_ns[arriving] = at_ns
         return table.per_job(np.minimum, arrival_ns) < table.per_job(np.maximum, arrival_ns)
@@ -125,16 +133,21 @@ class LoopInputs:
         """Return the shape of each job, int64[J], and set `_singles`."""
         table = self._parts.table
         jobs = slice(len(first))
+
+        # Each key is an array with one value per job. Jobs that agree in all keys have the same shape.
         node_class = self._parts.model.needs.node_class[members[first]]
         keys = [*table.total[jobs].T, node_class, table.topology[jobs], table.priority[jobs], self.handled]
         if len(members) > len(first):
             # Only the last pod of a handled gang can differ, so it and the total determine all requests.
             last = members[np.minimum(first + size, len(members)) - 1]
             keys += list(self._world.state.pod_request[last].T)
+        # Keys that are equal for all jobs are dropped, to save time. `samples` has one job of each shape.
         varying = [key for key in keys if (key != key[0]).any()]
         shape, samples = group_equal_rows(np.column_stack([size, *varying]))
+
+        # `_singles` gets one pod for each handled shape that consists of a single pod, by ascending priority. Only such
+        # jobs can preempt.
         singles = table.leaders(samples[(size[samples] == 1) & self.handled[samples]])
-        # One pod for each shape of a single pod, by ascending priority. Only these can preempt.
         self._singles = singles[np.argsort(self._world.state.pod_priority[singles], kind="stable")]
         return np.asarray(shape, dtype=np.int64)
 
@@ -142,6 +155,7 @@ class LoopInputs:
         """Return the waiting jobs, or None unless the loop handles each of them and all their pods wait."""
         if len(self._scheduler.queue):
             return None  # pods that belong to no job get freed capacity first
+        # A job that has changed since the constant inputs were built is no longer handled.
         changed = self._parts.model.changed_jobs
         self.handled[[job for job in changed if job < len(self.handled)]] = False
         changed.clear()
@@ -161,6 +175,7 @@ class LoopInputs:
         # The first entry is for jobs without a topology key, and has one domain with all nodes.
         by_key = [model.domains_by(key)[0] for key in range(-1, len(self._parts.table.topology_keys))]
         all_nodes = by_key[0].nodes
+        # The node lists of all keys are concatenated below, so each key's bounds are shifted to the start of its list.
         bounds = [domains.bounds + number * state.node_count for number, domains in enumerate(by_key)]
         stop_nodes = self._world.kubelets.unreachable(all_nodes)
         stop_nodes[list(watched_nodes)] = True
@@ -198,9 +213,11 @@ class LoopInputs:
         """Return a loop in which jobs pay their start costs and keep their saved work, or None if it cannot."""
         jobs = loop.jobs
         estimate_ns = jobs.estimate_ns[: len(jobs.first)]
-        # A pass computes the time left in float64.
+        # A scheduling pass computes the time left in float64, which would round estimates that are this large.
         if ((estimate_ns > 2**52) & (estimate_ns < NEVER)).any():
             return None
+
+        # For the waiting pods, replace the run times and the estimates by the time that remains, with start costs.
         waits = self._world.state.pod_node[self.rows] < 0
         pods = self.rows[waits]
         job_of = jobs.job_of[pods]
@@ -209,11 +226,14 @@ class LoopInputs:
         expected_ns = progress.time_to_do_ns(pods, estimate_ns[job_of])
         estimate_ns = estimate_ns.copy()
         estimate_ns[job_of] = expected_ns
-        # The loop has one estimate for each job.
+        # The loop has one estimate for each job, so Python must handle the pods whose estimate differs from their
+        # job's.
         loop.conditions.stop_pods[pods[expected_ns != estimate_ns[job_of]]] = True
         if loop.conditions.stop_pods[self._scheduler.waiting_rows].any():
             return None
-        # An interrupted job is always expected to resume now, so its expected end is only a lower bound.
+
+        # An interrupted job is always expected to resume now, so its expected end moves with the time. The loop may
+        # therefore use only shadow times (the times that backfilling reserves for a blocked job) before that end.
         running = loop.running.row[: loop.state.counts[loop_state.RUNNING]]
         interrupted = running[progress.resume_ns[self._parts.table.job_of[running]] == NEVER]
         first_moving_ns = int(loop.state.expected_ns[interrupted].min(initial=NEVER))
@@ -260,6 +280,7 @@ class LoopInputs:
         stops[self.staggered[np.isin(job_of[self.staggered], job_of[started])]] = True
         stops |= is_terminating(state)
         stops |= self._world.kubelets.at_risk() & (state.pod_node < 0)
+        # If one pod of a job is on a stop node, Python handles all bound pods of that job.
         if stop_nodes.any():
             jobs = self._parts.table.jobs_of(bound)
             on_stop_node = stop_nodes[state.pod_node[bound]]
@@ -294,15 +315,20 @@ class LoopInputs:
             failed_at=zeros(shapes),
             no_spare_at=zeros(shapes),
         )
+
+        # Count the pods of staggered jobs that have already arrived.
         arrived_early = np.intersect1d(self.staggered, state.pending_rows())
         np.add.at(new.arrived, self._jobs.job_of[arrived_early], 1)
-        # A sorted array is a heap.
+
+        # Fill the heap of completions: row 0 has the times and row 1 the pods. A sorted array is a valid heap.
         progress = self._scheduler.progress
         due_ns = self._world.kubelets.due_ns(bound) if progress is None else progress.end_ns(bound)
         order = np.argsort(due_ns, kind="stable")
         new.timers[0, : len(bound)] = due_ns[order]
         new.timers[1, : len(bound)] = bound[order]
         new.counts[loop_state.TIMERS] = len(bound)
+
+        # Copy the expected ends of the running pods, and the blocked job that must start next, stored as 1 + the job.
         rows, end_ns = self._expected_ends()
         new.expected_ns[rows] = end_ns
         new.counts[loop_state.RUNNING] = len(rows)
@@ -315,6 +341,7 @@ class LoopInputs:
         """Return the score index as the loop reads it. `view` has the columns of `rows`."""
         state = self._world.state
         index = view.scores
+        # The loop needs to know which GPU units each bound pod has, so that it can free them.
         if index.gpus is not None:
             bound = state.pod_node >= 0
             held = zeros(state.pod_count, index.gpus.free.shape[1])
@@ -324,6 +351,7 @@ class LoopInputs:
         position[view.node_rows] = np.arange(len(view.node_rows))
         column = zeros(state.pod_count)
         column[self.rows] = view.columns
+        # A copy of the index for one request class, with which the loop scores all nodes for a single pod.
         single = index._replace(amount=index.amount[:, :, :1].copy())
         random_ties, seed = view.tie_break
         return Placing(
@@ -349,6 +377,7 @@ class LoopInputs:
 def _shape_bits(shape: Ints) -> Ints:
     """Return int64[S]: a bit of its own for each of the most frequent shapes, and SHARED_BIT for the others."""
     frequency_rank = _ranks(np.argsort(-np.bincount(shape)))
+    # SHARED_BIT is the highest bit, so all shapes from that rank on get it.
     return np.asarray(1 << np.minimum(frequency_rank, loop_state.SHARED_BIT.bit_length() - 1))
 
 
@@ -359,9 +388,11 @@ def _event_buffer(size: int) -> EventBuffer:
 
 
 def _initial_order(parts: QueueParts, progress: JobProgress | None) -> _InitialOrder:
+    """Return the order of all jobs, and whether the loop must sort them again as time passes."""
     queue = parts.queue
     table = parts.table
     jobs = np.argsort(table.submit_ns[: table.count], kind="stable")
+    # The loop implements this fair order itself, and needs only each tenant's jobs in the order of submission.
     if queue.order is dominant_share and queue.when_blocked == "skip":
         by_tenant = jobs[np.argsort(table.tenant[jobs], kind="stable")]
         return _InitialOrder(loop_state.BY_SHARE, jobs, scan_order=by_tenant, reorders=False)
@@ -386,6 +417,7 @@ def sort_jobs(parts: QueueParts, inputs: OrderInputs, jobs: Ints) -> tuple[Ints,
 
 
 def _ranks(order: Ints) -> Ints:
+    """Invert a permutation: return the position of each item in `order`."""
     ranks = np.empty_like(order)
     ranks[order] = np.arange(len(order))
     return ranks

@@ -1,7 +1,12 @@
 """Choose nodes for the compiled queue loop under a policy with GPU scores or per-node scores.
 
-The loop keeps a score index for the rest of the policy, and calls `NodeChooser` for each pod. The other scores are
-computed from the loop's free capacity alone, so a time step that the loop discards leaves nothing to undo here.
+The loop normally takes the best node from the score index, a cache of each node's built-in scores. Some scores cannot
+be cached there. The policy is then split: the index keeps the scores that it supports, and for each pod the loop calls
+back into `NodeChooser`, which adds the other scores and picks the node. The two sides exchange data through the arrays
+of a `kernels.jobs.chooser.Chooser`.
+
+The other scores are computed from the loop's free capacity alone, so a time step that the loop discards leaves nothing
+to undo here. An "encoded" score is a score as the index stores it: the sum of the built-in scores plus a constant.
 """
 
 from __future__ import annotations
@@ -45,7 +50,7 @@ class _Scores(Protocol):
 
 
 class _DeviceScores:
-    """The scores of the FGD policies."""
+    """The scores of the GPU fragmentation (FGD) policies. `cpu` is the index of the CPU among the resources."""
 
     def __init__(self, devices: ScoredDevices, cpu: int, seed: int) -> None:
         self._devices = devices
@@ -61,21 +66,26 @@ class _DeviceScores:
 
 
 class _PluginScores:
-    """Per-node scores.
+    """The scores of per-node plugins.
 
-    offset : what to add to a score as the index stores it, the encoded score, to get the sum of the built-in scores
+    offset : what to add to an encoded score to get the sum of the built-in scores
     """
 
     def __init__(self, inputs: node_plugins.NodePlugins, allocatable: Ints, offset: float) -> None:
         self._inputs = inputs
         self._allocatable = allocatable
         self._offset = offset
+        # The plugins read a matrix whose first R rows are the allocatable amounts, and whose next R rows are the
+        # requested amounts. This is a view of the requested amounts.
         self._requested = inputs.nodes[len(allocatable) : 2 * len(allocatable)]
 
     def total(self, loop: Loop, sample: int, encoded: Floats) -> Floats:
         inputs = self._inputs
         total = inputs.total[: len(encoded)]
         np.add(encoded, self._offset, out=total)
+
+        # Copy the loop's state to the plugins' inputs: the requested amounts, each GPU's free fraction and the time in
+        # s.
         np.subtract(self._allocatable, loop.free.resources.T, out=self._requested)
         if inputs.gpus.shape[1]:
             np.divide(loop.free.gpus, np.maximum(loop.needs.gpu_size, 1)[:, None], out=inputs.gpus)
@@ -84,6 +94,7 @@ class _PluginScores:
         return total
 
     def device(self, loop: Loop, sample: int, pod: int, node: int) -> int:
+        # The plugins choose a GPU when they learn of a binding. So bind the pod in a copy, and see which GPU it got.
         trial = Gpus(
             free=loop.free.gpus.copy(),
             size=loop.needs.gpu_size,
@@ -105,6 +116,7 @@ class NodeChooser:
     """
 
     def __init__(self, world: World, indexed: Policy) -> None:
+        """`indexed` is the part of the run's policy that the score index computes."""
         self._world = world
         self._indexed = indexed
         self.service = PlacementService(indexed, world.state, seed=world.streams.seed)
@@ -116,7 +128,8 @@ class NodeChooser:
         self._follows_estimate = False
         # The loop has only the callback's address, so this reference keeps the callback alive.
         self._function = CFUNCTYPE(None)()
-        # What `_scores` was built from: the estimate, the `bonus` array of the score index, and `_scored_attributes`.
+        # What `_scores` was built from, as of the last `load`: the estimate of the workload, an array that identifies
+        # the score index, and the result of `_scored_attributes`.
         self._estimate: object = None
         self._index: object = None
         self._nodes: list[object] = []
@@ -135,8 +148,9 @@ class NodeChooser:
         if estimate is None or any(spec.adjustments for spec in nodes.bound_specs):
             return None
         scored_nodes = _scored_attributes(nodes, loop, with_taints=self.reads_taints)
-        # The scores are reused while their inputs stay the same. Only the identity of `bonus` matters here: another
-        # array shows that the score index was replaced or resized.
+
+        # The scores are reused while their inputs stay the same. The index has a new `bonus` array whenever it is
+        # replaced or resized, so the identity of that array tells whether the index is still the same.
         if scored_nodes != self._nodes or estimate is not self._estimate or view.scores.bonus is not self._index:
             self._scores = self._new_scores(replace(nodes, bound=None), rows, view, loop)
         self._estimate = estimate
@@ -148,6 +162,8 @@ class NodeChooser:
         # The scores become stale when the estimate is renewed, so the loop must stop at the pod that renews it.
         if self._follows_estimate and (pod := state.first_to_renew_estimate(loop.conditions.arriving)) >= 0:
             loop.conditions.stop_pods[pod] = True
+
+        # Build the arrays that the loop shares with `_call`, and give the loop the address of the callback.
         sample_of = np.zeros(state.pod_count, dtype=np.int64)
         sample_of[rows] = np.arange(len(rows))
         chooser = Chooser(
@@ -162,6 +178,7 @@ class NodeChooser:
         return chooser._replace(address=cast(self._function, c_void_p).value or 0)
 
     def _new_scores(self, nodes: NodeColumns, rows: Ints, view: IndexView, loop: Loop) -> _Scores | None:
+        """Build the scores that the index lacks, or return None if they cannot be computed from the loop's state."""
         world = self._world
         policy = world.policy
         pods = world.state.pod_columns(rows)
@@ -171,6 +188,8 @@ class NodeChooser:
             if self._follows_estimate and SPEC_LABEL in pods.labels:
                 return None
             return self._plugin_scores(policy.snapshot(nodes, pods), view, loop)
+
+        # Without per-node plugins, the policy has GPU scores.
         if cannot_score_devices(nodes, split_device_plugins(policy, nodes)[2]):
             return None
         _, _, devices = scan_inputs(policy, nodes, pods)
@@ -186,15 +205,17 @@ class NodeChooser:
         if problem is None or (self._world.parts.progress is not None and encoder.layout.pod_attributes):
             return None
         inputs = encoder.encode(problem)
+        # The plugins must read either no GPUs, or as many GPUs per node as the loop tracks.
         if inputs.gpus.shape[1] not in (0, loop.free.gpus.shape[1]):
             return None
-        # The index adds two constants to every score: 1, because it stores 0 for an infeasible node, and a shift that
-        # keeps scores from being negative. Its `bonus` is the problem's `bonus` plus that shift, so any node gives the
-        # shift.
+        # Find the constant in the encoded scores. It is 1, because the index stores 0 for an infeasible node, plus a
+        # shift that keeps scores from being negative. `bonus` is a fixed part of each node's score, and the index has
+        # added the shift to it. So the shift is the difference of the two `bonus` arrays at any node.
         added = 1.0 + view.scores.bonus[0] - problem.bonus[view.node_rows[0]]
         return _PluginScores(inputs, snapshot.nodes.allocatable.copy(), inputs.offset - added)
 
     def _call(self, loop: Loop, chooser: Chooser, scores: _Scores, sample_of: Ints) -> None:
+        """Answer one call of the loop: read the pod from `chooser.message`, and write its node and GPU there, or -1."""
         message = chooser.message
         message[NODE] = message[DEVICE] = -1
         try:
@@ -205,6 +226,7 @@ class NodeChooser:
             if node == node_plugins.FAILED:
                 loop.state.counts[STOPPED] = True  # Python repeats the time step, and reports the plugin's error.
             elif node >= 0:
+                # Only a pod that requests a part of one GPU needs a choice of device.
                 if loop.free.gpus.shape[1] and 0 < loop.needs.gpu_request.item(pod) < loop.needs.gpu_size.item(node):
                     message[DEVICE] = scores.device(loop, sample, pod, node)
                 message[NODE] = node

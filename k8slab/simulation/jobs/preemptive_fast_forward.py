@@ -1,6 +1,10 @@
 """Fast-forward a preemptive queue through intervals in which no other controller acts.
 
 Invariant. The journal, the events and the progress of the jobs equal those of a step-by-step run.
+
+`_load` copies the scheduler's state into the arrays of `kernels.jobs.preemptive_loop`. The loop records its events, and
+`_apply` replays them into the cluster state. The queue's order, and its timer (the function that says when the next
+scheduling pass is due), run as recorded programs; see `recording`.
 """
 
 from __future__ import annotations
@@ -39,7 +43,12 @@ MAX_STEPS: Final = 32_768
 
 
 class _Loaded(NamedTuple):
-    """The arguments of `preemptive_loop.advance` that persist between intervals."""
+    """The arguments of `preemptive_loop.advance` that persist between intervals.
+
+    queue     : the recorded order and timer, and the loop's scratch arrays
+    work      : the progress of each job
+    set_speed : the callback with which the loop asks Python for the speed of a job that starts
+    """
 
     loop: loop_state.Loop
     placing: loop_state.Placing
@@ -157,6 +166,7 @@ class PreemptiveFastForwarder:
         if view is None:
             return None
         loop = inputs.new_loop(watched_nodes=(), max_events=MAX_EVENTS)
+        # The queue of a preemptive loop has the running jobs as well as the waiting ones, in their last order.
         jobs = np.array([*progress.running, *waiting], dtype=np.int64)
         loop.state.queue[: len(jobs)] = jobs[np.argsort(progress.position[jobs])]
         loop.state.counts[loop_state.QUEUED] = len(jobs)
@@ -205,6 +215,7 @@ class PreemptiveFastForwarder:
             submit_ns=table.submit_ns,
             duration_ns=table.duration_ns,
             gpus=table.total @ milli_units(table.resources) / MILLI_PER_GPU,
+            # -1 means that jobs take no periodic checkpoints.
             interval_ns=-1 if checkpoints.interval_ns is None else checkpoints.interval_ns,
             start_cost_ns=start_cost_ns,
             restart_cost_ns=restart_cost_ns,
@@ -241,7 +252,10 @@ class PreemptiveFastForwarder:
         )
 
     def _apply(self, loaded: _Loaded, active_before: Ints) -> None:
-        """Replay the events into the state, and update the covered controllers."""
+        """Replay the events into the state, and update the covered controllers.
+
+        active_before : the jobs that waited or ran when the interval began
+        """
         world = self._world
         loop = loaded.loop
         counts = loop.state.counts
@@ -257,6 +271,9 @@ class PreemptiveFastForwarder:
         world.kubelets.skip_journal()
         world.workloads.skip_journal()
         world.arrivals.advance(int(np.count_nonzero(event_type == ADDED)))
+
+        # Copy back the progress of the jobs that had an event, except those that both arrived and ended in the
+        # interval.
         active = np.union1d(active_before, loaded.active_jobs)
         changed = active[np.isin(active, loop.jobs.job_of[loop.events.pod[:count]])]
         self._progress.import_work(changed, loaded.work.saved_ns, loaded.work.end_ns)

@@ -1,6 +1,11 @@
 """Record the NumPy operations of a queue's order or timer, so that a kernel can repeat them.
 
-The function is called once. Attributes that never change are real arrays of all jobs, and other attributes are symbols.
+The function is called once, with a stand-in for all jobs. Attributes that never change are real arrays, so NumPy
+evaluates the operations on them at once. Any other attribute is a `_Symbol`, and each operation on a symbol appends an
+instruction to the program. Instruction i writes register i, which has one value per job.
+
+For example, `job.wait_s / job.estimate_s` becomes three instructions: register 0 loads the input wait_s, register 1
+loads the constant column of estimates, and register 2 divides register 0 by register 1.
 """
 
 from __future__ import annotations
@@ -65,14 +70,18 @@ class _Recorder:
 
     def __init__(self, jobs: int) -> None:
         self.jobs = jobs
+        # The register of each instruction, and the number of each scalar constant. Both are in the order of insertion.
         self.code: dict[_Instruction, int] = {}
         self.constants: dict[float, int] = {}
+        # The arrays with one fixed value per job.
         self.columns: list[Any] = []
 
     def add(self, operation: int, *operands: int) -> int:
+        """Append an instruction unless it exists, and return its register."""
         return self.code.setdefault(_Instruction(operation, *operands), len(self.code))
 
     def register(self, value: Any) -> int:
+        """Return the register that holds a symbol, a scalar or an array with one number per job."""
         if isinstance(value, _Symbol):
             return value.register
         array = np.asarray(value)
@@ -87,7 +96,14 @@ class _Recorder:
         return self.add(expressions.COLUMN, len(self.columns) - 1)
 
     def steady(self, results: list[int]) -> int:
-        """Return the register for `Program.steady`, which says whether a job's results change while it waits."""
+        """Return the register for `Program.steady`, which says whether a job's results change while it waits.
+
+        The register holds one of three values for each job, so that the loop can skip needless sorts:
+
+        - CONSTANT_RESULTS: no result changes.
+        - BY_POSITION: only the last result changes, and it is the job's position in the queue.
+        - CHANGING: any other case.
+        """
         code = list(self.code)
         # Whether each register changes while a job waits. Of the job's attributes, only wait_s and position change.
         changes: list[bool] = []
@@ -179,6 +195,8 @@ def record(function: Callable[[Any], Any] | None, table: JobTable) -> Program | 
     if inputs.read_share or (function is not None and not results):
         return None
     steady = recorder.steady(results)
+
+    # Convert the recording to arrays. The registers of constants are filled once, in the order of their numbers.
     code = np.array(list(recorder.code), dtype=np.int64).reshape(-1, 4)
     columns = np.array(recorder.columns, dtype=np.float64).reshape(-1, table.count)
     registers = np.empty((len(code), table.count))

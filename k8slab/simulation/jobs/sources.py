@@ -52,6 +52,7 @@ class JobSources:
         return table
 
     def _running_peers(self, rows: Ints, table: JobTable) -> Ints:
+        """Return the bound pods without a workload or a job that belong to a gang of one of the pods `rows`."""
         bound = np.flatnonzero((self.state.pod_node >= 0) & (self.state.pod_owner < 0))
         bound = bound[table.jobs_of(bound) < 0]
         if not len(bound):
@@ -64,6 +65,7 @@ class JobSources:
         """Return those of the pods that belong to a workload and form jobs."""
         specs = map(self._workloads.spec, range(len(self._workloads.names)))
         forms_jobs = [spec.kind == "Job" or (GANG in spec.labels and spec.kind != "DaemonSet") for spec in specs]
+        # The last entry is for the owner -1, a pod without a workload.
         return np.asarray(rows[np.array([*forms_jobs, False])[self.state.pod_owner[rows]]])
 
     def register(self, table: JobTable, rows: Ints, arrival_ns: Ints | int) -> Ints:
@@ -71,6 +73,9 @@ class JobSources:
         added = self.owned_job_pods(rows)
         at_ns = np.full(len(rows), arrival_ns)[np.isin(rows, added)]
         pods = self.state.pod_columns(added)
+
+        # Handle the pods gang by gang. A negative key groups the pods without a gang, each of which becomes its own
+        # job.
         keys = gang_keys(pods.labels.get(GANG), pods.namespaces)
         for key in np.unique(keys).tolist():
             (group,) = (keys == key).nonzero()
@@ -91,6 +96,7 @@ class JobSources:
         kept = np.delete(members, np.flatnonzero(is_lost)[: len(rows)])
         pods = state.pod_columns(np.concatenate([kept, rows]))
         table.set_pods(job, pods)
+        # Until one of its pods has started, a gang without an explicit minimum needs all its pods.
         has_min_count = MIN_COUNT_LABEL in pods.labels and (pods.labels[MIN_COUNT_LABEL].codes >= 0).any()
         if not has_min_count and (state.pod_last_node[members] < 0).all():
             table.min_count[job] = len(pods)

@@ -16,6 +16,7 @@ from k8slab.domain.notices import Notice, emit_warnings
 from k8slab.errors import InputError, UnknownName
 from k8slab.units import counted, duration_ns
 
+# The key of `local_queues` for all jobs that match no LocalQueue.
 _OTHERS: Final = "*"
 # The notices of the dump that concern Kueue's objects too.
 _KEPT: Final = ("forbidden-kind", "damaged-file", "replaced", "kustomization", "other-document")
@@ -130,6 +131,10 @@ class Kueue:
         key = queue or tenant
         if key in self.local_queues:
             return self.local_queues[key]
+
+        # A job that names no queue uses the only or the default LocalQueue in its tenant's namespace, unless a
+        # LocalQueue has the tenant's name. Any other job that matches no LocalQueue uses the entry "*", if there is
+        # one.
         in_namespace = [name for name in self.config.local_queues if name.startswith(f"{tenant}/")]
         if not queue and in_namespace and not self._named(tenant, tenant):
             if len(in_namespace) == 1:
@@ -142,6 +147,7 @@ class Kueue:
         return self._find(key, tenant, f"It is a {'queue' if queue else 'tenant'} of the jobs. {remedy}")
 
     def _named(self, name: str, namespace: str) -> list[str]:
+        """Return the LocalQueues that a name can mean: exact matches, or else that name in any namespace."""
         known = self.config.local_queues
         exact = [full_name for full_name in (name, f"{namespace}/{name}") if full_name in known]
         return exact or [full_name for full_name in known if full_name.endswith(f"/{name}")]

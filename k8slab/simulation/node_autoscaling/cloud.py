@@ -1,4 +1,9 @@
-"""A simulated cloud provider with boot times, launch failures and billing from launch to termination."""
+"""A simulated cloud provider with boot times, launch failures and billing from launch to termination.
+
+The node autoscalers request nodes from `Cloud`. Each successful launch creates a `Lease`. The node is "upcoming" while
+it boots, and then "joins" the cluster: the calendar calls `run_once`, which adds it to the state. A group is identified
+by its index in `Cloud.groups`, and a node by its row in the cluster state.
+"""
 
 from __future__ import annotations
 
@@ -69,8 +74,9 @@ class PriceSteps(NamedTuple):
     def cost_until(self, times_ns: Ints) -> Floats:
         """Return what one node costs from time 0 until each of these times."""
         step = np.searchsorted(self.at_ns, times_ns, side="right") - 1
-        before = np.append(0.0, np.cumsum(np.diff(self.at_ns) * self.per_hour[:-1]))
-        return np.asarray((before[step] + (times_ns - self.at_ns[step]) * self.per_hour[step]) / _HOUR_NS)
+        # For each price step, the sum of price times duration over all earlier steps.
+        before_step = np.append(0.0, np.cumsum(np.diff(self.at_ns) * self.per_hour[:-1]))
+        return np.asarray((before_step[step] + (times_ns - self.at_ns[step]) * self.per_hour[step]) / _HOUR_NS)
 
 
 class _LaunchSampler:
@@ -110,6 +116,7 @@ class Cloud:
         self._world = world
         self._state = world.state
         self.node_groups = groups
+        # The DaemonSets from which the overhead in `_groups` was computed. The property `groups` renews both.
         self._daemon_sets = _daemon_sets(world)
         self._has_daemons = bool(self._daemon_sets)
         for group in groups:
@@ -125,19 +132,25 @@ class Cloud:
         self._name_counters = [group.first_size for group in groups]
         # A heap of (join time, launch number, lease). The launch number breaks ties.
         self._booting: list[tuple[int, int, Lease]] = []
+        # By group, the number of leases in `_booting`.
         self._upcoming = np.zeros(len(groups), dtype=np.int64)
+        # The failures that `take_failures` has not yet returned.
         self._failures: list[LaunchFailure] = []
+        # The latest launch number.
         self._order = 0
+        # By group, the periods in which launches fail.
         self._rejections_ns: list[list[range]] = [[] for _ in groups]
         self.price_steps: dict[int, PriceSteps] = {}
         self.leases: list[Lease] = []
         self._lease_by_node: dict[int, Lease] = {}
+        # The group of each node row, or -1. It may be longer than the number of nodes; see `group_of`.
         self._group_of = self._initial_groups()
         for row in np.flatnonzero(self._group_of >= 0).tolist():
             self._add_lease(Lease(int(self._group_of[row]), 0, 0, NEVER, row))
         self._check_sizes()
 
     def _initial_groups(self) -> Codes32:
+        """Return the group of each initial node by its labels, or -1. MEMBER_LABEL takes precedence."""
         groups = np.full(self._state.node_count, -1, dtype=np.int32)
         for key in (GROUP_LABEL, MEMBER_LABEL):
             column = self._state.node_label(key)
@@ -168,6 +181,7 @@ class Cloud:
     @property
     def groups(self) -> tuple[ManagedGroup, ...]:
         """The node groups. After an update of a DaemonSet or of a price, this is a new tuple."""
+        # An update replaces the spec of a DaemonSet, so comparing identities finds it.
         if self._has_daemons and not all(map(is_, current := _daemon_sets(self._world), self._daemon_sets)):
             self._daemon_sets = current
             self._groups = tuple(
@@ -285,19 +299,23 @@ class Cloud:
 
         Before that time, no other node joins, no two nodes join at once, and no join makes a controller act.
         """
+        # The first entry of the heap has the earliest join time.
         if not self._booting or self._booting[0][0] >= before_ns:
             return [], before_ns
         joins: list[JoiningNode] = []
+        # A copy, because the names are only predicted here.
         counters = [*self._name_counters]
         row = self._state.node_count
         for at_ns, _, lease in sorted(entry for entry in self._booting if entry[0] < before_ns):
             template = self.groups[lease.group].template
+            # A join needs Python if it creates DaemonSet pods or GPU devices, or coincides with the previous join.
             unsupported = self._has_daemons or self._has_devices[lease.group] or (joins and joins[-1].at_ns == at_ns)
             if at_ns >= before_ns or unsupported or not may_join(template):
                 return joins, min(before_ns, at_ns)
+            # The interval must also end when the new node's first fault or warning is due.
             if self._world.on_join:
                 name = self._new_name(lease.group, counters)
-                node = row + len(joins), name, {**template.labels, HOSTNAME: name}, at_ns
+                node = row + len(joins), name, {**template.labels, HOSTNAME: name}, at_ns  # the arguments of `predict`
                 before_ns = min(before_ns, *(watcher.predict(*node) for watcher in self._world.on_join))
             joins.append(JoiningNode(at_ns, template))
         return joins, before_ns

@@ -48,6 +48,7 @@ _DURATION_FIELDS: Final = (
 )  # fmt: skip
 # By argument: the resource that it limits, and its unit in base units.
 _TOTALS: Final = {"cores_total": (CPU, 1000), "memory_total": (MEMORY, 2**30)}
+# Larger limits are cut to this value, so that they fit in int64 in base units.
 _LARGEST_TOTAL: Final = 2**32
 _GROUPS_EXAMPLE: Final = 'groups=[{"name": "general", "instance_type": "general-16", "min_size": 1, "max_size": 10}]'
 Class = TypeVar("Class", bound=type)
@@ -491,6 +492,7 @@ class ClusterAutoscaler:
     def _build_expander(
         self, cloud: Cloud, world: World, nodes: Callable[[], int]
     ) -> Callable[[Options], ExpansionOption | None]:
+        """Return the function that chooses among scale-up options. `nodes` returns the current size of the cluster."""
         rng = world.streams.generator(f"expander/{self.name}")
         filters: dict[str, Callable[[Options], list[ExpansionOption]]] = {
             "least-waste": expanders.least_waste,
@@ -499,6 +501,7 @@ class ClusterAutoscaler:
             "priority": lambda options: expanders.priority(options, self._parse_priorities()),
             "price": lambda options: expanders.price(options, _pricing(options, cloud, nodes())),
         }
+        # The last step always chooses at random, so "random" needs no filter.
         chain = Chain[ExpansionOption](
             [filters[name] for name in self.expander if name != "random"],
             lambda remaining: remaining[int(rng.integers(len(remaining)))] if remaining else None,
@@ -558,6 +561,7 @@ def _parse_range(value: object, where: str) -> tuple[int, int]:
 
 
 def _pricing(options: Options, cloud: Cloud, cluster_size: int) -> Pricing:
+    """Return the inputs of the price expander. Upstream's reference pod of 500m and 500Mi damps its scores."""
     nodes = {group.name: group.price_per_hour for group in cloud.groups}
     pods = {
         name: _pod_price(shape.cpu_milli, shape.memory_bytes)

@@ -140,6 +140,7 @@ class InstanceType:
         """
         amounts = self.amounts()
         listed = {name: amount(name, value) for name, value in (self.capacity or {}).items()}
+        # The CPU is rounded up to whole cores.
         return {**amounts, CPU: -(-amounts[CPU] // 1000) * 1000, **listed}
 
     def vector(self, schema: ResourceSchema) -> Ints:

@@ -130,6 +130,7 @@ class SpotInterrupter:
         self._replacements = _ensure_replacements(world, nodes)
         self._steps: list[_Step] = []
         self._sequence = count()
+        # With `together`, the times of the events that can interrupt the nodes of each offering, drawn on first use.
         self._events_ns: dict[_Offering, Ints] = {}
         # A key of `rates` is an instance type, a zone, or "type/zone".
         known = {name for offering in spot_offerings(world, fault) for name in (*offering, "/".join(offering))}
@@ -163,6 +164,7 @@ class SpotInterrupter:
             shared = world.streams.generator(f"faults/{fault.name}/{offering.instance_type}/{offering.zone}")
             self._events_ns[offering] = draw_poisson_times(per_ns / fault.together, world.until_ns, shared)
         events_ns = self._events_ns[offering]
+        # Draw how many events the node survives. It is interrupted by the next event after those since it joined.
         survived = int(rng.geometric(fault.together)) - 1
         event = int(np.searchsorted(events_ns, joined_ns, side="right")) + survived
         return int(events_ns[event]) if event < len(events_ns) else NEVER

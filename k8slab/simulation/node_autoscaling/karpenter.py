@@ -1,4 +1,8 @@
-"""The user-facing configuration of Karpenter and its node pools, and the construction of its controller."""
+"""The user-facing configuration of Karpenter and its node pools, and the construction of its controller.
+
+The simulated cloud knows only node groups, so each pool is divided into groups: one for each combination of instance
+type, zone and choice of labels. Karpenter chooses a group for each node that it launches.
+"""
 
 from __future__ import annotations
 
@@ -303,11 +307,14 @@ class NodePool:
         if types and unknown:
             raise UnknownName("instance type label", min(unknown), sorted(described), f"In {self}, min_values.")
         drifted_names = {instance_type.name for instance_type in drifted}
+
+        # The initial nodes of a drifted type belong to its drifted groups, and not to its regular ones.
         current = {name: count for name, count in self.initial.items() if name not in drifted_names}
         groups = self._groups_of(types, current)
         for instance_type in drifted:
             count = self.initial.get(instance_type.name, 0)
-            # The nodes of a dump come with their own zones and labels, so one group holds all of a type.
+            # A type without initial nodes describes nodes of a dump. They have their own zones and labels, so one group
+            # can hold them all.
             layout = self if count else replace(self, zones=(), label_choices=None)
             for group in layout._groups_of([instance_type], self.initial):
                 labels = {**group.labels, DRIFTED_LABEL: "true"}
@@ -315,11 +322,13 @@ class NodePool:
         return tuple(groups)
 
     def _groups_of(self, types: Sequence[InstanceType], initial: Mapping[str, int]) -> list[NodeGroup]:
+        """Return the groups of these types. `initial` has the number of initial nodes by type."""
         groups = []
         choices = self.label_choices or {}
         for instance_type, values in product(types, product(*choices.values())):
             chosen = dict(zip(choices, values, strict=True))
             suffix = "".join(f".{value}" for key, value in chosen.items() if len(choices[key]) > 1)
+            # The initial nodes get the first value of each label choice.
             is_first = all(value == choices[key][0] for key, value in chosen.items())
             labels = {
                 CAPACITY_TYPE: instance_type.labels.get(CAPACITY_TYPE, "on-demand"),
@@ -583,6 +592,8 @@ class Karpenter:
         if isinstance(world.calendar.fast_forwarder, FastForwarder):
             world.calendar.fast_forwarder.add_cloud(cloud)
         world.parts.cloud = cloud
+
+        # For each group, find the index of its pool, and what one of its nodes counts against the pool's limits.
         schema = world.state.schema
         numbers = {pool.name: number for number, pool in enumerate(pools)}
         pool_of = [numbers[group.labels[POOL_LABEL]] for group in self.groups]
@@ -655,5 +666,6 @@ def parse_pools(entries: Sequence[NodePool | Mapping[str, Any]], where: str) -> 
 
 
 def _duration_or_never(pool: NodePool, key: str, min_ns: int) -> int:
+    """Return a duration field of a pool in ns, or NEVER for "Never"."""
     value = getattr(pool, key)
     return NEVER if value == "Never" else duration_ns(value, f"{pool}: {key}", least_ns=min_ns)

@@ -128,7 +128,10 @@ def warn_of_missing_labels(parts: Iterable[Part], cluster: Cluster, launched: Ma
 
 
 def _missing_labels(spec: PodSpec, labels: Mapping[str, Set[str]]) -> list[str]:
+    """Return the labels that a pod needs and no node can have. `labels` has the possible values of each key."""
+
     def absent(required: Iterable[tuple[str, tuple[str, ...]]]) -> list[str]:
+        """Format the required labels that no node has. Each item is a key and its accepted values, or () for any."""
         # Host names are not known before the launch.
         return [
             f"{key}={'|'.join(values)}" if values else key
@@ -146,5 +149,5 @@ def _missing_labels(spec: PodSpec, labels: Mapping[str, Set[str]]) -> list[str]:
         )
         for term in spec.node_required or ()
     ]
-    # Node affinity terms are alternatives.
+    # Node affinity terms are alternatives, so their labels count only if every term lacks some.
     return missing + ([label for term in terms for label in term] if all(terms) else [])

@@ -69,6 +69,7 @@ class NodePrices:
         for zone in zones:
             if zone in prices:
                 return Price(prices[zone])
+        # If the catalog knows the node's zone but has no price there, the mean of the other zones does not apply.
         if not prices or not self.zones.isdisjoint(zones):
             return unknown
         return Price(fmean(prices.values()), is_mean=True)

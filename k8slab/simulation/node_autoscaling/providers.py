@@ -23,12 +23,13 @@ class Provider(Enum):
     AZURE = auto()
 
 
-# The group is the family.
+# The names of each provider's types. The first group of each pattern captures the family.
 _NAMES: Final = {
     Provider.AWS: re.compile(r"([a-z][a-z0-9-]*)\.(?:nano|micro|small|medium|large|\d*xlarge|metal(?:-\d+xl)?)"),
     Provider.GOOGLE: re.compile(r"([a-z]\d[a-z]?)-(?:micro|small|medium|(?:standard|(?:high|mega|ultra)[a-z]+)-\d.*)"),
     Provider.AZURE: re.compile(r"Standard_([A-Z]+)\d.*"),
 }
+# Each pattern below has alternatives for the names of several providers.
 _ARM: Final = re.compile(r"(?:a1|[a-z]+\d+g[a-z-]*|p6e-gb\d+)\..+|(?:t2a|c4a|n4a|a4x)-.+|Standard_[BDE]\d+p[a-z]*_v\d+")
 _BURSTABLE: Final = re.compile(r"t\d[a-z]?\..+|(?:e2|f1|g1)-(?:micro|small|medium)|Standard_B\d.*")
 _ACCELERATED: Final = re.compile(r"(?:gr?|p|inf|trn|dl|f|vt)\d[\w-]*\..+|(?:a[234]x?|g[24])-.+|Standard_N.+")
@@ -84,8 +85,9 @@ _SMALL_SIZES: Final = {"nano": 1 / 32, "micro": 1 / 16, "small": 1 / 8, "medium"
 
 _EBS_DRIVER: Final = "ebs.csi.aws.com"
 _AZURE_DISK_DRIVER: Final = "disk.csi.azure.com"
-# The first match gives the EBS volumes that are left beside the root volume and one more network interface. Local
-# disks and accelerators take attachments too, so the first two are the lowest values of their types.
+# By name pattern, the EBS volumes that can be attached beside the root volume and one more network interface. The first
+# match counts. Local disks and accelerators take attachments too, so each of the first two entries has the lowest value
+# among the types that it matches.
 _EBS_LIMITS: Final = {
     r"d3\w*\..+|g5\.48xlarge|inf1\.24xlarge|p3dn\..+": 1,
     r"(?:[cmrxz]\d[a-z]*d|[ig]|inf|dl|vt|trn|f|hpc)[\w-]*\..+": 17,
@@ -96,7 +98,7 @@ _MAX_AZURE_DISKS: Final = 32
 
 
 def type_name(instance_type: InstanceType) -> str:
-    """Return the name that the nodes of a type have as their label. That of a spot offer differs from its own."""
+    """Return the name in the instance type label of a type's nodes. For a spot offer, it is the machine's name."""
     return instance_type.labels.get(TYPE_LABEL, instance_type.name)
 
 
@@ -170,6 +172,7 @@ def pods_per_interface(limit: int) -> int:
 
 
 def _xlarges(size: str) -> float:
+    """Return an EC2 size in units of "xlarge": "large" is 0.5, and "4xlarge" is 4."""
     return _SMALL_SIZES.get(size) or int(size.removesuffix("xlarge") or 1)
 
 
@@ -207,10 +210,12 @@ _CPU_TIERS: Final = {1000: 0.06, 2000: 0.01, 4000: 0.005, float("inf"): 0.0025}
 _AKS_CPU_TIERS: Final = {1000: 0.06, 2000: 0.04, 4000: 0.02, float("inf"): 0.01}
 _MEMORY_TIERS: Final = {4 * _GIB: 0.25, 8 * _GIB: 0.2, 16 * _GIB: 0.1, 128 * _GIB: 0.06, float("inf"): 0.02}
 _EVICTION_BYTES: Final = 100 * MIB
+# What GKE reserves on a machine with shared cores.
 _SHARED_CORE_MILLI: Final = 1060
 
 
 def _tiered(amount: int, tiers: Mapping[float, float]) -> int:
+    """Return the reserved part of an amount. As in a progressive tax, each share applies only within its tier."""
     total = 0.0
     start = 0.0
     for end, share in tiers.items():
@@ -220,6 +225,7 @@ def _tiered(amount: int, tiers: Mapping[float, float]) -> int:
 
 
 def _eks(machine: Machine) -> Reserved:
+    """EKS reserves 255 MiB, and 11 MiB for each pod that the node can run."""
     return Reserved(_tiered(machine.cpu_milli, _CPU_TIERS), (11 * machine.pods + 255) * MIB + _EVICTION_BYTES)
 
 
@@ -229,16 +235,19 @@ def _eks_by_interfaces(machine: Machine) -> Reserved:
 
 
 def _gke(machine: Machine) -> Reserved:
+    """GKE reserves memory by tiers, and at least 255 MiB."""
     cpu = _SHARED_CORE_MILLI if is_burstable(machine.name) else _tiered(machine.cpu_milli, _CPU_TIERS)
     return Reserved(cpu, max(_tiered(machine.memory_bytes, _MEMORY_TIERS), 255 * MIB) + _EVICTION_BYTES)
 
 
 def _aks(machine: Machine) -> Reserved:
+    """AKS reserves 50 MiB and 20 MiB per pod, but at most a quarter of the memory."""
     memory = min((20 * machine.pods + 50) * MIB, machine.memory_bytes // 4)
     return Reserved(_tiered(machine.cpu_milli, _AKS_CPU_TIERS), memory + _EVICTION_BYTES)
 
 
 def _aks_before_1_29(machine: Machine) -> Reserved:
+    """Earlier versions of AKS reserve memory by tiers, and have an eviction threshold of 750 MiB."""
     return Reserved(
         _tiered(machine.cpu_milli, _AKS_CPU_TIERS), _tiered(machine.memory_bytes, _MEMORY_TIERS) + 750 * MIB
     )

@@ -103,6 +103,7 @@ class SpotPrices:
             rows = by_offering.get((instance_type, labels.get(ZONE, "")), by_offering.get((instance_type, "")))
             if rows is not None and is_spot(labels):
                 at_ns = np.rint(rows["time_s"].to_numpy() * SECOND_NS).astype(np.int64)
+                # The steps begin with the last price at or before the start of the run, or else with the first price.
                 first = max(int(np.searchsorted(at_ns, 0, side="right")) - 1, 0)
                 steps[number] = PriceSteps(np.append(0, at_ns[first + 1 :]), rows["price_per_hour"].to_numpy()[first:])
         return steps
@@ -151,6 +152,7 @@ class PriceUpdates:
         self._cloud = cloud
         cloud.price_steps = prices._steps(cloud.node_groups)
         times_ns = {at_ns for steps in cloud.price_steps.values() for at_ns in steps.at_ns.tolist()}
+        # The remaining price changes. The next one is last, so that it can be popped.
         self._times_ns = sorted(times_ns, reverse=True)
 
     def next_ns(self, now_ns: int) -> int | None:

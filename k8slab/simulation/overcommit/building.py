@@ -49,6 +49,9 @@ def _may_lack_memory(world: World, inputs: RunInputs, limits: PodLimits, contain
         return True
     if not may_exceed_requests(world, MEMORY):
         return False
+
+    # Some pod may use more than it requested. Controllers and namespaces can change the nodes or the limits, so nothing
+    # is ruled out with them. Otherwise, memory suffices if every node could hold the peaks of all pods.
     peaks = world.usage.peak(rows, column)
     if inputs.autoscalers or inputs.controllers or inputs.namespaces or (peaks > limits.of(rows)).any():
         return True

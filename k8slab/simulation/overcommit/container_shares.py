@@ -1,4 +1,8 @@
-"""How the usage of a pod divides among its containers, over time."""
+"""How the usage of a pod divides among its containers, over time.
+
+A "series" is one recorded usage history, which several pods may follow. It has samples for each of its containers. C is
+the number of containers, and T the number of samples.
+"""
 
 from __future__ import annotations
 
@@ -44,8 +48,11 @@ class ContainerShares:
     def __init__(self, world: World, resource: str) -> None:
         self._series = world.usage.series
         self._resource = world.state.schema.index(resource)
+        # By series: the names of its containers, and the number of its first container's step function.
         self._names: dict[int, tuple[str, ...]] = {}
         self._first_function: dict[int, int] = {}
+        # The step functions, one after another. Function f has the samples `_first[f]` to `_first[f + 1] - 1` of
+        # `_at_ns` and `_shares`. `_functions` appends those of a series when it is first needed.
         self._first = Column(np.int64)
         self._at_ns = Column(np.int64)
         self._shares = Column(np.float64)
@@ -72,10 +79,15 @@ class ContainerShares:
 
         if self._series is None:
             return np.zeros((len(moments.pod_rows), 0))
-        # The flags are return_index and return_inverse, so `example` has one pod of each series.
+
+        # For each pod, find its first step function and its number of containers. The flags of `unique` are
+        # return_index and return_inverse, so `example` has one pod of each series.
         series, example, inverse = np.unique(self._series.of_pods[moments.pod_rows], True, True)
         listed = zip(series.tolist(), moments.pod_rows[example].tolist(), strict=True)
-        first, counts = np.array([self._functions(*pair) for pair in listed], dtype=np.int64).reshape(-1, 2)[inverse].T
+        by_series = np.array([self._functions(*pair) for pair in listed], dtype=np.int64).reshape(-1, 2)
+        first, counts = by_series[inverse].T
+
+        # List the cells of the result that stand for a container, and look up the current sample of each.
         shares = np.full((len(counts), counts.max(initial=0)), np.nan)
         pod, position = (np.arange(shares.shape[1]) < counts[:, None]).nonzero()
         # The kernel takes one time for all pods, so shift each pod's origin to make its own time 0.

@@ -70,6 +70,7 @@ class DeliveredUsage:
     def _within_containers(self, pod_rows: Ints, resource: str, demand: Ints | Floats, now_ns: int) -> Floats:
         """Return float64[n]: the demand of pods, without what each container wants above its own limit."""
         allowed = demand.astype(np.float64)
+        # Only the pods above their safe demand can have a container above its limit.
         chosen = demand > self.containers.safe_demand(pod_rows, resource)
         if chosen.any():
             moments = self.containers.now(pod_rows[chosen], resource, now_ns)
@@ -83,17 +84,24 @@ class DeliveredUsage:
         state = self._state
         if not len(pod_rows):
             return np.zeros(0)
+
+        # `rows` has all pods on the nodes of `pod_rows`, ascending. The kernel needs them grouped by node.
         is_host = np.zeros(state.node_count + 1, dtype=np.bool_)  # The last entry is for the pods without a node.
         is_host[state.pod_node[pod_rows]] = True
         rows = np.flatnonzero(is_host[state.pod_node])
         order = state.pod_node[rows].argsort(kind="stable")
         by_node = rows[order]
+
+        # Divide each node's CPU among its pods.
         demand = self._demand.by_resource(by_node, [self._cpu], now_ns)[0].astype(np.float64)
         demand = self._within_containers(by_node, CPU, demand, now_ns)
         requests = state.pod_request[by_node, self._cpu].astype(np.float64)
-        capacity, nodes = capacity_for_pods(state, self._cpu), state.pod_node[by_node].astype(np.int64)
+        capacity = capacity_for_pods(state, self._cpu)
+        nodes = state.pod_node[by_node].astype(np.int64)
         shares = np.empty(len(rows))
         share_cpu_by_node(capacity, nodes, demand, requests, self.cpu_limits.of(by_node, requests), shares)
+
+        # Undo the grouping, and select the pods that were asked for.
         by_row = np.empty(len(rows))
         by_row[order] = shares
         return np.asarray(np.rint(by_row[rows.searchsorted(pod_rows)]))

@@ -34,7 +34,9 @@ class PodLimits:
         self._resource = resource
         self._column = world.state.schema.index(resource)
         self._initial_pods = len(world.cluster.bound or ())
+        # By pod row, the declared limit, or 0 for none. `_read_new_pods` extends it.
         self._declared = Column(np.float64)
+        # By namespace, the default limit of its limit range.
         self._defaults: dict[str, float] = {}
         for namespace in inputs.namespaces:
             for item in namespace.rules().limits:
@@ -58,6 +60,7 @@ class PodLimits:
         if requests is None:
             requests = self._state.pod_request[pod_rows, self._column]
         limits = self._declared.view[pod_rows]
+        # Scale the limits of vertically autoscaled pods with their requests. An owner is the index of a workload.
         for owner, declared_request in self._scaled_from.items():
             scaled = (self._state.pod_owner[pod_rows] == owner) & (requests > 0)
             if declared_request:
@@ -85,6 +88,8 @@ class PodLimits:
             defaults = np.array([*(self._defaults.get(name, 0.0) for name in namespaces.values), 0.0])
             # Admission does not change the pods that the cluster starts with.
             limits = np.where((limits > 0) | (rows < self._initial_pods), limits, defaults[namespaces.codes])
+        # A pod of a dump's workload has a limit only for the resources that its template caps, unless the user sets
+        # one.
         for index, template in templates_of(self._world, self._imported, rows).items():
             capped = {name: limit for name, limit in template.own.constraints.limits if name in template.own.capped}
             limits[index] = (capped | template.workload.limit_amounts()).get(self._resource, 0)

@@ -1,7 +1,9 @@
 """OOM kills above a memory limit, and node-pressure evictions.
 
-The rules are those of the kubelet's eviction manager (pkg/kubelet/eviction) with a hard threshold. A node's
-allocatable memory already excludes that threshold, so the node is short once its pods use more than is allocatable.
+The rules are those of the kubelet's eviction manager (pkg/kubelet/eviction) with a hard threshold. A node's allocatable
+memory already excludes that threshold, so the node is "short" of memory once its pods use more than is allocatable. To
+"relieve" a node is to evict pods until it is no longer short. The "peak" of a pod is the highest usage that it can have
+at any time. Pods and nodes are identified by their rows in the cluster state.
 """
 
 from __future__ import annotations
@@ -44,6 +46,7 @@ ALLOCATION_NS: Final = SECOND_NS
 RETRIES: Final = 6
 _TAINT: Final = Taint(MEMORY_PRESSURE, "", "NoSchedule")
 _OOM_EXIT_CODE: Final = 137
+# The journal events after which a node must be checked.
 _RAISES_USAGE: Final = ("BOUND", "RESTARTED", "POD_UPDATED")
 
 
@@ -89,9 +92,11 @@ class MemoryEnforcer:
         self._restarts = restarts
         self._evictor, _ = ensure_evictor(world)
         self._memory = world.state.schema.index(MEMORY)
+        # The version of the state up to which the journal has been read.
         self._seen = world.state.version
         # By node, the time of its next check, or NEVER.
         self._due_ns = Column(np.int64)
+        # The earliest time in `_due_ns` and `_relief_ns`. `_check_by` lowers it, and `run_once` computes it anew.
         self._next_ns = 0
         # By tainted node, its index in `pressures` and the time at which the taint ends.
         self._open: dict[int, int] = {}
@@ -118,12 +123,15 @@ class MemoryEnforcer:
         self._read_journal(now_ns)
         if self._next_ns > now_ns:
             return
+
+        # Take the nodes that are due. `_check` gives a node a new time if it needs another check.
         (nodes,) = (self._due_ns.view <= now_ns).nonzero()
         self._due_ns.view[nodes] = NEVER
         for node in sorted(node for node, at_ns in self._relief_ns.items() if at_ns <= now_ns):
             self._end_pressure(node, now_ns)
         kubelets = self._world.kubelets
-        # The control plane would not learn what a partitioned kubelet does. One that is down restarts its pods later.
+        # A partitioned node is checked again later, because the control plane would not learn what its kubelet does. A
+        # node that is down is skipped: its pods restart when it returns, which causes a check.
         self._due_ns.view[nodes[kubelets.partitioned(nodes)]] = now_ns + MONITORING_NS
         nodes = nodes[self._state.node_alive[nodes] & ~kubelets.unreachable(nodes)]
         if len(nodes):
@@ -131,6 +139,7 @@ class MemoryEnforcer:
         self._next_ns = min([int(self._due_ns.view.min(initial=NEVER)), *self._relief_ns.values()])
 
     def _read_journal(self, now_ns: int) -> None:
+        """Plan a check for each new node, and for each node on which a pod has started or changed."""
         state = self._state
         if added := state.node_count - len(self._due_ns.view):
             self._due_ns.extend(added, now_ns)
@@ -141,6 +150,7 @@ class MemoryEnforcer:
         self._seen = state.version
 
     def _allocated_ns(self, rows: Ints) -> Ints:
+        """Return when each pod's usage starts to count: ALLOCATION_NS after its start, or NEVER if it does not run."""
         return np.asarray(np.minimum(self._state.pod_runs_ns[rows], NEVER - ALLOCATION_NS) + ALLOCATION_NS)
 
     def _check_by(self, rows: Ints, at_ns: Ints) -> None:
@@ -153,11 +163,16 @@ class MemoryEnforcer:
         state = self._state
         usage = self._world.usage
         capacity = capacity_for_pods(state, self._memory)
+
+        # `rows` has the pods on the nodes. `limits`, `peaks`, `node_of` and `used` have one entry per pod in `rows`.
+        # When `rows` is filtered, so are those that are still needed. `capacity` has one entry per node of the cluster.
         rows = state.pods_on(nodes)
         limits = self._limits.of(rows)
         peaks = usage.peak(rows, self._memory)
         node_of = state.pod_node[rows]
-        # A node is at risk if the peaks of its pods add up to more than its capacity, or if a pod can exceed a limit.
+
+        # Step 1: keep only the pods on nodes at risk. A node is at risk if the peaks of its pods add up to more than
+        # its capacity, or if one of its pods can exceed a limit.
         peaks_by_node = np.bincount(node_of, peaks, len(capacity))
         is_at_risk = peaks_by_node > capacity
         may_exceed_limit = (peaks > limits) | self._containers.may_exceed(rows, MEMORY)
@@ -168,12 +183,15 @@ class MemoryEnforcer:
         rows = rows[is_on_node_at_risk]
         limits = limits[is_on_node_at_risk]
         node_of = node_of[is_on_node_at_risk]
-        # A pod is young until its containers have run for ALLOCATION_NS. It counts as using nothing, and is checked
-        # when that time is up. Any other pod is checked again when its usage changes.
+
+        # Step 2: plan the next checks. A pod is young until its containers have run for ALLOCATION_NS. It counts as
+        # using nothing, and is checked when that time is up. Any other pod is checked again when its usage changes.
         allocated_ns = self._allocated_ns(rows)
         is_young = allocated_ns > now_ns
         self._check_by(rows[is_young], allocated_ns[is_young])
         self._check_by(rows[~is_young], usage.next_change_ns(rows[~is_young], self._memory, now_ns))
+
+        # Step 3: kill the pods that exceed a limit.
         used = np.where(is_young, 0.0, usage.by_resource(rows, [self._memory], now_ns)[0])
         is_killed = used > limits
         # A single container can exceed its own limit while the pod stays below the pod's limit.
@@ -186,6 +204,8 @@ class MemoryEnforcer:
             rows = rows[~is_killed]
             used = used[~is_killed]
             node_of = node_of[~is_killed]
+
+        # Step 4: relieve the nodes that are still short, and check them again in the next monitoring period.
         used_by_node = np.bincount(node_of, used, len(capacity))
         for short_node in np.flatnonzero(used_by_node > capacity).tolist():
             # An OOM kill is immediate, but the kubelet evicts only at the multiples of its monitoring period.
@@ -203,19 +223,21 @@ class MemoryEnforcer:
     # -- Kills and evictions ---------------------------------------------------------------
 
     def _kill(self, rows: Ints, used: Floats, now_ns: int) -> None:
+        """Kill containers of these pods. A pod restarts, unless it has no retry left and fails."""
         self.kills.update(rows.tolist())
+        # The pods are grouped by the text that names their killed containers, because one event has one such text.
         by_detail: dict[str, list[int]] = {}
         for row, amount in zip(rows.tolist(), used.tolist(), strict=True):
             killed = self._containers.killed(row, amount, now_ns)
             self.stops[row, now_ns, OOM_KILLED] = MemoryKill(row, now_ns, None, killed)
             by_detail.setdefault(", ".join(f"container {name}" for name in killed), []).append(row)
         for detail, listed in by_detail.items():
-            own = np.array(listed)
-            gives_up = self._count_retry(own, now_ns)
+            killed_rows = np.array(listed)
+            gives_up = self._count_retry(killed_rows, now_ns)
             ended = ", ".join(filter(None, (detail, f"exit code {_OOM_EXIT_CODE}")))
-            self._fail(own[gives_up], "end", OOM_KILLED, ended, now_ns)
+            self._fail(killed_rows[gives_up], "end", OOM_KILLED, ended, now_ns)
             if not gives_up.all():
-                self._restarts.exited(own[~gives_up], OOM_KILLED, now_ns, _OOM_EXIT_CODE, detail)
+                self._restarts.exited(killed_rows[~gives_up], OOM_KILLED, now_ns, _OOM_EXIT_CODE, detail)
 
     def _relieve(self, node: int, rows: Ints, used: Floats, capacity: float, now_ns: int) -> None:
         """Taint a node, and evict its pods in order until the others fit."""
@@ -224,7 +246,9 @@ class MemoryEnforcer:
         requests = state.pod_request[rows, self._memory]
         if requests.any():
             self.highest_overuse = max(self.highest_overuse, float(used.sum() / requests.sum()))
-        # `order` has indices into `rows`. Each step below narrows it, until only the victims are left.
+
+        # Choose the victims. `order` has indices into `rows`, in the order of eviction. Each step narrows it, and the
+        # first step drops the critical pods, which are never evicted.
         order = eviction_order(used, requests, state.pod_priority[rows].astype(np.int64))
         order = order[~self._is_critical(rows)[order]]
         excess = used.sum() - capacity
@@ -235,6 +259,8 @@ class MemoryEnforcer:
         order = order[freed_before < excess]
         # A terminating pod frees its memory without being evicted again.
         order = order[~is_terminating(state, rows[order])]
+
+        # Record the evictions, and carry them out.
         victims = rows[order]
         for row, amount in zip(victims.tolist(), used[order].tolist(), strict=True):
             by_container = self._containers.memory_by_name(row, amount, now_ns)

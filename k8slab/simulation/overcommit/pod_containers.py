@@ -1,4 +1,8 @@
-"""The containers of simulated pods: their requests and limits from a dump, joined by name with their usage."""
+"""The containers of simulated pods: their requests and limits from a dump, joined by name with their usage.
+
+A pod's "demand" is what it would use without any limit. An "owner" is the index of a workload, and a pod's "row" is its
+index in the cluster state. An "axis" is the position of CPU or memory in the pairs of amounts of a `DeclaredPod`.
+"""
 
 from __future__ import annotations
 
@@ -68,11 +72,14 @@ class PodContainers:
         self._imported = imported_workloads(world)
         scalers = [item for item in inputs.autoscalers if isinstance(item, VerticalAutoscaler)]
         resized = {item.deployment for item in scalers if item.update_mode != "off"}
+        # The workloads from a dump whose requests a vertical autoscaler changes.
         self._resized_owners = {owner for owner, part in self._imported.items() if part.name in resized}
+        # By owner, the containers that a vertical autoscaler sizes one by one. `sized` adds the entries.
         self._sized: dict[int, WorkloadContainers] = {}
+        # `_read_new_pods` fills these two for each new pod; see the methods `declared` and `safe_demand`.
         self._declared: dict[int, DeclaredPod] = {}
         self._safe_demand = {resource: Column(np.float64, math.inf) for resource in AXES}
-        # By pod, resource and the pod's request.
+        # The cached results of `_measured_limits`, by pod and then by resource and the pod's request.
         self._limits: dict[int, dict[tuple[str, int], list[float]]] = {}
 
     @property
@@ -103,14 +110,16 @@ class PodContainers:
     def excess(self, moments: Moments, resource: str, pod_demand: Floats) -> Floats:
         """Return float64[n, C]: what each container wants above its limit."""
         demand = self.demand(moments, resource, pod_demand)
-        # The steps of one pod follow each other, and share their limits.
+        # `moments` may list a pod at many consecutive times. Its limits are looked up once for each run of entries with
+        # the same pod and request. `is_first` marks the first entry of each run, and `limits` has one row per run.
         is_first = (np.diff(moments.pod_rows, prepend=-1) != 0) | (np.diff(moments.requests, prepend=-1) != 0)
         limits = np.full((is_first.sum(), demand.shape[1]), np.inf)
         listed = zip(moments.pod_rows[is_first].tolist(), moments.requests[is_first].tolist(), strict=True)
         for index, (row, request) in enumerate(listed):
             container_limits = self._measured_limits(row, resource, request)
             limits[index, : len(container_limits)] = container_limits
-        return np.asarray(np.fmax(demand - limits[is_first.cumsum() - 1], 0))
+        run_of_entry = is_first.cumsum() - 1
+        return np.asarray(np.fmax(demand - limits[run_of_entry], 0))  # fmax turns the NaN of the padding into 0
 
     def memory_by_name(self, pod_row: int, used: float, now_ns: int) -> dict[str, int]:
         """Split the memory of a pod among its running containers. The result is empty if its usage names none."""
@@ -161,6 +170,7 @@ class PodContainers:
         return limits
 
     def _measured_limits(self, pod_row: int, resource: str, pod_request: int) -> list[float]:
+        """Return the limit of each container that the pod's usage names, in that order, with infinity for no limit."""
         known = self._limits.setdefault(pod_row, {})
         if (resource, pod_request) not in known:
             limits = self.limits(pod_row, resource, pod_request)
@@ -213,6 +223,7 @@ class PodContainers:
                 column.view[row] = self._find_safe_demand(row, declared, resource)
 
     def _declared_of(self, rows: Ints) -> dict[int, DeclaredPod]:
+        """Return the declared containers of these pods: from a bare pod's label, or from a workload's template."""
         found = {}
         labels = self._state.pod_columns(rows).labels.get(CONTAINERS)
         if labels is not None:
@@ -225,6 +236,7 @@ class PodContainers:
         return found
 
     def _find_safe_demand(self, row: int, declared: DeclaredPod, resource: str) -> float:
+        """Return the `safe_demand` of one pod, or infinity if none of its containers can exceed its own limit."""
         names = self.shares[resource].names(row)
         axis = AXES[resource]
         by_name = {item.name: item.limits[axis] for item in declared.containers if item.limits[axis] > 0}
@@ -238,6 +250,7 @@ class PodContainers:
         samples = self.shares[resource].samples(row)
         assert samples is not None
         limits = np.array([by_name.get(name, math.inf) for name in names], dtype=np.float64)
+        # Unless a load sets the pod's CPU demand, the samples are the demand itself and can be compared directly.
         has_load = resource == CPU and owner in self._world.usage.loads_by_owner
         if not has_load and not (samples.values > limits[:, None]).any():
             return math.inf

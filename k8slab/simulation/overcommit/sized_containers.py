@@ -30,8 +30,11 @@ class _Size(NamedTuple):
 class WorkloadContainers:
     """Implements `SizedContainers`.
 
+    names    : the C containers that the autoscaler sizes
     declared : the containers of the workload's template, if it is from a dump
     pod_rows : the first pods of the workload
+
+    The last axis of an array of amounts has CPU and memory, in the order of `AXES`.
     """
 
     def __init__(
@@ -41,12 +44,15 @@ class WorkloadContainers:
         self._pods = pods
         self._declared = declared
         self.names = names
+        # The number of containers that share the minimum size of a pod. The autoscaler may not size all of them.
         self.shares = len(names) if declared is None else sum(item.kind == "regular" for item in declared.containers)
         self._columns = [world.state.schema.index(resource) for resource in AXES]
         self._fractions = [self._usual_fractions(resource, pod_rows) for resource in AXES]
-        # The pods from each of these rows on were created with the size at the same index.
+        # The history of sizes, which `set_requests` appends to. Pods get their rows in the order of creation, and the
+        # pods from `_first_rows[i]` on were created with the size `_created[i]`.
         self._first_rows: list[int] = []
         self._created: list[_Size] = []
+        # By pod row, the sizes that the pod was later given in place.
         self._resized: dict[int, list[_Size]] = {}
 
     def _usual_fractions(self, resource: str, pod_rows: Ints) -> Floats:
@@ -64,6 +70,7 @@ class WorkloadContainers:
         return np.array([amounts[name] / total for name in self.names])
 
     def usage(self, pod_rows: Ints, used: Ints, now_ns: int) -> Floats:
+        """Split the usage of pods, int64[n, 2], into float64[n, C, 2], by their samples or else by fixed fractions."""
         split = np.full((len(pod_rows), len(self.names), len(AXES)), np.nan)
         for resource, axis in AXES.items():
             measured = self._measured(pod_rows, resource, used[:, axis].astype(np.float64), now_ns).tolist()
@@ -86,6 +93,7 @@ class WorkloadContainers:
         return np.asarray(np.rint(allowed * (used / np.maximum(np.nansum(allowed, axis=1), 1))[:, None]))
 
     def requests(self, pod_rows: Ints) -> Ints:
+        """Return int64[n, C, 2]: the requests that the autoscaler gave, or else the declared ones, or else a split."""
         requests = np.empty((len(pod_rows), len(self.names), len(AXES)), dtype=np.int64)
         for resource, axis in AXES.items():
             totals = self._world.state.pod_request[pod_rows, self._columns[axis]].tolist()
@@ -110,12 +118,14 @@ class WorkloadContainers:
         return None
 
     def pod_request(self, requests: Ints) -> Ints:
+        """Return the request of a whole pod, int64[2], whose containers have these requests, int64[C, 2]."""
         if self._declared is None:
             return np.asarray(requests.sum(axis=0))
         by_axis = [dict(zip(self.names, amounts, strict=True)) for amounts in requests.T.tolist()]
         return np.array([self._declared.request_with(axis, changed) for axis, changed in enumerate(by_axis)])
 
     def set_requests(self, requests: Ints, pod_row: int | None = None) -> None:
+        """Record the container requests of a pod that is resized, or with `pod_row` None, of all pods created later."""
         if pod_row is not None:
             self._resized.setdefault(pod_row, []).append(_Size(requests.copy(), self.pod_request(requests)))
             self._pods.forget_limits(pod_row)

@@ -41,6 +41,7 @@ from k8slab.units import Quantity, amount, duration_ns, parse_quantity, round_up
 from k8slab.validation import check_integer, is_number
 
 _MILLI: Final = 1000
+# By metric type, the arguments of `Metric` that can hold its target.
 _TARGETS: Final = {
     "Resource": ("utilization", "average"),
     "ContainerResource": ("utilization", "average"),
@@ -674,7 +675,10 @@ def _check_replica_bounds(scaler: HorizontalAutoscaler | ThresholdAutoscaler) ->
 
 
 def _coerce(kind: type[T], value: Any, where: str, translate: Callable[[Table], Table] = dict) -> T:
-    """Return `value` as an instance of `kind`, converting a mapping. Raises UnknownName for an unknown key."""
+    """Return `value` as an instance of `kind`, converting a mapping. Raises UnknownName for an unknown key.
+
+    `translate` first converts a mapping in the form of a Kubernetes manifest to the arguments of `kind`.
+    """
     if isinstance(value, kind):
         return value
     if not isinstance(value, Mapping):
@@ -691,6 +695,7 @@ def _coerce(kind: type[T], value: Any, where: str, translate: Callable[[Table], 
 
 
 def _set(instance: object, key: str, value: object) -> None:
+    """Set a field of a frozen dataclass."""
     object.__setattr__(instance, key, value)
 
 

@@ -104,6 +104,7 @@ class SimulatedMetrics:
         self._has_node_faults = has_node_faults
 
     def resources(self, pod_rows: Ints, resources: Sequence[int], now_ns: int) -> tuple[Ints, Ints]:
+        """Return the pods' usage at the last scrape, by resource, and the time of each pod's sample."""
         at_ns = now_ns - now_ns % RESOLUTION_NS
         used = (self._delivered or self._usage).by_resource(pod_rows, resources, at_ns)
         return used, self._sample_times(pod_rows, at_ns)
@@ -114,12 +115,15 @@ class SimulatedMetrics:
 
     @property
     def has_sources(self) -> bool:
+        """Whether `sources` describes the usage. It does not if limits and capacity are enforced."""
         return self._delivered is None
 
     def sources(self, owners: Ints, resources: Sequence[int]) -> UsageSources:
+        """Return the arrays from which a kernel computes the usage of these workloads."""
         return self._usage.sources(owners, resources, self._kubelets.nodes_down, RESOLUTION_NS)
 
     def containers(self, container: str, pod_rows: Ints, resource: int, now_ns: int) -> tuple[Ints, Ints, Ints]:
+        """Return the usage, the request and the sample time of each pod's only container."""
         owners, names = self._state.pod_owner[pod_rows].tolist(), self._workloads()
         if any(names[owner] != container for owner in owners):
             raise MetricUnavailable("container_not_found", f"container {container!r} not found")
@@ -127,6 +131,7 @@ class SimulatedMetrics:
         return used[0], self._state.pod_request[pod_rows, resource], taken_ns
 
     def pods(self, name: str, pod_rows: Ints, now_ns: int) -> tuple[Ints, Ints]:
+        """Return each pod's part of a Pods metric, in thousandths, and the time of its sample."""
         at_ns = now_ns - now_ns % RESOLUTION_NS
         (total,) = self.values(name, at_ns)
         from_ns, until_ns = self._usage.serving_times(pod_rows)
@@ -135,6 +140,7 @@ class SimulatedMetrics:
         return np.where(ready, per_pod, 0), self._sample_times(pod_rows, at_ns)
 
     def values(self, name: str, now_ns: int) -> tuple[int, ...]:
+        """Return the value of a custom metric, in thousandths, as a tuple of one item."""
         if name not in self._sources:
             raise UnknownName("metric", name, self._sources, "Declare it in the controller's metric_sources.")
         value = self._sources[name](now_ns)
@@ -147,6 +153,7 @@ class SimulatedMetrics:
         return (round(value * _MILLI),)
 
     def steady_until_ns(self, now_ns: int) -> int:
+        """Return NEVER if the metrics cannot change unless the state does, and otherwise `now_ns`."""
         usage_varies = self._delivered is not None or any(load.varies for load in self._usage.loads_by_owner.values())
         sources_vary = any(not (isinstance(source, Series) and not source.swing) for source in self._sources.values())
         # A failed node stops reporting metrics without any journal entry.

@@ -41,8 +41,11 @@ class ScalingRecord:
         self.metrics = tuple(tuple(each) for each in metrics)
         self._every_ns = max(period_ns, until_ns // SAMPLES)
         self._next_ns = 0
+        # The metrics of all autoscalers in one list, and whether each is a utilization.
         self._flat = [metric for each in self.metrics for metric in each]
         self._relative = np.array([metric.target_type == "Utilization" for metric in self._flat], dtype=np.bool_)
+        # One entry per sample: its time, the current, desired and ready replicas as int32[3, H], and each metric's
+        # value.
         self._times: list[int] = []
         self._replicas: list[npt.NDArray[np.int32]] = []
         self._values: list[npt.NDArray[np.float64]] = []
@@ -52,6 +55,7 @@ class ScalingRecord:
         if sync.time_ns >= self._next_ns:
             verdict = sync.verdict
             observed = np.where(self._relative, verdict.utilization, verdict.usage).astype(np.float64)
+            # A metric that was unavailable has a negative proposal.
             observed[verdict.proposal < 0] = np.nan
             self._add(sync.time_ns, sync.spec, verdict.desired, sync.ready, observed)
 
@@ -71,11 +75,14 @@ class ScalingRecord:
         """Return the columns of the `autoscaling` frame, ordered by time, autoscaler and metric."""
         sample_count = len(self._times)
         metric_count = len(self._flat)
+        # The frame has one row per sample and metric, so each autoscaler's replicas are repeated for each of its
+        # metrics.
         owner = np.repeat(np.arange(len(self.autoscalers)), [len(each) for each in self.metrics])
         replicas = np.array(self._replicas, dtype=np.int64).reshape(sample_count, 3, len(self.autoscalers))[:, :, owner]
         scale = np.array([_scale(metric) for metric in self._flat])
 
         def each(values: Sequence[str | float]) -> npt.NDArray[Any]:
+            """Repeat one value per metric for all samples."""
             return np.tile(np.array(values, dtype=object if isinstance(values[0], str) else np.float64), sample_count)
 
         return {
