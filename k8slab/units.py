@@ -21,7 +21,9 @@ from k8slab.errors import QuantityError
 
 Quantity: TypeAlias = str | int | float | Fraction
 
+# The groups are the sign, the whole digits, the decimals, and either a suffix or an exponent.
 _GRAMMAR: Final = re.compile(r"([+-]?)([0-9]*)(?:\.([0-9]*))?(?:(n|u|m|k|M|G|T|P|E|[KMGTPE]i)|[eE]([+-]?[0-9]{1,3}))?")
+# The exponent of each suffix: to the base 10, and to the base 2.
 _DECIMAL: Final = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
 _BINARY: Final = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
 _NANO: Final = 10**9
@@ -34,8 +36,10 @@ _DURATION_WORDS: Final = {
     "nanosecond": "ns", "microsecond": "us", "millisecond": "ms", "second": "s", "sec": "s",
     "minute": "m", "min": "m", "hour": "h", "hr": "h", "day": "d", "week": "w",
 }  # fmt: skip
+# A unit that is written as a word after a number, as in "5 minutes". It is replaced by its short form before parsing.
 _DURATION_WORD: Final = re.compile(rf"(?<=[0-9]) ?({'|'.join(_DURATION_WORDS)})s?(?![a-z])")
 _DURATION_PART: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ns|us|µs|ms|s|m|h|d|w)")
+# The groups are the sign, and one or more parts such as "1h" and "30m".
 _DURATION: Final = re.compile(rf"([+-]?)({_DURATION_PART.pattern}(?: ?{_DURATION_PART.pattern})*)")
 _DURATION_EXPECTED: Final = 'expected a number of seconds, or a string such as "15s", "5m", "1h30m" or "7d"'
 _QUANTITY_EXPECTED: Final = 'expected a Kubernetes quantity such as 2, "0.5", "500m", "1.5Gi" or "1e3"'
@@ -182,8 +186,9 @@ def format_duration(span_ns: int) -> str:
     seconds = abs(int(span_ns)) / 10**9
     sign = "-" if span_ns < 0 else ""
     if seconds < 60:
-        # The largest unit in which the value is at least 1.
-        unit, scale = next(((u, s) for u, s in (("s", 1.0), ("ms", 1e3), ("µs", 1e6)) if seconds * s >= 1), ("ns", 1e9))
+        # The largest unit in which the value is at least 1, and the number of that unit in a second.
+        scales = (("s", 1.0), ("ms", 1e3), ("µs", 1e6))
+        unit, scale = next(((name, factor) for name, factor in scales if seconds * factor >= 1), ("ns", 1e9))
         return f"{sign}{_format_number(seconds * scale)}{unit}" if seconds else "0s"
     # From one day on, round to whole minutes.
     remaining = round(seconds) if seconds < 86_400 else 60 * round(seconds / 60)
@@ -302,6 +307,7 @@ def _exact_value(quantity: Quantity) -> Fraction | None:
 @lru_cache(maxsize=4096)  # a dump of 100,000 pods has a few hundred distinct strings
 def _parse(text: str) -> Fraction | None:
     match = _GRAMMAR.fullmatch(text)
+    # A quantity needs a digit before or after the point. Very long text is rejected before any arithmetic.
     if match is None or not (match[2] or match[3]) or len(text) > 200:
         return None
     sign, whole, decimals, suffix, exponent = match.groups(default="")
@@ -340,6 +346,7 @@ def _parse_duration_text(text: str) -> int | None:
 
 
 def _to_nano(value: Fraction) -> Fraction:
+    """Round away from zero to nine decimals."""
     return Fraction(round_up(value * _NANO), _NANO)
 
 

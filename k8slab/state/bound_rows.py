@@ -25,10 +25,13 @@ class BoundRows:
 
     def __init__(self, bound: npt.ArrayLike = ()) -> None:
         """Start with the pods that were bound before the journal's first entry."""
+        # The sorted index: pod `_rows[i]` was on node `_nodes[i]` at the last rebuild.
         self._rows = np.zeros(0, dtype=np.int64)
         self._nodes = np.zeros(0, dtype=np.int64)
+        # The buffer, of which the first `_count` entries are in use.
         self._recent = np.array(bound, dtype=np.int64)
         self._count = len(self._recent)
+        # The number of journal rows that `sync` has read.
         self._known = 0
         # Lookup results by node, until the node gets a pod. Draining and removing a node repeats its lookup many times.
         self._answered: dict[int, list[int]] = {}
@@ -43,9 +46,11 @@ class BoundRows:
             for node in self._answered.keys() & pod_node[recent].tolist():
                 del self._answered[node]
         stop = self._count + len(recent)
+        # If the buffer is too small, rebuild the sorted index and start a new, empty buffer.
         if stop > len(self._recent):
             rows = np.concatenate([self.all(), recent])
-            # Sort one combined (node, row) key. np.unique with an argsort takes ten times as long.
+            # Sort one combined key, with the node in the upper 32 bits and the row in the lower. np.unique with an
+            # argsort takes ten times as long.
             keys = np.sort(pod_node[rows].astype(np.int64) << 32 | rows)
             # Drop duplicates, and the pods that have left, whose node -1 makes the key negative.
             keys = keys[(keys >= 0) & (np.diff(keys, prepend=-1) != 0)]
@@ -68,4 +73,5 @@ class BoundRows:
             rows = np.concatenate([self._rows[first:stop], self._recent[: self._count]])
             self._answered[node_row] = sorted(set(rows[pod_node[rows] == node_row].tolist()))
         rows = np.array(self._answered[node_row], dtype=np.int64)
+        # A cached answer may include pods that have left since.
         return np.asarray(rows[pod_node[rows] == node_row])

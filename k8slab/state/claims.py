@@ -2,6 +2,8 @@
 
 No mutation pays for claims. The journal is read only when a policy asks for the ledger, which it does only for pods
 that have claims.
+
+The claims are a pod's volume claims and resource claims. The "ledger" records what the bound pods have claimed.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from k8slab.domain.state_codes import BOUND_EVENT
 if TYPE_CHECKING:
     from k8slab.state.queries import StateQueries
 
+# By event code, whether the event puts a pod on a node or can take it off.
 _MOVES_POD: Final = np.array([name in ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED") for name in EVENT_TYPES])
 
 
@@ -35,15 +38,18 @@ class ClaimTracker:
         self._backlog: list[tuple[ClaimingPod, int]] = []
         bound = np.flatnonzero(state.pod_node >= 0)
         self._add_changes(state, bound, state.pod_node[bound].astype(np.int64))
+        # The first entries of the backlog are the pods that were already bound, which the ledger takes as observed.
         self._observed = len(self._backlog)
 
     def read_journal(self, state: StateQueries) -> None:
         """Note the changes since the last call. Call this before the state drops its journal."""
         if self._version == state.version:
             return
-        record, self._version = state.record(self._version), state.version
+        record = state.record(self._version)
+        self._version = state.version
         moves = _MOVES_POD[record.event_type] & (record.node >= 0)
-        self._add_changes(state, record.pod[moves], np.where(record.event_type == BOUND_EVENT, record.node, -1)[moves])
+        new_node = np.where(record.event_type == BOUND_EVENT, record.node, -1)
+        self._add_changes(state, record.pod[moves], new_node[moves])
 
     def ledger(self, state: StateQueries, matcher: DeviceMatcher) -> ClaimLedger:
         """Return a copy of the current ledger."""
@@ -56,7 +62,8 @@ class ClaimTracker:
                 self._ledger.bind(pod, NodeFacts.of(nodes, node_row), observed=number < self._observed)
             else:
                 self._ledger.release(pod)
-        self._backlog, self._observed = [], 0
+        self._backlog = []
+        self._observed = 0
         return self._ledger.copy()
 
     def _add_changes(self, state: StateQueries, pod_rows: Ints, node_rows: Ints) -> None:

@@ -24,6 +24,7 @@ from k8slab.state.pod_mutations import PodMutations
 # The kernel's code for each event type that `apply_events` supports.
 _KERNEL_CODES: Final = {"POD_ADDED": 0, "BOUND": 1, "FINISHED": 2, "NODE_ADDED": 3, "UNBOUND": 4}
 _KERNEL_CODE_BY_EVENT: Final = np.array([_KERNEL_CODES.get(name, -1) for name in EVENT_TYPES], dtype=np.int8)
+# By event type, the value that the journal records: the phase of a finished pod, and otherwise 0.
 _JOURNAL_VALUES: Final = np.array([SUCCEEDED if name == "FINISHED" else 0 for name in EVENT_TYPES])
 
 
@@ -112,11 +113,18 @@ class ClusterState(NodeMutations, PodMutations):
             For the first invalid event. No event is applied in that case.
         """
         with self.lock:
-            kinds, entry_starts = _KERNEL_CODE_BY_EVENT.take(verbs), np.empty(len(verbs), dtype=np.int64)
+            kinds = _KERNEL_CODE_BY_EVENT.take(verbs)
+
+            # Consecutive events of the same time and type form one journal entry. The kernel finds where each entry
+            # starts, and returns their number.
+            entry_starts = np.empty(len(verbs), dtype=np.int64)
             entries = kernels.pod_events.find_runs(at_ns, kinds, entry_starts)
             assert entries >= 0, (
                 f"unsorted times, or an unsupported event type in {sorted({EVENT_TYPES[v] for v in verbs})}"
             )
+
+            # Apply the events to the columns. The kernel returns the index of the first invalid event, or a negative
+            # value.
             columns = kernels.pod_events.StateArrays(
                 self._allocatable.buffer,
                 self._requested.buffer,
@@ -143,6 +151,8 @@ class ClusterState(NodeMutations, PodMutations):
                     f"{at_ns[invalid]:,} ns (event {invalid:,}): the pod is not pending, does not exist, or does not "
                     "fit on the node"
                 )
+
+            # Update what the kernel does not know of, the restart counts and the devices, and write the journal.
             self._pod_restarts.view[pod_rows[kinds == _KERNEL_CODES["UNBOUND"]]] = 0
             values = _JOURNAL_VALUES.take(verbs)
             if self._devices.nodes.capacity.shape[1]:
@@ -153,8 +163,11 @@ class ClusterState(NodeMutations, PodMutations):
     def _apply_device_events(self, kinds: npt.NDArray[np.int8], pod_rows: Ints, node_rows: Ints, shared: Ints) -> Ints:
         """Allocate and release devices for valid events. Return int64[K]: the device mask of each binding."""
         masks = np.zeros(len(kinds), dtype=np.int64)
+        # Only events with both a pod and a node concern devices.
         (events,) = ((pod_rows >= 0) & (node_rows >= 0)).nonzero()
-        kinds, pods, nodes = kinds[events], pod_rows[events], node_rows[events]
+        kinds = kinds[events]
+        pods = pod_rows[events]
+        nodes = node_rows[events]
         requests = self.pod_request[pods]
         if self.node_label(SLICING_LABEL) is None:
             masks[events] = self._devices.apply_events(kinds, pods, nodes, requests, shared[events])
@@ -179,6 +192,7 @@ class ClusterState(NodeMutations, PodMutations):
             if self._claims is not None:
                 self._claims.read_journal(self)
             live_rows = np.flatnonzero(self.pod_alive)
+            # By convention, every attribute with one entry per pod has a name that starts with "_pod_".
             for name, column in vars(self).items():
                 if name.startswith("_pod_"):
                     column.keep(live_rows)
@@ -224,8 +238,10 @@ class ClusterState(NodeMutations, PodMutations):
         with self.lock:
             for name, column in self._stored_columns().items():
                 column.restore(stored[name])
-            self._objects, self._lowest_priority = stored["objects"], stored["lowest_priority"]
-            self._was_nominated, self._claims = bool((self.pod_nominated >= 0).any()), None
+            self._objects = stored["objects"]
+            self._lowest_priority = stored["lowest_priority"]
+            self._was_nominated = bool((self.pod_nominated >= 0).any())
+            self._claims = None
             self._reset_indexes(Journal.from_export(stored["journal"]))
 
     def _stored_columns(self) -> dict[str, Any]:

@@ -1,4 +1,9 @@
-"""The storage of ClusterState and its read-only views."""
+"""The storage of ClusterState and its read-only views.
+
+Each node and each pod has a "row", its index in the columns. Most private columns have a public property below, whose
+docstring gives its meaning. The "journal" is the log of all mutations. The classes build on each other in this order:
+`StateColumns`, `StateQueries`, the mutations, and `ClusterState`.
+"""
 
 from __future__ import annotations
 
@@ -85,10 +90,12 @@ class StateColumns:
         self._pod_tolerations: CodeColumn[Tolerations] = CodeColumn()
         self._pod_labels = LabelTable()
         self._pod_specs: CodeColumn[PodSpec] = CodeColumn()
+        # The cache of `StateQueries.plain`: one entry per distinct spec, and a last entry for pods without a spec.
         self._plain_specs: npt.NDArray[np.bool_] = np.ones(1, dtype=np.bool_)
         self._pod_leaving = Column(np.int8)
         self._pod_started = Column(np.int64, fill=NOT_STARTED)
         self._pod_nominated = Column(np.int32, fill=-1)
+        # Whether any pod has ever been nominated. If not, queries need not scan `_pod_nominated`.
         self._was_nominated = False
         self._devices = DeviceLedger(self.schema)
         self._pod_owner = Column(np.int32, fill=-1)
@@ -364,6 +371,7 @@ class StateColumns:
         value: int | Ints = 0,
         now_ns: int | None = None,
     ) -> None:
+        """Append a journal entry. A row of -1 means no pod or no node. The time is the clock's by default."""
         now_ns = self._now() if now_ns is None else now_ns
         if type(pod_rows) is int and type(node_rows) is int and type(value) is int:
             self.journal.append_one(now_ns, event_type, pod_rows, node_rows, value)

@@ -1,4 +1,9 @@
-"""The device columns of ClusterState: each node's devices, and each bound pod's allocation."""
+"""The device columns of ClusterState: each node's devices, and each bound pod's allocation.
+
+A device is one GPU of a node. Its capacity is counted in "units", such as milli-GPU, and a pod "holds" the units that
+it was given. A GPU that is divided with MIG (NVIDIA's Multi-Instance GPU) also has "slots", a bit mask of the parts
+that are taken; a "slicing" is the layout of such a GPU. N is the number of nodes, P of pods, and D of devices per node.
+"""
 
 from __future__ import annotations
 
@@ -51,8 +56,11 @@ class DeviceLedger:
 
     def __init__(self, schema: ResourceSchema) -> None:
         self._names = schema.names
+        # Whether the schema has any resource that is backed by devices.
         self._any = has_device_resources(schema.names)
+        # By node and device: the units in total, the units in use, and the slots in use.
         self._capacity, self._used, self._slots = (Grid(np.int64) for _ in range(3))
+        # By pod and device: the units and the slots that the pod holds.
         self._held = Grid(np.int32)
         self._held_slots = Grid(np.int32)
 
@@ -146,7 +154,9 @@ class DeviceLedger:
             assigned = self._check_explicit(nodes, requested, np.asarray(explicit, dtype=np.int64), force)
         if assigned is not None and slicings is None:
             return DeviceAllocations(assigned, np.zeros_like(assigned))
+
         # Each pod sees the allocations of earlier pods in the batch. Work on copies, since the batch may still fail.
+        # The copies have one row per distinct node, and `inverse` gives that row for each pod.
         touched, inverse = _distinct(nodes)
         capacity, used, slots = (column[touched] for column in self.nodes)
         width = self._capacity.width
@@ -157,8 +167,10 @@ class DeviceLedger:
             request = int(requested[row])
             slicing = SLICINGS.get((slicings[node] if slicings is not None else None) or "")
             pod_units = None if assigned is None else assigned[row]
+            # There are three cases: a MIG slice, units that the caller chose, or the default rule.
             if slicing is not None:
                 profile = (slices[row] if slices is not None else None) or ""
+                # If the caller chose devices, the slice must be on one of them.
                 eligible = capacity[index] if pod_units is None else np.where(pod_units > 0, capacity[index], 0)
                 device, bits = allocate_slice(slicing, slots[index], eligible, profile, request)
                 if bits:  # otherwise no device has the slice free, and the pod holds none
@@ -192,6 +204,7 @@ class DeviceLedger:
         return DeviceAllocations(held, np.zeros(held.shape, dtype=np.int64))
 
     def _check_explicit(self, nodes: Ints, requested: Ints, amounts: Ints, force: bool) -> Ints:
+        """Validate the units that a policy has chosen, and return them as int64[n, D]. See `choose` for the errors."""
         width = self._capacity.width
         if amounts.ndim != 2 or len(amounts) != len(nodes) or amounts.shape[1] > width:
             expected = f"({len(nodes)}, {width}): units of each device"
@@ -237,6 +250,7 @@ class DeviceLedger:
         if not self._any or not self._capacity.width:
             return 0
         milli = sum(map(mul, request, _milli_units(self._names)))
+        # A pod that requests no milli-GPU may still request GPU memory, which only the general code handles.
         if not milli:
             return None if GPU_MEMORY in self._names else 0
         used = self._used.view[node]
@@ -313,6 +327,7 @@ class DeviceLedger:
 
 @cache
 def _milli_units(names: tuple[str, ...]) -> list[int]:
+    """Return the milli-GPU that one unit of each resource stands for."""
     units: list[int] = milli_units(names).tolist()
     return units
 
@@ -321,6 +336,7 @@ def _best_fit(free: list[int], capacity: list[int], request: int) -> list[int] |
     """Like `allocate_best_fit`, for lists: a share takes the fullest device that fits, and whole GPUs idle devices."""
     size = max(capacity)
     units = [0] * len(free)
+    # A request below the size of a device is a share. Any other request must be for whole devices.
     if request < size:
         enough = [amount for amount in free if amount >= request]
         if not enough:

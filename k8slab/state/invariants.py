@@ -15,17 +15,21 @@ def check_invariants(state: StateColumns) -> None:
     with state.lock:
         _check_table("node", state.node_names, state.node_alive, state.node_state, len(NODE_STATES))
         _check_table("pod", state.pod_names, state.pod_alive, state.pod_phase, len(POD_PHASES))
+
+        # Each node's `requested` must be its unattributed usage (`foreign`) plus the requests of its pods.
         bound = np.flatnonzero(state.pod_node >= 0)
         _check_bindings(state, bound)
         expected = state.foreign.copy()
         np.add.at(expected.T, state.pod_node[bound], state.pod_request[bound])
         mismatches = np.argwhere(expected != state.requested)
-        for resource, node_row in mismatches[:1].tolist():
+        for resource, node_row in mismatches[:1].tolist():  # the first mismatch, if any
             raise AssertionError(
                 f"node row {node_row} should have {expected[resource, node_row]:,} of "
                 f"{state.schema.columns[resource]} requested but the column has "
                 f"{state.requested[resource, node_row]:,}"
             )
+
+        # The index of bound pods must include every bound pod, and only pending pods may have a nominated node.
         is_indexed = np.zeros(len(state.pod_node), dtype=np.bool_)
         is_indexed[state.ever_bound()] = True
         missed = bound[~is_indexed[bound]]
@@ -42,6 +46,7 @@ def check_invariants(state: StateColumns) -> None:
 def _check_bindings(state: StateColumns, bound: npt.NDArray[np.intp]) -> None:
     nodes = state.pod_node[bound]
     is_valid = state.pod_alive[bound] & state.node_alive[nodes] & (state.pod_last_node[bound] == nodes)
+    # Only the invalid pods are visited, to report which rule they break.
     for pod_row in bound[~is_valid].tolist():
         node_row, last = int(state.pod_node[pod_row]), int(state.pod_last_node[pod_row])
         assert state.pod_alive[pod_row], f"pod row {pod_row} was removed but holds node row {node_row}"

@@ -1,4 +1,10 @@
-"""A read-only cluster state at an earlier position of its journal."""
+"""A read-only cluster state at an earlier position of its journal.
+
+The journal is the log of a state's mutations, with one row per affected pod or node. A "position" is the number of rows
+that have been applied. `PastState` copies the final state, resets it to its beginning, and replays journal rows up to
+the position that is wanted. The journal does not record the values that an update replaces, such as taints or requests,
+so these come from the state's `history`.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +43,9 @@ _INITIAL_VALUES: Final = {
     "_pod_started": NOT_STARTED,
     "_pod_runs": NEVER,
 }
+# The other columns that change, which `_rewind` copies and resets in their own ways.
 _OTHER_CHANGING: Final = ("_node_state", "_requested", "_pod_request", "_devices")
+# The dictionary-encoded columns that updates change.
 _CODED: Final = ("_node_taints", "_pod_tolerations", "_pod_specs")
 
 
@@ -61,6 +69,7 @@ class _PastMeasurements:
 
     @property
     def time_left_s(self) -> Any:
+        """None if the run did not track progress, and otherwise a function that raises NotRecorded."""
         return None if self.final.time_left_s is None else self.usage_offset
 
     def usage_offset(self, *_: object) -> Never:
@@ -81,7 +90,9 @@ class PastState(ResourceAccounting):
         assert final.history is not None, "the state does not keep its history"
         self._final = final
         self._history = final.history
+        # The columns of the complete journal. `self.journal` has only the rows that have been applied.
         self._rows = final.journal.export()
+        # The journal rows of the recorded updates, and those of the events that concern only a node.
         self._update_rows = [update.journal_row for update in self._history.updates]
         self._node_event_rows = np.flatnonzero(self._rows["pod_row"] < 0)
         self.now_ns = 0
@@ -117,7 +128,11 @@ class PastState(ResourceAccounting):
         return self.now_ns
 
     def _rewind(self) -> None:
-        final, history = self._final, self._history
+        """Return to the position at which the history begins."""
+        final = self._final
+        history = self._history
+
+        # Share all attributes of the final state, but copy the columns that replaying changes.
         vars(self).update(vars(final))
         vars(self).update({name: deepcopy(getattr(final, name)) for name in (*_INITIAL_VALUES, *_OTHER_CHANGING)})
         for name in _CODED:
@@ -128,6 +143,8 @@ class PastState(ResourceAccounting):
         self.journal = Journal()
         self._bound = BoundRows()
         self._measurements = final._measurements and _PastMeasurements(final._measurements)
+
+        # Empty the cluster, and undo the updates, latest first.
         bound = np.flatnonzero(self.pod_node >= 0)
         self._devices.release(bound, self.pod_node[bound].astype(np.int64))
         self.requested[:] = self.foreign
@@ -137,6 +154,8 @@ class PastState(ResourceAccounting):
         self.node_state[: len(history.node_states)] = history.node_states
         for update in reversed(history.updates):
             self._write(update.row, update.before)
+
+        # Replay the rows that built the initial state. Their start times and terminations are in the history.
         self._advance(history.first_row)
         self.pod_started[: len(history.started_ns)] = history.started_ns
         self.pod_leaving[: len(history.terminating)] = history.terminating
@@ -144,6 +163,7 @@ class PastState(ResourceAccounting):
         self._seen_pods = final._seen_pods and SeenPods(self)
 
     def _write(self, row: int, values: dict[str, Any]) -> None:
+        """Write one side of an `Update`: values by the attribute name of their column."""
         for name, value in values.items():
             if name == "_pod_request":
                 self.pod_request[row] = value
@@ -161,6 +181,9 @@ class PastState(ResourceAccounting):
         time_ns, event, pod, node, value = (
             self._rows[name][start:stop] for name in ("time_ns", "verb", "pod_row", "node_row", "value")
         )
+
+        # Append the rows to this state's journal. `first_rows` has the first row of each mutation, so the mutations
+        # that start inside the range, and the range's first row, begin the new entries.
         entries = self._rows["first_rows"]
         entries = entries[entries.searchsorted(start, side="right") : entries.searchsorted(stop)]
         self.journal.append_many(np.append(start, entries) - start, time_ns, event, pod, node, value)
@@ -168,6 +191,7 @@ class PastState(ResourceAccounting):
         def rows_of(*event_types: str) -> Ints:
             return np.flatnonzero(_type_mask(event_types).take(event))
 
+        # Set the columns that depend only on the latest event of each node or pod. `rows` has positions in the range.
         # Where an index repeats, NumPy keeps the last value, which is that of the latest event.
         rows = rows_of("NODE_ADDED", "NODE_REMOVED")
         self.node_alive[node[rows]] = event[rows] == _CODES["NODE_ADDED"]
@@ -183,8 +207,11 @@ class PastState(ResourceAccounting):
         phases = np.where(event[rows] == _CODES["UNBOUND"], PENDING, value[rows])
         self.pod_phase[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], RUNNING, phases)
 
+        # Find the latest event that moves each pod. `np.unique` gives first occurrences, so the events are reversed.
         moves = rows_of("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED")[::-1]
         moved, latest = np.unique(pod[moves], return_index=True)
+
+        # Take all these pods off their nodes, apply the updates, and bind the pods whose latest move is a binding.
         self._free(moved)
         self._apply_updates(start, stop)
         rows = np.sort(moves[latest])
@@ -192,10 +219,13 @@ class PastState(ResourceAccounting):
         self._hold(pod[rows], node[rows], value[rows])
         self.pod_started[moved] = NOT_STARTED
         self.pod_started[pod[rows]] = time_ns[rows]
+
+        # Containers run from the time of a binding, or from the time in the value of a restart.
         rows = rows_of("BOUND", "RESTARTED")
         self.pod_runs_ns[pod[rows]] = np.where(event[rows] == _CODES["BOUND"], time_ns[rows], value[rows])
 
     def _free(self, pods: Ints) -> None:
+        """Take pods off their nodes, if they have any."""
         pods = pods[self.pod_node[pods] >= 0]
         nodes = self.pod_node[pods].astype(np.int64)
         np.subtract.at(self.requested.T, nodes, self.pod_request[pods])
@@ -203,6 +233,7 @@ class PastState(ResourceAccounting):
         self.pod_node[pods] = -1
 
     def _apply_updates(self, start: int, stop: int) -> None:
+        """Apply the updates in a range of journal rows. A bound pod's new request also changes its node's total."""
         first, last = (bisect_left(self._update_rows, row) for row in (start, stop))
         for update in self._history.updates[first:last]:
             if "_pod_request" in update.after and (node := self.pod_node[update.row]) >= 0:
@@ -216,6 +247,7 @@ class PastState(ResourceAccounting):
         pods, nodes, device_masks = (column[device_masks != 0] for column in (pods, nodes, device_masks))
         if len(pods):
             requests = self.pod_request[pods]
+            # Unpack each mask into one 0 or 1 per device, and divide the request among the devices with a 1.
             holds = device_masks[:, None] >> np.arange(self.node_devices.capacity.shape[1]) & 1
             units = holds * (device_requests(self.schema.names, requests) // holds.sum(axis=1))[:, None]
             self._devices.hold(pods, nodes, self._choose_devices(pods, nodes, requests, units, force=True))

@@ -41,9 +41,11 @@ class SeenPods:
     def __init__(self, state: Any) -> None:
         self.journal: Journal = state.journal
         self._version = self.journal.entries
+        # The pods that have arrived, in order. The estimate consists of the first of them.
         self._rows = Column(np.int64)
-        # Pairs of (pods, GPU pods): the numbers that have arrived, and the numbers in the estimate.
+        # Two pairs of (pods, GPU pods): the numbers that have arrived, and the numbers that the estimate includes.
         self._arrived = self._included = (0, 0)
+        # The columns of the estimate. `_add` drops them when it renews the estimate, and `estimate` builds them again.
         self._estimate: PodColumns | None = None
         self._add(state, np.flatnonzero(state.pod_alive))
 
@@ -60,6 +62,7 @@ class SeenPods:
     def first_to_renew(self, state: Any, rows: Ints) -> int:
         """Return the first of these future arrivals, in their order, that renews the estimate, or -1."""
         self.estimate(state)
+        # The numbers of pods and GPU pods after each of these arrivals.
         pods = self._arrived[0] + np.arange(1, len(rows) + 1)
         gpu_pods = self._arrived[1] + np.cumsum(device_requests(state.schema.names, state.pod_request[rows]) != 0)
         renews = (pods > self._GROWTH * self._included[0]) | (gpu_pods > self._GROWTH * self._included[1])

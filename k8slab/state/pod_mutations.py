@@ -1,4 +1,8 @@
-"""The pod mutations of ClusterState."""
+"""The pod mutations of ClusterState.
+
+The frequent mutations first try a method of `SinglePodMutations`, such as `_bind_one`. It returns True if it has done
+the whole job for a single pod, and otherwise changes nothing.
+"""
 
 from __future__ import annotations
 
@@ -136,6 +140,7 @@ class PodMutations(SinglePodMutations):
             if self._arrive_one(pod_rows):
                 return
             pods = self._check_pod_rows(pod_rows)
+            # A reserved row is not alive, but neither has it run or finished.
             reserved = ~self.pod_alive[pods] & (self.pod_phase[pods] == PENDING) & (self._pod_last_node.view[pods] < 0)
             if not reserved.all():
                 first = int(pods[np.argmin(reserved)])
@@ -212,7 +217,7 @@ class PodMutations(SinglePodMutations):
             if self._unbind_one(pod_rows):
                 return
             pods = self._alive_pods(pod_rows)
-            for pod in pods[self.pod_node[pods] < 0][:1].tolist():
+            for pod in pods[self.pod_node[pods] < 0][:1].tolist():  # the first unbound pod, if any
                 raise StateConflict(
                     f"cannot unbind pod {self.pod_name(pod)!r}: {self._describe_status(pod)}, not bound"
                 )
@@ -241,6 +246,7 @@ class PodMutations(SinglePodMutations):
             pods = self._alive_pods(pod_rows)
             nodes = np.full(len(pods), node_rows, dtype=np.int64)
             self._alive_nodes(nodes[nodes >= 0])
+            # Report the first pod that is not pending, if there is any.
             for pod in pods[(self.pod_phase[pods] != PENDING) | (self.pod_node[pods] >= 0)][:1].tolist():
                 raise StateConflict(
                     f"cannot nominate pod {self.pod_name(pod)!r}: {self._describe_status(pod)}; "

@@ -196,6 +196,8 @@ class StateQueries(StateColumns):
             Pod rows, ascending.
         """
         with self.lock:
+            # A single node is looked up in the index, and several nodes are filtered from all bound pods. The second
+            # attempt validates the argument and accepts other forms of a single node, such as a NumPy integer.
             if (node := self._only_node(node_row)) < 0:
                 node = self._only_node(self._check_node_rows(node_row))
             if node >= 0:
@@ -370,6 +372,7 @@ class StateQueries(StateColumns):
         """
         with self.lock:
             specs = self._pod_specs.get()
+            # The answer is cached by spec. Only the specs that are new since the last call are examined.
             known_count = len(self._plain_specs) - 1  # the last entry serves code -1: pods without a spec
             if known_count < len(specs.values):
                 new = [
@@ -425,6 +428,7 @@ class StateQueries(StateColumns):
 
 
 def _only_row(rows: PodRows, count: int) -> int:
+    """Return the row if `rows` is a single row from 0 to count - 1, as an int or an array, and otherwise -1."""
     row = rows.item() if isinstance(rows, np.ndarray) and rows.shape == (1,) else rows
     return row if type(row) is int and 0 <= row < count else -1
 
@@ -436,5 +440,6 @@ def _out_of_range(rows: Ints, count: int) -> list[int]:
 
 
 def _removed(rows: Ints, alive: npt.NDArray[np.bool_]) -> list[int]:
+    """Return the rows that are not alive."""
     candidates = rows if len(rows) <= SMALL_BATCH else rows[~alive[rows]]
     return [row for row in candidates.tolist() if not alive[row]]

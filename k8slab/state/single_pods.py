@@ -58,6 +58,7 @@ class SinglePodMutations(ResourceAccounting):
         self._pod_phase.view[pod] = RUNNING
         now_ns = self._now()
         if self._clock is not None:
+            # A pod that has an earlier, observed start time keeps it.
             self._pod_started.view[pod] = min(self._pod_started.view.item(pod), now_ns)
             self._pod_runs.view[pod] = now_ns
             self._pod_ready.view[pod] = now_ns + self._pod_startup.view[pod]

@@ -151,13 +151,16 @@ class CodeColumn(Generic[V]):
         self._codes = Column(np.int32, fill=-1)
         self._codes.extend(rows)
         self._values: list[V] = []
+        # The last result of `get`, whose tuple of values is reused.
         self._told: Codes[V] = Codes(self._codes.view, ())
 
     @cached_property
     def _index(self) -> dict[V, int]:
+        """The code of each value. It is built on first use, and dropped when `_values` is replaced."""
         return {value: code for code, value in enumerate(self._values)}
 
     def _intern(self, value: V) -> int:
+        """Return the code of a value, and give a new value the next code."""
         code = self._index.get(value)
         if code is None:
             code = self._index[value] = len(self._values)
@@ -190,6 +193,7 @@ class CodeColumn(Generic[V]):
         self._codes.view[row] = -1 if value is None else self._intern(value)
 
     def get(self) -> Codes[V]:
+        """Return the whole column, without copying its codes."""
         # Values are only appended, so the tuple is cached. For a label with a distinct value on each of thousands of
         # nodes, rebuilding it would cost more than the caller's own work.
         if len(self._told.values) != len(self._values):
@@ -201,6 +205,7 @@ class CodeColumn(Generic[V]):
     def take(self, rows: npt.NDArray[Any] | slice) -> Codes[V]:
         """Return the column of these rows."""
         if len(self._told.values) != len(self._values):
+            # `get` refreshes the cached tuple of values.
             self.get()
         return Codes(self._codes.view[rows], self._told.values)
 
@@ -314,10 +319,13 @@ class NameTable:
     """
 
     def __init__(self) -> None:
+        # The names are those of the first batch, followed by all later names.
         self._first = Names([])
         self._later: list[str] = []
+        # The caches of `snapshot`: all names as a list, and as `Names`.
         self._listed: list[str] = []
         self._all = Names([])
+        # The newest row of each name in `_later`. `_first` has its own lookup.
         self._rows: dict[str, int] = {}
 
     def __len__(self) -> int:
@@ -349,7 +357,8 @@ class NameTable:
         """Return the names of these rows. Generated names stay lazy if the table has only one batch."""
         if not self._later:
             return self._first.take(rows)
-        # A snapshot of the cluster selects all bound pods, but reads few of their names.
+        # A view of the cluster selects all bound pods, but reads few of their names. So a large selection is taken
+        # lazily from the snapshot, unless the snapshot would first have to list over 8 new names per selected row.
         if len(rows) > _FEW_NAMES and 8 * len(rows) > len(self) - len(self._listed):
             return self.snapshot().take(rows.copy())
         return Names([self[row] for row in rows.tolist()])
@@ -364,7 +373,9 @@ class NameTable:
     def restore(self, names: list[str]) -> None:
         self._later = names
         self._rows = {name: row for row, name in enumerate(self._later)}
-        self._first, self._all, self._listed = Names([]), Names([]), []
+        self._first = Names([])
+        self._all = Names([])
+        self._listed = []
 
     def snapshot(self) -> Names:
         """Return all names. The result is cached until names are added."""

@@ -81,6 +81,7 @@ def _check_has_unit(value: Any, keyword: str, owner: str) -> None:
 
 
 def _number(value: Any, name: str, where: str) -> Any:
+    """Convert a duration to the unit of the parameter `name`. A plain number is returned as it is."""
     if not is_duration(value):
         return value
     unit_ns = _UNITS_NS.get(name.rpartition("_")[2], _MS_NS)
@@ -89,6 +90,7 @@ def _number(value: Any, name: str, where: str) -> Any:
 
 
 def _range(value: Any, name: str, where: str) -> Any:
+    """Convert a pair like `_number`. One duration stands for both ends."""
     if is_duration(value):
         value = (value, value)
     if not hasattr(value, "__len__") or len(value) != 2:

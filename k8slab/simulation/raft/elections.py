@@ -126,6 +126,7 @@ class ElectionSetup:
         links["loss"] = self.loss
         members = np.empty(count, dtype=kernels.MEMBER)
         members["rate"] = self.clock_rate or 1.0
+        # The ranks are shifted so that the most up-to-date log has the rank 0.
         members["rank"] = np.subtract(self.log_rank, max(self.log_rank)) if self.log_rank else 0
         # The lowest-numbered members are down, so with increasing ranks the electable members stay up.
         members["alive"] = np.arange(count) >= self.dead
@@ -300,6 +301,7 @@ def run_elections(
     term, candidacies, leaders = (np.empty(trials, dtype=np.int64) for _ in range(3))
     dropped = kernels.run_elections(
         setup.model(),
+        # The member that is the crashed leader, or -1 for none.
         0 if crash else -1,
         _UNTIL[until],
         float(horizon),

@@ -286,7 +286,10 @@ def _check_recovery(world: SimulatedCluster) -> Violation | None:
         member.slow = 1
         world.perform(Restart(world.now, member.name))
     world.heal()
-    repair_ns, deadline_ns = world.now + _RECOVERY_NS // 2, world.now + _RECOVERY_NS
+
+    # Write until all requests are answered. If no leader exists after half of the time, an operator helps, once.
+    repair_ns = world.now + _RECOVERY_NS // 2
+    deadline_ns = world.now + _RECOVERY_NS
     while world.now < deadline_ns:
         # Keep writing, because a leader cannot serve reads until it commits an entry in its own term.
         world.perform(Request(world.now, _PROBE_CLIENT, "put", "last", 1))

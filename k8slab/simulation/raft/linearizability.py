@@ -199,11 +199,13 @@ def _search(operations: list[Operation], model: Model) -> tuple[list[int] | None
     Sets of linearized operations are bit masks, and each (set, state) pair is explored only once.
     """
     returns = [_FOREVER if op.returned is None else op.returned for op in operations]
+    # The mask of the operations that returned. They must all be linearized, while the others may be left out.
     completed = sum(1 << index for index, op in enumerate(operations) if op.returned is not None)
     visited: set[tuple[int, State]] = set()
     order: list[int] = []
     longest = 0
-    # A stack frame holds the linearized set and the untried (operation, next state) steps.
+    # A stack frame holds the linearized set and the untried (operation, next state) steps. `order` has the operation
+    # that led to each frame but the first.
     frames = [(0, _next_steps(operations, returns, 0, (), model))]
     while frames:
         done, steps = frames[-1]
@@ -228,11 +230,16 @@ def _search(operations: list[Operation], model: Model) -> tuple[list[int] | None
 def _next_steps(
     operations: list[Operation], returns: list[float], done: int, state: State, model: Model
 ) -> list[tuple[int, State]]:
-    """Return the (operation, next state) steps that give the observed response, the most promising last."""
+    """Return the (operation, next state) steps that give the observed response, the most promising last.
+
+    returns : the response time of each operation, or infinity
+    done    : the bit mask of the operations that are already linearized
+    """
     # The operations whose bit is not set in `done`.
     remaining = [index for index in range(len(operations)) if not done >> index & 1]
     first_return = min((returns[index] for index in remaining), default=_FOREVER)
-    steps, no_ops = [], []
+    steps = []
+    no_ops = []
     for index in remaining:
         operation = operations[index]
         if operation.invoked > first_return:

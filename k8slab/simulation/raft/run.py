@@ -144,6 +144,7 @@ class LabRun(SuggestsNames):
         spans = [span for span in self._leadership if span.from_ns < end_ns]
         lengths_ns = {span: min(span.until_ns, end_ns) - span.from_ns for span in spans}
         with_leader_ns = sum(lengths_ns[span] for span in spans if span.leaders)
+        # An interval that starts at 0 precedes the first election, so it is no gap.
         gaps_ns = [lengths_ns[span] for span in spans if span.from_ns and not span.leaders]
         longest_gap_ns = max(gaps_ns, default=0) if with_leader_ns else end_ns
         elections = [change for change in self.record.roles if change.role == "leader" and change.at_ns < end_ns]
@@ -222,7 +223,9 @@ class LabRun(SuggestsNames):
             without a leader).
         """
         rows = []
+        # By member, when it began its current series of campaigns.
         campaign_start_ns: dict[str, int] = {}
+        # When a leader last stepped down or crashed.
         last_leader_ns = 0
         leaders: set[str] = set()
         for change in self.record.roles:

@@ -2,6 +2,10 @@
 
 Events run to completion, ordered by time and then by insertion. A run therefore depends only on its schedule and
 configuration.
+
+Each member drives a `Raft` state machine in the manner of etcd: after every tick, message or request, it takes a
+`Ready` batch from the machine, sends the batch's messages, writes its entries to disk, and then sends the replies and
+applies the committed entries. A client request is identified by (client number, serial number).
 """
 
 from __future__ import annotations
@@ -48,6 +52,7 @@ from k8slab.simulation.raft.missed_actions import MissedAction, reason_to_miss
 from k8slab.simulation.raft.rng import RandomStream
 from k8slab.simulation.raft.state_machine import Command, KeyValueMachine, Values
 
+# The time after which a client repeats an unanswered request, and after which a sender learns the fate of a snapshot.
 _RETRY_NS: Final = 400 * MS
 
 
@@ -132,8 +137,11 @@ class LabMember:
         if snapshot is not None and snapshot.data is not None:
             self.machine.restore(snapshot.data)
         self.applied = log.applied
+        # The batch whose disk sync is in progress. The member takes no further batch until the sync ends.
         self.writing: Ready | None = None
+        # The IDs of the writes that this member has proposed, and answers when it applies them.
         self.waiting: set[tuple[int, int]] = set()
+        # The confirmed reads, as (log index, request ID). Each is answered once the member has applied that index.
         self.reads: deque[tuple[int, tuple[int, int]]] = deque()
         self.life += 1
         self.up = True
@@ -154,7 +162,14 @@ class LabMember:
 
 
 class LabClient:
-    """A client with one request in progress, retried until answered. It tries its last responder first."""
+    """A client with one request in progress, retried until answered. It tries its last responder first.
+
+    serial     : the number of the latest request
+    todo       : the requests that wait for the current one
+    current    : the request in progress, or None
+    invoked_ns : when that request was first sent
+    server     : the member that gave the last response, or "". It applies only to the next attempt
+    """
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -180,14 +195,17 @@ class SimulatedCluster:
         self._streams = {
             purpose: RandomStream(schedule.seed, purpose) for purpose in ("network", "disk", "clients", "clocks")
         }
+        # A heap of (time, sequence number, handler, arguments). `_arrivals` is the latest sequence number.
         self._calendar: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
         self._arrivals = 0
+        # The (source, target) pairs between which messages are dropped.
         self._blocked: set[tuple[str, str]] = set()
         initial = Membership.of(schedule.members)
         seeded = replace(config, seed=config.seed + schedule.seed)
         self.members = {
             name: LabMember(name, initial, seeded, sessions) for name in (*schedule.members, *schedule.spares)
         }
+        # The last recorded (role, term) of each member. The initial value differs from any real one.
         self._roles = dict.fromkeys(self.members, ("", -1))
         self.clients: dict[int, LabClient] = {}
         for member in self.members.values():
@@ -212,6 +230,7 @@ class SimulatedCluster:
         heappush(self._calendar, (at_ns, self._arrivals, handler, arguments))
 
     def _start_clock(self, member: LabMember) -> None:
+        """Give a member a tick period with a random drift, and schedule its first tick at a random phase."""
         clocks = self.schedule.clocks
         rng = self._streams["clocks"]
         rate = 1.0 + clocks.drift * (2.0 * rng.uniform() - 1.0)
@@ -255,6 +274,7 @@ class SimulatedCluster:
             self._process_ready(member)
 
     def _complete_ready(self, member: LabMember, ready: Ready) -> None:
+        """Finish a batch once it is on disk: send its replies, apply its entries and answer its reads."""
         member.store.save(ready)
         for message in ready.replies:
             self._send(member, message)
@@ -284,6 +304,7 @@ class SimulatedCluster:
                 self._respond(member, entry.data.client, entry.data.serial, answer)
 
     def _observe(self, member: LabMember) -> None:
+        """Check the invariants for a member, and record any change of its role or term."""
         if member.up and self.invariants is not None:
             self.invariants.after_event(member.raft)
         role = member.raft.role if member.up else "down"
@@ -529,7 +550,9 @@ class SimulatedCluster:
         self._process_ready(member)
 
     def _answer_reads(self, member: LabMember) -> None:
-        waiting, member.reads = member.reads, deque()
+        """Answer the reads whose log index the member has applied, and keep the others."""
+        waiting = member.reads
+        member.reads = deque()
         for index, (number, serial) in waiting:
             if index > member.applied:
                 member.reads.append((index, (number, serial)))

@@ -3,6 +3,9 @@
 To add a feature to simulations, write a `Component` and list it in `COMPONENTS`. Its argument also belongs in
 `RunInputs` and `SETTINGS` (settings.py). Optional features are imported only if a run uses them, because loading their
 kernels takes time.
+
+A "world" holds the state and the controllers of one run, and its calendar calls each controller when it is due. A
+"part" is one item of the workload, such as a Deployment or a trace. A "dump" is a file with a real cluster's objects.
 """
 
 from __future__ import annotations
@@ -50,11 +53,13 @@ Component = Callable[[World, RunInputs], None]
 def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, delays: bool = True) -> World:
     """Return a run at time 0 with all its controllers. Raises InputError if the inputs are inconsistent.
 
-    continues_dump : True starts the run in the state of its dump, even if `inputs.continues_dump` is False. Only
-                     `inputs.continues_dump` also puts the workloads in queue order and looks for an ongoing incident
+    continues_dump : True gives the pods and nodes the state that they had in the dump. `inputs.continues_dump` has the
+                     same effect, but it also puts the workloads in queue order and looks for an ongoing incident
     delays         : False leaves out what only delays a steady state: the grace period of a scale-down, the backoff
                      after a rejection, and the timers of a dump
     """
+
+    # Choose the policy, and apply the settings that change the workload.
     templates = [pod_templates(part) for part in inputs.parts if may_need_filters(part)]
     policy = effective_policy(inputs.policy, inputs.gpu_model, inputs.cluster, *templates)
     parts = with_overrides(inputs.parts, inputs.loads, _startups(inputs))
@@ -67,11 +72,14 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
 
         parts = in_queue_order(parts, inputs.autoscalers)
     parts = with_hash_labels(with_load_factor(with_elastic_pods(parts), inputs.load_factor), inputs.updates)
-    # Kueue and progress tracking need the job scheduler. Without gangs, a run gets that scheduler only if its queue
-    # differs from KUBERNETES, so a copy with another name is used.
+
+    # Kueue and progress tracking need the job scheduler. `needs_job_scheduler` chooses that scheduler for any queue
+    # that is not equal to KUBERNETES. So such a run gets a copy of KUBERNETES that differs only in its name.
     needs_jobs = inputs.kueue is not None or _tracks_progress(inputs)
     queue_policy = replace(KUBERNETES, name="default") if inputs.queue == KUBERNETES and needs_jobs else inputs.queue
     queue = QueueSettings(queue_policy, inputs.tenant_weights)
+
+    # Build the basic world, and add the optional features.
     world = new_world(inputs.cluster, parts, policy, inputs.seed, until_ns, queue=queue)
     world.launch_labels = launch_labels_of(inputs)
     if not _may_add_gpu_shares(world, inputs):
@@ -81,6 +89,8 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
         world.workloads.add_delays(partial(_terminate_surplus, world))
     for component in COMPONENTS:
         component(world, inputs)
+
+    # Choose how the run skips ahead, now that all its controllers are known.
     if isinstance(world.scheduler, JobScheduler):
         from k8slab.simulation.jobs.fast_forward import queue_fast_forwarder
 
@@ -93,6 +103,8 @@ def assemble(inputs: RunInputs, until_ns: int, *, continues_dump: bool = False, 
             world.calendar.fast_forwarder = queue_fast_forwarder(world, KueueFastForwarder)
     elif FAST_FORWARD.unsupported(world.settings):
         world.calendar.fast_forwarder = None
+
+    # Last, restore what was in progress when the dump was taken.
     if continues_dump or inputs.continues_dump:
         from k8slab.simulation.adoption.start import continue_dump, resume_timers
 
@@ -124,14 +136,15 @@ def _startups(inputs: RunInputs) -> dict[str, Duration]:
     """Return the startup times to override. Probes in the health settings replace the probes of a dump."""
     probed = () if inputs.health is None else inputs.health.probes
     imported = [part for part in inputs.parts if isinstance(part, ImportedWorkload) and part.name in probed]
-    # A startup time that came from the probes of a dump is an int, and is reset to 0. The string "1s" must stay: a
-    # large ordered StatefulSet gets it, because starting all its pods at one instant could exceed the rounds of a time
-    # step (see `MOST_AT_ONCE`).
+    # The type of `startup` tells where it came from. An int was derived from the probes of the dump, and is reset to 0.
+    # The string "1s" is a nominal time that keeps the pods of a large ordered StatefulSet from all starting in one
+    # instant (see `MOST_AT_ONCE`), so it stays.
     without_probes: dict[str, Duration] = {part.name: 0 for part in imported if isinstance(part.startup, int)}
     return {**without_probes, **inputs.startups}
 
 
 def _terminate_surplus(world: World, pod_rows: Ints, now_ns: int) -> None:
+    """Terminate the pods that a scale-down removes, with their grace period."""
     ensure_evictor(world)[0].terminate(pod_rows, now_ns)
 
 
@@ -208,6 +221,7 @@ def _kueue(world: World, inputs: RunInputs) -> None:
 
 
 def _updates(world: World, inputs: RunInputs) -> None:
+    """Add the controller for `inputs.updates`, and for manifests that replace a template of a dump during the run."""
     applied = [
         workload_spec(part, world.state.schema)
         for part in world.workload_parts
@@ -237,6 +251,7 @@ def _custom_controllers(world: World, inputs: RunInputs) -> None:
 
 
 def _node_deletions(world: World, inputs: RunInputs) -> None:
+    """Let the faults that delete nodes do so through the node manager."""
     events = world.find_controller(NodeEvents)
     if events is not None and DELETE in listed_effects(inputs.faults):
         from k8slab.simulation.custom_controllers import ensure_components

@@ -39,6 +39,7 @@ import numpy as np
 
 from k8slab.domain.growing_table import GrowingTable
 
+# These types hold nothing that could change or refer to other objects.
 _SCALARS: Final = frozenset({NoneType, bool, int, float, str, bytes, range, object})
 # A lock is free between the steps of a run.
 _LOCKS: Final = (type(threading.Lock()), type(threading.RLock()), nullcontext)
@@ -46,6 +47,7 @@ _STATELESS: Final = (type, Enum, Fraction, datetime, timedelta, Pattern, ModuleT
 _CACHED_FUNCTION: Final = type(cache(id))
 _MAPPINGS: Final = (dict, defaultdict, Counter)
 _COLLECTIONS: Final = (list, array, deque, set, OrderedDict)
+# Both the most containers in one `_Group`, and the largest container that is put in a group with others.
 _GROUP_SIZE: Final = 16
 
 
@@ -81,6 +83,10 @@ class Checkpoint:
 
     def __init__(self, root: object, shared: tuple[type, ...] = ()) -> None:
         self._skipped = (*_STATELESS, *shared)
+
+        # The objects that `_record` finds, by the way in which they are restored. Dicts and most lists are compared
+        # with their copies by the identity of their items. `_value_lists` have only immutable values, so equality
+        # suffices.
         self._dicts: list[dict[Any, Any]] = []
         self._lists: list[list[Any]] = []
         self._value_lists: list[list[Any]] = []
@@ -88,13 +94,17 @@ class Checkpoint:
         self._append_only: dict[int, tuple[Any, int]] = {}
         # Each table with the lengths of its values, by ID.
         self._tables: list[tuple[GrowingTable[Any, Any], dict[int, int]]] = []
+        # The NumPy arrays that own their memory, and the objects that restore some of those arrays by themselves.
         self._writable: list[np.ndarray] = []
         self._saved_arrays: list[SavedArrays] = []
-        # Each entry has an object and a copy of its contents.
+        # Single attributes, as (object, name, value): slots, closure cells and the states of random generators.
         self._attributes: list[tuple[object, str, object]] = []
+        # The remaining collections, such as sets and deques, each with a copy.
         self._others: list[tuple[Any, Any]] = []
+        # Functions with a cache, which `restore` clears.
         self._cached_functions: list[Any] = []
-        # Holding the visited objects keeps their IDs unique.
+
+        # Walk the graph of objects. Holding the visited objects keeps their IDs unique.
         visited: dict[int, object] = {}
         waiting = [root]
         while waiting:
@@ -102,6 +112,8 @@ class Checkpoint:
             if id(item) not in visited:
                 visited[id(item)] = item
                 waiting += [part for part in self._record(item) if type(part) not in _SCALARS]
+
+        # Copy the contents that have not been copied yet.
         saved = {id(values) for part in self._saved_arrays for values in part.arrays}
         self._arrays = [(values, values.copy()) for values in self._writable if id(values) not in saved]
         self._value_copies = [list(item) for item in self._value_lists]
@@ -113,6 +125,7 @@ class Checkpoint:
             part.restore()
         for container, length in self._append_only.values():
             _truncate(container, length)
+        # Only the values of a table that were accessed can have grown.
         for table, lengths in self._tables:
             for value in table.accessed.values():
                 _truncate(value, lengths.get(id(value), 0))
@@ -136,6 +149,7 @@ class Checkpoint:
         kind = type(item)
         if kind is GrowingTable:
             return self._record_table(item)
+        # The owner of this container has already recorded its length.
         if id(item) in self._append_only:
             return _entries(item)
         if kind in _MAPPINGS or (kind.__base__ is dict and _is_own(kind)):
@@ -154,6 +168,7 @@ class Checkpoint:
             return []
         if kind is MappingProxyType:
             return [*item, *item.values()]
+        # An instance of a k8slab class that does not extend a built-in type has only attributes.
         if _is_own(kind) and kind.__new__ is object.__new__:  # type: ignore[comparison-overlap]
             return self._record_instance(item)
         return self._record_callable(item)
@@ -171,6 +186,7 @@ class Checkpoint:
         return [*item, *item.values()] if isinstance(item, OrderedDict) else [*item]
 
     def _record_array(self, values: np.ndarray) -> list[Any]:
+        # A view has no contents of its own. The array that it views is recorded instead.
         if isinstance(values.base, np.ndarray):
             return [values.base]
         if values.flags.writeable:
@@ -216,6 +232,7 @@ class _Group:
         self._containers = containers
         self._has_dicts = isinstance(containers[0], dict)
         self._copies = [dict(item) if self._has_dicts else list(item) for item in containers]
+        # The sizes of the containers and all their keys, values or items in one list, for the test in `restore`.
         self._sizes = list(map(len, containers))
         self._contents = list(self._current_contents())
 
@@ -264,6 +281,7 @@ def _truncate(container: Any, length: int) -> None:
 
 
 def _refill(container: Any, contents: Any) -> None:
+    """Give a container its recorded contents, in place."""
     if isinstance(container, list | array):
         container[:] = contents
     elif isinstance(container, deque):
@@ -273,7 +291,8 @@ def _refill(container: Any, contents: Any) -> None:
         container.clear()
         container.update(contents)
     else:
-        # Another thread may read an input of the run, which at most gains cached entries. So that is never emptied.
+        # The dict may belong to an input of the run, which another thread may be reading. Such a dict only gains cached
+        # entries at its end, so the new entries are popped. It is emptied only if the remaining keys differ.
         while len(container) > len(contents):
             container.popitem()
         if not all(map(is_, container, contents)):

@@ -1,4 +1,10 @@
-"""Assemble the state, clock, random streams and controllers of one run from immutable descriptions."""
+"""Assemble the state, clock, random streams and controllers of one run from immutable descriptions.
+
+`new_world` builds the core of a run, which every simulation has: the cluster state, and the four controllers for
+arrivals, workloads, scheduling and kubelets. `assembly` adds the optional features. A "part" is one item of the
+workload. A "bare" pod belongs to no workload controller: it comes from a trace (a `Workload`) or a `PodStream`. An
+"owner" is the index of a workload in the `WorkloadController`.
+"""
 
 from __future__ import annotations
 
@@ -84,6 +90,8 @@ def new_world(
     Raises InputError if two parts have the same name.
     """
     POD_LIMIT.check(sum(initial_pods(part, len(cluster)) for part in parts), "all workloads together")
+
+    # Create the state with the pods that already exist, and the controllers that manage pods.
     clock = VirtualClock()
     streams = Streams(seed)
     state = cluster.with_host_names().new_state(_schema(cluster, parts), clock=clock)
@@ -100,11 +108,14 @@ def new_world(
     state.estimate_workload()
     if node_plugins_of(policy):
         state.set_measurements(RunMeasurements(state, clock, kubelets, usage))
+
+    # Add the parts. Bare pods get their rows now, and workloads create their pods during the run.
     bare_pods = _BarePods(state, streams, until_ns)
     for part in parts:
         if isinstance(part, Workload | PodStream):
             bare_pods.add(part, kubelets, usage)
         else:
+            # If a manifest replaces the template during the run, the workload starts with the earlier template.
             initial_part = part.earlier[0] if isinstance(part, Imported) and part.is_applied_later else part
             owner = workloads.add(workload_spec(initial_part, state.schema))
             initializer.add(owner, part)
@@ -114,6 +125,8 @@ def new_world(
         if isinstance(part, Deployment | StatefulSet) and isinstance(part.load, RecordedLoad):
             warn_if_too_short(part.load, str(part), until_ns)
     initializer.initialize_existing(assign_owners(state, workloads, parts))
+
+    # Create the scheduler and the calendar.
     pod_placer = placer_for_run(policy, state, seed, cluster, parts) if placer is None else placer(policy, state, seed)
     force = policy.may_overfill
     arrivals = bare_pods.arrivals()
@@ -126,7 +139,8 @@ def new_world(
         scheduler = SchedulingController(state, pod_placer, sink, force=force, capacity_only=capacity_based)
     calendar = Calendar(clock, [kubelets, arrivals, workloads, scheduler], state.lock)
     if isinstance(pod_placer, FastForwardPlacerPort) and not has_job_queue:
-        # Per-node plugins read the columns of a pod, which a Job's future pods lack. Other placers create no pods.
+        # `successors` lets Jobs create their next pods within a fast-forward interval. That is not possible with
+        # per-node plugins, which read columns that a future pod lacks, or with a placer from the caller.
         successors = None if placer is not None or node_plugins_of(policy) else JobSuccessors(workloads, initializer)
         calendar.fast_forwarder = FastForwarder(
             state, clock, arrivals, kubelets, workloads, scheduler, pod_placer, force=force, successors=successors
@@ -253,7 +267,9 @@ class _BarePods:
         self._state = state
         self._streams = streams
         self._until_ns = until_ns
+        # The names of the streams so far.
         self._names: set[str] = set()
+        # For each part, the arrival times and rows of the pods that have yet to arrive.
         self._at: list[Ints] = []
         self._rows: list[Ints] = []
         self.sources: list[BarePods] = []
@@ -274,6 +290,8 @@ class _BarePods:
             name = "workload"
         if not len(pods):
             return
+
+        # Pods that are already in the state keep their rows. The others, marked by -1, get new rows.
         rows = np.full(len(pods), -1)
         if self._pending and isinstance(part, Workload):
             rows[:] = [self._pending.pop(pod, -1) for pod in pods.names]
@@ -300,6 +318,7 @@ class _BarePods:
         )
 
     def _draw_stream(self, stream: PodStream) -> tuple[Workload, Ints, Ints]:
+        """Return the pods of a stream, their arrival times and their lifetimes."""
         if stream.name in self._names:
             raise InputError(f"two streams are named {stream.name!r}; expected unique names")
         self._names.add(stream.name)
@@ -313,6 +332,7 @@ class _BarePods:
         return stream.pods.take(shapes, Names(prefix=f"{stream.name}-", count=len(arrival_ns))), arrival_ns, lifetime_ns
 
     def _read_trace(self, workload: Workload) -> tuple[Workload, Ints, Ints]:
+        """Return the pods of a trace that belong to the run, by arrival, with their arrival times and lifetimes."""
         arrival_ns = np.zeros(len(workload), dtype=np.int64) if workload.arrival_ns is None else workload.arrival_ns
         order = np.argsort(arrival_ns, kind="stable")
         order = order[pods_in_run(workload, arrival_ns, self._until_ns)[order]]
@@ -331,7 +351,11 @@ class _BarePods:
 
 
 class _PodInitializer:
-    """Assigns lifetimes and usage to a workload's new pods, from separate random streams per workload."""
+    """Assigns lifetimes and usage to a workload's new pods, from separate random streams per workload.
+
+    The workload controller needs the initializer and `PodUsage` needs that controller. So `new_world` sets `workloads`
+    and `usage` after construction, before any other method is called.
+    """
 
     usage: PodUsage
     workloads: WorkloadController
@@ -364,6 +388,7 @@ class _PodInitializer:
             self.usage.set_share(np.concatenate(groups), usage, self._stream(_UNUSED_STREAM))
 
     def __call__(self, rows: Ints, owner: int) -> None:
+        """Initialize new pods of a workload. The workload controller calls this when it creates them."""
         part = self._parts[owner]
         if isinstance(part, Job):
             lifetimes = self._stream(f"lifetimes/{part.name}")
@@ -399,16 +424,20 @@ class _PodInitializer:
 
     def initialize_steps(self, rows: Ints, owner: int, at_ns: Ints) -> None:
         """See `PodInitializerPort`. Usage is drawn resource by resource, so it depends on the batches."""
-        for step in np.split(rows, np.flatnonzero(np.diff(at_ns)) + 1) if self._parts[owner].usage.spread else [rows]:
+        # With a random spread, initialize the pods of each time step separately, as a step-by-step run does.
+        steps = np.split(rows, np.flatnonzero(np.diff(at_ns)) + 1) if self._parts[owner].usage.spread else [rows]
+        for step in steps:
             self(step, owner)
 
 
 def _is_drawn(usage: Usage) -> bool:
+    """Return whether a usage may need random numbers, because it has a spread or is of a subclass."""
     return type(usage) is not Usage or bool(usage.spread)
 
 
 def workload_spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSchema) -> WorkloadSpec:
     """Convert a workload to the form that the controller takes."""
+    # Only the workloads of a dump cache their conversions.
     known = part.conversions.specs if isinstance(part, Imported) else {}
     if schema not in known:
         known[schema] = _converted(part, schema)
@@ -417,6 +446,7 @@ def workload_spec(part: Deployment | StatefulSet | Job | DaemonSet, schema: Reso
 
 def _converted(part: Deployment | StatefulSet | Job | DaemonSet, schema: ResourceSchema) -> WorkloadSpec:
     amounts = {name: amount(name, value, f"{part}, {name}") for name, value in part.requests.items()}
+    # The kind is a placeholder, which the branches below replace for all but DaemonSets.
     spec = WorkloadSpec(
         name=part.name,
         kind="DaemonSet",

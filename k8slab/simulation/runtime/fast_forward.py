@@ -19,6 +19,10 @@ the end of the interval.
 Cost. Each interval takes a constant number of NumPy calls over its events and the pending pods, plus the compiled
 placement work. A step-by-step run instead polls every controller in Python at every event. An interval holds at most
 MAX_ARRIVALS arrivals.
+
+Terms. A controller is "covered" if the interval simulates its work. A "lookahead" controller is not covered, but can
+run ahead of the clock as long as it has no effect on the cluster. A node is "watched" if another controller must see
+each pod that starts or ends on it. A "successor" is a pod that a Job creates when one of its pods completes.
 """
 
 from __future__ import annotations
@@ -70,6 +74,7 @@ MAX_ARRIVALS: Final = 4096
 # _FAILURES_PER_SKIP of them, up to _MAX_SKIPS in a row.
 _FAILURES_PER_SKIP: Final = 8
 _MAX_SKIPS: Final = 32
+# The result of `_prepare_jobs` if no Job can create a pod in the interval.
 _NO_JOBS: Final = PreparedPods(*[NO_SUCCESSORS.end] * 3), NO_SUCCESSORS
 
 
@@ -127,9 +132,11 @@ class FastForwarder:
         self._force = force
         self._successors = successors
         self._cloud: Cloud | None = None
+        # The failed attempts in a row, and the attempts that remain to be skipped.
         self._failures = self._skips = 0
         self._has_devices = has_device_resources(state.schema.names)
-        self._excludes_devices = False  # in the current interval
+        # Whether the current interval must end before any pod that uses devices. `_attempt` sets it.
+        self._excludes_devices = False
         self.covers: tuple[ControllerPort, ...] = (arrivals, kubelets, workloads, scheduler)
 
     def add_cloud(self, cloud: Cloud) -> None:
@@ -166,11 +173,13 @@ class FastForwarder:
         watched_nodes: Collection[int],
         scans: ScanSchedule | None,
     ) -> bool:
+        """Find the longest possible interval, simulate it, and return whether that has made any progress."""
         now_ns = self._clock.now()
         self._excludes_devices = self._has_devices and (self._cloud is not None or scans is not None)
         if not self._is_idle(now_ns) or (self._scheduler.waiting and not allow_pending):
             return False
-        # Each source of events can shorten the interval.
+
+        # Each source of events can shorten the interval, so each step may lower `before_ns`.
         if (starts_ns := self._workloads.next_ns(now_ns)) is not None:
             before_ns = min(before_ns, starts_ns)
         joining: Sequence[JoiningNode] = []
@@ -187,6 +196,8 @@ class FastForwarder:
         if len(arrival_ns) and arrival_ns.item(-1) >= before_ns:
             arrival_ns, rows = self._arrivals.ahead(before_ns)
         joining = [item for item in joining if item.at_ns < before_ns]
+
+        # Simulate the interval if anything can happen in it. `stop_ns` is the first time that was not simulated.
         stop_ns = before_ns
         version = self._state.version
         if len(rows) or len(completions.row) or joining or self._may_scale_up(scans):
@@ -228,6 +239,7 @@ class FastForwarder:
             if at_ns is not None and at_ns <= now_ns:
                 return False
         queue = self._scheduler.queue
+        # The compiled loop retries only pods that wait for nothing but capacity and have no nominated node.
         plain = queue.capacity_only & (self._state.pod_nominated[queue.rows] < 0)
         return bool(np.count_nonzero(plain) == len(plain)) and self._kubelets.predictable
 
@@ -249,6 +261,7 @@ class FastForwarder:
         if not joining:
             return NO_JOINS
         new_rows = np.arange(self._state.node_count, self._state.node_count + len(joining))
+        # The placer fills in the last two fields.
         return NodeJoins(np.array([node.at_ns for node in joining]), new_rows, new_rows, NO_JOINS.allowed)
 
     def _is_eligible(self, rows: Ints, lifetime_ns: Ints) -> npt.NDArray[np.bool_]:
@@ -258,6 +271,7 @@ class FastForwarder:
     def _next_arrivals(self, before_ns: int) -> tuple[Ints, Ints, int]:
         """Return the times and rows of the next arrivals, and the latest end of the interval that they allow."""
         arrival_ns, rows = self._arrivals.ahead(before_ns)
+        # If there are too many arrivals, or one is not eligible, try again with an interval that ends before it.
         if len(arrival_ns) > MAX_ARRIVALS:
             return self._next_arrivals(int(arrival_ns[MAX_ARRIVALS]))
         eligible = self._is_eligible(rows, self._kubelets.lifetime(rows))
@@ -280,6 +294,7 @@ class FastForwarder:
         nodes = self._state.pod_node[rows].astype(np.int64)
         if watched_nodes and not set(watched_nodes).isdisjoint(nodes.tolist()):
             before_ns = int(at_ns[np.isin(nodes, [*watched_nodes])].min(initial=before_ns))
+        # The zeros are for the pod classes, which the placer fills in.
         return Completions(at_ns, rows, np.zeros(len(rows), dtype=np.int64), nodes), before_ns
 
     def _pod_columns(
@@ -289,10 +304,13 @@ class FastForwarder:
         state = self._state
         queue = self._scheduler.queue
         arrival_count = len(arriving)
+
+        # The columns have three sections: the arriving pods, the pending pods (the slice `pending`), and the
+        # successors. A successor has no row yet, so an earlier pod of the same template stands in for it.
         rows = np.concatenate([arriving, queue.rows, prepared.sample])
         pending = slice(arrival_count, arrival_count + len(queue))
         lifetime_ns = self._kubelets.lifetime(rows)
-        # One allocation serves four columns.
+        # One allocation serves four columns. `kind` is each pod's class, which the placer fills in.
         numbers = np.zeros((4, len(rows)), dtype=np.int64)
         kind = numbers[0]
         rejections = numbers[1]
@@ -304,7 +322,9 @@ class FastForwarder:
             rejections[pending] = queue.failures
             since_ns[pending] = queue.since_ns
             sequence[pending] = queue.sequence
+            # Binding a workload's pod affects its controller, unless the interval also simulates the pod's Job.
             may_bind &= (state.pod_owner[rows] < 0) | (len(successors.end) > 0 and successors.job_of_pod >= 0)
+        # A pod may wait if failing to place it has no other effect: it has no inter-pod constraints and cannot preempt.
         if allow_pending:
             may_wait = state.plain(rows) & ~self._scheduler.may_ever_preempt(rows)
             may_wait[pending.stop :] &= may_bind[pending.stop :]
@@ -318,6 +338,7 @@ class FastForwarder:
         result = self._placer.fast_forward(interval, templates)
         completions = interval.completions
         stop_ns = self._clock.now() if result is None else result.before_ns
+        # The completions that the simulation did not reach go back to the kubelets.
         if len(completions.row) and completions.at_ns.item(-1) >= stop_ns:
             later = completions.at_ns.searchsorted(stop_ns)
             self._kubelets.put_back(completions.at_ns[later:], completions.row[later:])
@@ -331,6 +352,8 @@ class FastForwarder:
         pods = interval.pods
         # As bytes, the event types can be searched and counted without NumPy calls.
         event_types = events.event_type.tobytes()
+
+        # Create the rows of the nodes and successors that the events refer to. Then replay the events.
         if self._cloud is not None:
             self._cloud.join_ahead(event_types.count(JOINED))
         jobs = self._successors if len(interval.successors.end) else None
@@ -342,10 +365,13 @@ class FastForwarder:
         )
         self._clock.sleep_until(events.at_ns.item(-1))
         self._placer.mark_synced()
+
+        # Update the covered controllers.
         if BOUND in event_types:
             (bound,) = (events.event_type == BOUND).nonzero()
             self._kubelets.started(events.pod[bound], events.at_ns[bound])
         self._arrivals.advance(event_types.count(ADDED) - created)
+        # `result.queue` has the positions in `pods` of the pods that are still pending.
         pending = result.queue
         waiting = self._scheduler.queue
         if len(pending) or len(waiting):

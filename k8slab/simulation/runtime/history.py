@@ -1,4 +1,8 @@
-"""Derive per-pod statistics and cluster time series from a run's journal. Read-only, and uses only NumPy."""
+"""Derive per-pod statistics and cluster time series from a run's journal. Read-only, and uses only NumPy.
+
+The journal has one entry for each change of a pod or node: its time, event type, pod row, node row and a value. A row
+of -1 means that the entry has no pod, or no node. P is the number of pods, N of nodes and J of journal entries.
+"""
 
 from __future__ import annotations
 
@@ -136,6 +140,8 @@ class History:
     def pending_ns(self) -> Ints:
         """int64[P]: the total time that each pod was pending, up to the end of the run."""
         entered, exited = self._pending_transitions()
+
+        # Each pending period adds its end and subtracts its start. A period that is still open ends with the run.
         total = np.zeros(self.state.pod_count, dtype=np.int64)
         np.add.at(total, self._pod[exited], self._time[exited])
         np.subtract.at(total, self._pod[entered], self._time[entered])
@@ -155,6 +161,7 @@ class History:
 
     def _pending_transitions(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
         """Return masks of the journal entries at which a pod starts and stops being pending."""
+        # A pod that ends without a node was pending until then. Only its first end counts: it may be deleted later.
         ended_unbound = self._where("FINISHED", "POD_REMOVED") & (self._node < 0)
         first_end = ended_unbound & (self._time == self._ended_of(self._pod)) & ~self._ended_before()
         return self._where("POD_ADDED", "UNBOUND"), self._where("BOUND") | first_end
@@ -211,10 +218,12 @@ class History:
         return self._node_steps(self.state.allocatable[resource])
 
     def _binding_transitions(self) -> tuple[npt.NDArray[np.bool_], npt.NDArray[np.bool_]]:
+        """Return masks of the journal entries at which a pod takes and releases the resources of a node."""
         released = self._where("UNBOUND", "FINISHED", "POD_REMOVED") & (self._node >= 0)
         return self._where("BOUND"), released
 
     def _steps(self, up: npt.NDArray[np.bool_], down: npt.NDArray[np.bool_]) -> StepFunction:
+        """Return the count that rises by 1 at the journal entries in `up`, and falls by 1 at the entries in `down`."""
         chosen = up | down
         return StepFunction(self._time[chosen], np.where(up[chosen], 1, -1))
 
@@ -250,7 +259,9 @@ class History:
         growth = self._resizes.growth.get(resource)
         if growth is None or not len(growth):
             return at_ns, node, sign * requests[pod]
-        # A workload pod is bound only once, so it adds its first request and releases its last.
+
+        # A workload pod is bound only once. So it adds its first request, each resize adds its growth, and it releases
+        # its last request, which is the request that the state has.
         first = requests.copy()
         np.subtract.at(first, resized, growth)
         change = np.concatenate([np.where(sign > 0, first[pod], -requests[pod]), growth])
@@ -272,17 +283,25 @@ class History:
         """The times at which nodes were not ready or cordoned. An outage that outlasts the run ends at NEVER."""
         joined_ns, removed_ns = self.node_lifetimes()
         node, at_ns, sign = self._readiness_changes
+
         # From its join to its removal, each node alternates between an outage, which may be empty, and being ready.
+        # So an outage starts when a node joins, and whenever it stops being ready.
         present = np.flatnonzero(joined_ns < NEVER)
-        start_node, start_ns = np.append(present, node[sign < 0]), np.append(joined_ns[present], at_ns[sign < 0])
-        last_ready = np.bincount(node, sign, len(joined_ns))[present] > 0
-        open_nodes = present[~last_ready]
-        end_node, end_ns = np.append(node[sign > 0], open_nodes), np.append(at_ns[sign > 0], removed_ns[open_nodes])
-        # Each node has as many starts as ends, so sorting both pairs them.
+        start_node = np.append(present, node[sign < 0])
+        start_ns = np.append(joined_ns[present], at_ns[sign < 0])
+
+        # An outage ends whenever the node becomes ready. If the node is not ready in the end, which is when its signs
+        # add up to 0, its last outage ends with its removal or never.
+        ends_ready = np.bincount(node, sign, len(joined_ns))[present] > 0
+        open_nodes = present[~ends_ready]
+        end_node = np.append(node[sign > 0], open_nodes)
+        end_ns = np.append(at_ns[sign > 0], removed_ns[open_nodes])
+
+        # Each node has as many starts as ends, so sorting both by node and time pairs them.
         start_ns = start_ns[np.lexsort((start_ns, start_node))]
         end_ns = end_ns[np.lexsort((end_ns, end_node))]
-        lasts = end_ns > start_ns
-        return Outages(np.sort(start_node)[lasts], start_ns[lasts], end_ns[lasts])
+        has_length = end_ns > start_ns
+        return Outages(np.sort(start_node)[has_length], start_ns[has_length], end_ns[has_length])
 
     def _node_steps(self, weight: Ints) -> StepFunction:
         """Return the sum of a per-node weight over the ready nodes."""

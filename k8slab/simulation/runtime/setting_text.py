@@ -26,15 +26,18 @@ from k8slab.units import amount, counted, format_amount, format_bytes, format_cp
 
 # The most items of one list or type that are shown. The manifest has all of them.
 _MAX_ITEMS: Final = 6
+# The most entries of one mapping that are shown.
 _MAX_ENTRIES: Final = 20
 # The attributes of a custom object can refer to each other without end.
 _MAX_DEPTH: Final = 6
 _MAX_TEXT_LENGTH: Final = 200
+# Larger numbers are shown as they are, without a unit.
 _MAX_NUMBER: Final = 1e30
 _UNIT_SUFFIX: Final = re.compile(r"_(ns|s|seconds|milli|bytes|percent)$")
 _DURATION_TYPE: Final = re.compile(r"Duration|Range|str \| float")
 # The keys of durations in untyped tables, such as the events of ListedFailures.
 _DURATION_KEYS: Final = ("at", "duration")
+# Captures the content of a repr of the form "Name(content)" or "<Name: content>".
 _SUMMARY_REPR: Final = re.compile(r"\w+\((.*)\)|<\w+:? (.*)>", re.DOTALL)
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _ACRONYMS: Final = {"cpu": "CPU", "gpu": "GPU", "gpus": "GPUs", "mtbf": "MTBF"}
@@ -126,6 +129,7 @@ def value_text(value: object, name: str = "", annotation: str = "", depth: int =
         return _with_entries(
             value, [entry_text(field.name, getattr(value, field.name), str(field.type), depth + 1) for field in shown]
         )
+    # The other objects, in order: k8slab objects with a repr, collections, objects without a repr, and the rest.
     if type(value).__module__.startswith("k8slab.") and type(value).__repr__ is not object.__repr__:
         return _summary(value, name, annotation, depth)
     if isinstance(value, Mapping | list | tuple | Set | np.ndarray):

@@ -3,6 +3,9 @@
 Copies, manifests, notebook views, reports and methods paragraphs are derived from `SETTINGS`. An argument whose value
 is a dataclass, or a tuple of them, needs only its name and label here. Optional features are imported only if a run
 uses them.
+
+A "manifest" is the JSON record of a run's inputs that is saved with its result, and not a Kubernetes manifest. A
+"methods paragraph" describes a run in prose for a paper.
 """
 
 from __future__ import annotations
@@ -149,6 +152,7 @@ class Setting:
 
     def is_in(self, manifest: Mapping[str, Any]) -> bool:
         """Return whether the run of a manifest used the setting."""
+        # An unused setting with `always_in_manifest` is recorded as an empty collection, or as the repr of None.
         return self.name in manifest and manifest[self.name] not in ([], {}, "None")
 
     def phrase_in(self, manifest: Mapping[str, Any]) -> str:

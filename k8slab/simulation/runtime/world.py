@@ -59,6 +59,8 @@ class Parts:
     """The optional parts of a run, which components share with each other and with reporters.
 
     `health`, `lives` and `node_faults` are set together. `scaling` has one record per pod autoscaling controller.
+
+    `lives` has the faults and heartbeats of all nodes. These parts are unrelated to `World.workload_parts`.
     """
 
     evictor: Evictor | None = None
@@ -121,6 +123,7 @@ class World:
 
     def find_controller(self, kind: type[_Controller]) -> _Controller | None:
         """Return the run's controller of this class, if it has one, even if a store has wrapped it."""
+        # A wrapper keeps the original controller in its attribute `loop`.
         unwrapped = (getattr(item, "loop", item) for item in self.calendar.controllers)
         return next((item for item in unwrapped if isinstance(item, kind)), None)
 
@@ -140,6 +143,7 @@ class World:
         job_parts = self.parts.progress, self.parts.kueue, self.parts.dependencies
         basic = (self.kubelets, self.arrivals, self.workloads, self.scheduler, *job_parts)
         others = [controller for controller in self.calendar.controllers if controller not in basic]
+        # Any other controller must be dormant: it reacts to no pods and has nothing planned.
         return not self.kubelets.watched and all(
             not getattr(controller, "watches_pods", True)
             and not getattr(controller, "watches_pending", False)

@@ -1,4 +1,9 @@
-"""The simulated kubelets, which finish each pod at the end of its lifetime."""
+"""The simulated kubelets, which finish each pod at the end of its lifetime.
+
+The kubelets follow the state's journal: a binding or restart sets a timer for the pod's end, and an eviction or removal
+cancels it. A "watcher" is a callback that learns of container starts, so that it can schedule faults such as crashes.
+Pods and nodes are identified by their rows in the state.
+"""
 
 from __future__ import annotations
 
@@ -62,6 +67,7 @@ class Kubelets:
 
     def __init__(self, state: ClusterStatePort) -> None:
         self._state = state
+        # The columns by pod row grow on demand in `_grow`, and `_is_down`, by node row, in `_grow_nodes`.
         self._lifetime = Column(np.int64, fill=NEVER)
         self._timers = Timers()
         self._is_down = Column(np.bool_)
@@ -71,12 +77,16 @@ class Kubelets:
         self._unreported: dict[int, _Unreported] = {}
         # The number of times that nodes went down or recovered.
         self.outage_transitions = 0
+        # The watchers, and the `predict` function of each; see `on_start`.
         self._watchers: list[Callable[[ContainerStarts], None]] = []
         self._predictors: list[Callable[[ContainerStarts], list[PredictedFault]] | None] = []
+        # By pod row, the number of starts so far. It is counted only if there are watchers.
         self._start_count = Column(np.int64)
-        # Pods whose next start may matter to a watcher. One batch prediction rules out the first start of most pods.
+        # By pod row, whether the next start may matter to a watcher. `_predict_all` clears it for the bare pods whose
+        # first start has no fault, and then sets `_is_predicted`. A start or a new watcher marks a pod again.
         self._at_risk = Column(np.bool_, fill=True)
         self._is_predicted = False
+        # The version of the state up to which `_catch_up` has read the journal.
         self._seen = state.version
         self._grow()  # for the pods that the cluster starts with
 
@@ -106,7 +116,8 @@ class Kubelets:
         """
         self._watchers.append(watcher)
         self._predictors.append(predict)
-        self._at_risk.view[:], self._is_predicted = True, False
+        self._at_risk.view[:] = True
+        self._is_predicted = False
 
     def halt(self, node_rows: Ints, now_ns: int) -> None:
         """Mark nodes as down. Their pods stop running without finishing."""
@@ -143,6 +154,7 @@ class Kubelets:
         for row in self._state.pods_on(node_row).tolist():
             rows = np.array([row], dtype=np.int64)
             report = self._unreported.pop(row, None)
+            # A pod without an entry was bound during the partition, so it starts only now.
             if report is None:
                 self._state.restart(rows, now_ns)
                 continue
@@ -152,6 +164,7 @@ class Kubelets:
                 self._timers.put(np.array([max(report.end_ns, now_ns)], dtype=np.int64), rows)
 
     def _hold_reports(self, pod_rows: Ints, now_ns: int) -> None:
+        """Hide the coming readiness and completion of pods on a partitioned node, and keep them for `reconnect`."""
         ready_ns = self._state.pod_ready_ns[pod_rows]
         ready_ns = np.where(ready_ns > now_ns, ready_ns, NEVER)
         reports = map(_Unreported, ready_ns.tolist(), self.due_ns(pod_rows).tolist())
@@ -237,13 +250,19 @@ class Kubelets:
         finish the pods or return them with `put_back`.
         """
         at_ns, pods = self._timers.take_before(before_ns)
-        (owned,) = (self._state.pod_owner[pods] >= 0).nonzero()
-        limit = included(pods) if included is not None else owned[0] if len(owned) else len(pods)
+        (workload_positions,) = (self._state.pod_owner[pods] >= 0).nonzero()
+        # `limit` is the position of the first completion that must stay out of the batch.
+        if included is not None:
+            limit = included(pods)
+        else:
+            limit = workload_positions[0] if len(workload_positions) else len(pods)
         if limit < len(pods):
+            # The batch consists of whole time steps, so all completions at that time stay out too.
             before_ns = int(at_ns[limit])
             count = at_ns.searchsorted(before_ns)
             self.put_back(at_ns[count:], pods[count:])
-            at_ns, pods = at_ns[:count], pods[:count]
+            at_ns = at_ns[:count]
+            pods = pods[:count]
         return (at_ns, pods), before_ns
 
     def first_fault_ns(self, pod_rows: Ints, start_ns: Ints | int) -> int:
@@ -255,11 +274,14 @@ class Kubelets:
             self._predict_all()
         if not np.count_nonzero(self._at_risk.view[pod_rows]):
             return NEVER
+        # Predicted faults are tuples that begin with their time.
         return min(self._predict_faults(pod_rows, start_ns), default=(NEVER,))[0]
 
     def _predict_all(self) -> None:
+        """Predict the first start of all bare pods at once, and leave only those with a fault at risk."""
         rows = np.flatnonzero((self._state.pod_owner < 0) & (self._start_count.view == 0))
-        self._at_risk.view[rows], self._is_predicted = False, True
+        self._at_risk.view[rows] = False
+        self._is_predicted = True
         self._at_risk.view[[row for _, row, _ in self._predict_faults(rows, 0)]] = True
 
     def _predict_faults(self, pod_rows: Ints, start_ns: Ints | int) -> list[PredictedFault]:
@@ -289,7 +311,7 @@ class Kubelets:
         return ContainerStarts(pod_rows, start_ns, end_ns, restarted, prior_starts[restarted])
 
     def put_back(self, at_ns: Ints, pod_rows: Ints) -> None:
-        """Restore completion timers that `pop_before` removed."""
+        """Restore completion timers that `take_before` removed."""
         self._timers.put(at_ns, pod_rows)
 
     def skip_journal(self) -> None:
@@ -328,10 +350,12 @@ class Kubelets:
             self._seen = self._state.version
 
     def _catch_up(self) -> None:
+        """Set and cancel timers for the journal entries since the last call."""
         for change in self._state.changes(self._seen):
             if change.event_type == "BOUND":
                 self._start(self._known_to_kubelet(change.pod_rows), change.time_ns)
             elif change.event_type == "RESTARTED":
+                # The value of this entry is the time from which the containers run again.
                 self._start(change.pod_rows, change.value)
                 if self._partitioned:
                     self._hold_reports(change.pod_rows[self._on_partitioned_node(change.pod_rows)], change.time_ns)
@@ -352,6 +376,7 @@ class Kubelets:
         return bound_rows[~unseen]
 
     def _start(self, pod_rows: Ints, at_ns: int) -> None:
+        """Start containers at a time, except on nodes that are down. The time NEVER means that they do not start."""
         self._grow()
         if self._any_down:
             lost = self.down(self._state.pod_node[pod_rows])

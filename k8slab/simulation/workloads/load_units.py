@@ -26,6 +26,7 @@ def as_cores(name: str, times_ns: Ints, values: Floats, given_cores: float) -> F
         _warn(f"{name} is a counter, so its increase per second is used. To choose the window, query its rate(...).")
         return _rates(name, times_ns, values) * given_cores
     named_cores = cores_per_unit(name)
+    # The default of 1 means that the caller gave no unit, so the unit in the name applies.
     if given_cores == 1 and (unit := other_unit(name)):
         _warn(f"{name!r} seems to hold {unit}, but was read as cores. Give the CPU for one unit as cpu_per_unit.")
     if given_cores != 1 and named_cores not in (1, given_cores):

@@ -13,11 +13,13 @@ from typing import Final, NamedTuple
 
 _PREFIX_LENGTH: Final = 58
 _SUFFIX_LENGTH: Final = 5
-# Generated parts have no vowels, which tells web-x7k2p from web-debug, and web-5c8d7-x7k2p from web-agent-x7k2p.
+# Generated parts have no vowels. So web-x7k2p is a pod of web but web-debug is not, and likewise web-5c8d7-x7k2p is a
+# pod of web but web-agent-x7k2p is not.
 _SUFFIX: Final = r"[b-df-hj-np-tv-xz0-9]{5}"
 # The time for which a CronJob has scheduled a Job: minutes since 1970, or seconds before Kubernetes 1.21.
 _SCHEDULED: Final = r"(?:[23]\d{7}|1\d{9})"
-# Real hashes have only the characters of the first form. The others occur in old clusters and in edited dumps.
+# The hash of a Deployment's template. The lookahead at the start rules out a CronJob's time. Real hashes have only the
+# characters of the first alternative. The other forms, which need a digit, occur in old clusters and edited dumps.
 _HASH: Final = r"(?![23]\d{7}-)(?:[4-9bcdf]{4,10}|(?=[a-z]*\d)(?:[b-df-hj-np-tv-xz0-9]{5,10}|[0-9a-f]{5,10}))"
 _CRON_JOB_RUN: Final = re.compile(rf"(.+)-{_SCHEDULED}")
 # What follows "NAME-" in the name of a pod.
@@ -27,6 +29,7 @@ _ENDINGS: Final = {
     "Job": re.compile(rf"(?:\d{{1,5}}-)?{_SUFFIX}"),
     "CronJob": re.compile(rf"{_SCHEDULED}-(?:\d{{1,5}}-)?[a-z0-9]{{5}}"),
 }
+# The ending for any other kind, such as a DaemonSet.
 _OTHER_ENDING: Final = re.compile(_SUFFIX)
 # What may be left of the hash or the time in a prefix that was cut.
 _CUT_ENDINGS: Final = {"Deployment": re.compile(r"[0-9bcdf]{0,10}"), "CronJob": re.compile(r"\d{0,10}")}
@@ -62,6 +65,7 @@ def match_pods(names: Iterable[str], owners: Iterable[PodOwner], known: Mapping[
     matched = {}
     for full_name in names:
         namespace, _, name = full_name.rpartition("/")
+        # The best evidence that gives any match decides, even if it is ambiguous.
         for candidates in index.candidates(name):
             keys = {match.key for match in candidates if namespace in ("", match.namespace)}
             if len(keys) == 1 and (key := next(iter(keys))) is not None:
@@ -72,18 +76,25 @@ def match_pods(names: Iterable[str], owners: Iterable[PodOwner], known: Mapping[
 
 
 class _Match(NamedTuple):
+    """A workload that a pod may belong to. The key None means that the pod is known to have no workload."""
+
     namespace: str
     key: str | None
 
 
 class _Index:
+    """Looks up the workloads that a pod name can belong to. The arguments are those of `match_pods`."""
+
     def __init__(self, owners: Iterable[PodOwner], known: Mapping[str, str | None]) -> None:
+        # The workloads by name, the existing pods by name, and the existing pods by their name without its random
+        # suffix.
         self._by_name: defaultdict[str, list[PodOwner]] = defaultdict(list)
         self._pods: defaultdict[str, set[_Match]] = defaultdict(set)
         self._prefixes: defaultdict[str, set[_Match]] = defaultdict(set)
         for owner in _with_cron_jobs(list(owners)):
             self._by_name[owner.name].append(owner)
-        # A hash with its two dashes has at most 12 characters, so shorter names leave the prefix whole.
+        # The workloads whose prefix may have been cut. A hash with its two dashes has at most 12 characters, so shorter
+        # names leave the prefix whole.
         self._long = [
             item for name, items in self._by_name.items() if len(name) + 12 > _PREFIX_LENGTH for item in items
         ]

@@ -84,7 +84,9 @@ class RandomSeries:
         self._key = rng.bytes(16)
         self.period_ns = _STEPS * self._step_ns
         retention = math.exp(-self._step_ns / duration_ns(usage.correlation))
-        first, at_ns = np.array([0, _STEPS]), np.arange(_STEPS) * self._step_ns
+        # Each track has a single series, whose values are fractions of the request.
+        first = np.array([0, _STEPS])
+        at_ns = np.arange(_STEPS) * self._step_ns
         self.tracks = {
             CPU: Track(first, at_ns, usage.cpu * _factors(usage.cpu_variation, retention, rng), True),
             MEMORY: Track(first, at_ns, usage.memory * _factors(usage.memory_variation, retention, rng), True),
@@ -94,6 +96,7 @@ class RandomSeries:
         """Give each pod a position in the series and its constant factors, from a keyed hash of its name."""
         names = world.state.pod_columns(pod_rows).names
         digests = b"".join(hashlib.blake2b(name.encode(), digest_size=12, key=self._key).digest() for name in names)
+        # Each digest gives three 32-bit numbers: the position, and a uniform draw for CPU and for memory.
         position, *draws = np.frombuffer(digests, dtype="<u4").reshape(-1, 3).T.astype(np.int64)
         weights = {}
         if self._spread:
@@ -105,6 +108,8 @@ class RandomSeries:
 
 def _factors(sigma: float, retention: float, rng: np.random.Generator) -> Floats:
     """Return float64[_STEPS]: log-normal factors with mean 1, whose logarithm is a circular AR(1) process."""
+    # The process x[t] = retention * x[t - 1] + noise[t] is a division in the frequency domain, which also makes it wrap
+    # around smoothly. Dropping the frequency 0 gives it the mean 0.
     noise = np.fft.rfft(rng.standard_normal(_STEPS))
     noise[0] = 0
     response = 1 - retention * np.exp(-2j * np.pi * np.fft.rfftfreq(_STEPS))

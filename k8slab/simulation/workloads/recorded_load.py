@@ -30,6 +30,7 @@ Gaps = Literal["hold", "interpolate", "zero", "error"]
 
 # Samples that are further apart than this many steps have a gap between them. Scrapes jitter by less.
 _GAP_STEPS: Final = 1.5
+# A long gap is filled at a coarser step, so that it gets about this many points at most.
 _MAX_POINTS_PER_GAP: Final = 1000
 _NAMES_SHOWN: Final = 10
 _MAX_CORES: Final = 1e9
@@ -388,8 +389,11 @@ def _samples(series: pd.Series[Any]) -> tuple[Ints, Floats]:
             f"load: the value at {series.index[negative[0]]} is {values[negative[0]]:g}; expected 0 or more"
         )
     times_ns = _index_ns(series.index)
+    # Samples with the same time must agree. `first` has the first sample of each distinct time, and `groups` has the
+    # distinct time of each sample.
     distinct_ns, first, groups = np.unique(times_ns, return_index=True, return_inverse=True)
-    if (conflicts := np.flatnonzero(~np.isclose(values, values[first][groups], equal_nan=True))).size:
+    conflicts = np.flatnonzero(~np.isclose(values, values[first][groups], equal_nan=True))
+    if conflicts.size:
         raise InputError(f"load: the series has different values at {series.index[conflicts[0]]}. Sum or average them.")
     return distinct_ns - distinct_ns[0], values[first]
 
@@ -428,7 +432,8 @@ def _with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> tuple
     """Insert NaN at each step for which the series has no sample."""
     missing = []
     for before in np.flatnonzero(np.diff(times_ns) > _GAP_STEPS * step_ns).tolist():
-        first_ns, stop_ns = times_ns[before] + step_ns, times_ns[before + 1] - step_ns // 2
+        first_ns = times_ns[before] + step_ns
+        stop_ns = times_ns[before + 1] - step_ns // 2
         missing.append(np.arange(first_ns, stop_ns, max(step_ns, (stop_ns - first_ns) // _MAX_POINTS_PER_GAP)))
     if not missing:
         return times_ns, values
@@ -439,6 +444,7 @@ def _with_missing_samples(times_ns: Ints, values: Floats, step_ns: int) -> tuple
 
 def _report_gaps(times_ns: Ints, values: Floats, end_ns: int, gaps: Gaps | None) -> None:
     is_missing = np.isnan(values)
+    # A gap starts where a missing sample follows a valid one, or at the very beginning.
     starts = np.flatnonzero(np.diff(is_missing.astype(np.int8), prepend=0) == 1)
     total_ns = int(np.diff(times_ns, append=end_ns)[is_missing].sum())
     problem = (
@@ -461,5 +467,6 @@ def _filled(times_ns: Ints, values: Floats, gaps: Gaps) -> Floats:
         return np.nan_to_num(values)
     if gaps == "interpolate":
         return np.asarray(np.interp(times_ns, times_ns[valid], values[valid]))
+    # For each sample, the position in `valid` of the last valid sample at or before it.
     previous = np.searchsorted(valid, np.arange(len(values)), side="right") - 1
     return values[valid[np.maximum(previous, 0)]]

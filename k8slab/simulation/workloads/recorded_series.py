@@ -1,4 +1,13 @@
-"""Match measured usage to the pods of a run."""
+"""Match measured usage to the pods of a run.
+
+A "series" is the usage of one name over time, and is identified by its number; -1 means none. A `Track` holds all
+series of one resource. The names in a `RecordedUsage` are those of pods, jobs or workloads, which is its `subject`. An
+"owner" is the index of a workload in the run.
+
+Usage by pod needs more than a lookup, because the measured pods and the pods of the run differ. So further series are
+"derived" for each workload: the mean of its measured pods, which new pods follow, and for each existing pod whose
+samples cover only part of the time, a series that continues them. `workload_usage` computes these series.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +56,8 @@ class RecordedSeries:
 
     members    : the series of the recorded pods of each workload
     multiplied : the workloads whose load is their usage per pod times their replicas at the start
+
+    Call `add_workloads` first, then `share_cpu`, and only then `assign`.
     """
 
     period_ns = 0
@@ -59,8 +70,11 @@ class RecordedSeries:
         self._numbers = {name: number for number, name in enumerate(usage.names)}
         self.members: dict[int, list[int]] = {}
         self.multiplied: list[str] = []
+        # `_derive` fills the next four attributes. By owner and resource, the usage of the workload's measured pods.
         self._workloads: dict[int, dict[str, WorkloadUsage]] = {}
+        # The derived series, in the order of their numbers.
         self._derived: list[_Derived] = []
+        # The number of the derived series for each owner's new pods, and for existing pods by their full names.
         self._mean_series: dict[int, int] = {}
         self._pod_series: dict[str, int] = {}
 
@@ -70,7 +84,8 @@ class RecordedSeries:
         times = [track.at_ns for track in self.usage._tracks.values()]
         last_ns = max(int(at_ns.max()) for at_ns in times)
         first_ns = min(int(at_ns.min()) for at_ns in times)
-        return 2 * last_ns - max(int(at_ns.max(where=at_ns < last_ns, initial=first_ns)) for at_ns in times)
+        previous_ns = max(int(at_ns.max(where=at_ns < last_ns, initial=first_ns)) for at_ns in times)
+        return 2 * last_ns - previous_ns
 
     def containers(self, series: int, resource: str) -> Containers:
         """Return the containers of a series, or `NO_CONTAINERS`."""
@@ -92,11 +107,13 @@ class RecordedSeries:
         names = _full_names(pods)
         owners = world.state.pod_owner.tolist()
         self.members = self._members(controlled, dict(zip(names, owners, strict=True)))
-        # These are the pods of the run that have a history of their own.
+
+        # By owner, the existing pods that may get a history of their own, each with its recorded series or -1.
         present: defaultdict[int, dict[str, int]] = defaultdict(dict)
         numbers = self._find(pods.names, pods).tolist()
         for name, owner, number, node in zip(names, owners, numbers, world.state.pod_node.tolist(), strict=True):
-            # A pending pod would take the history of an earlier pod without ever using it.
+            # A pod without samples counts only if it is bound. A pending pod would take the history of an earlier pod
+            # without ever using it.
             if number in self.members.get(owner, ()) or (number < 0 and node >= 0):
                 present[owner][name] = number
         samplings = {name: self.usage._sampling(name) for name in self.tracks}
@@ -106,6 +123,8 @@ class RecordedSeries:
             self.tracks = {resource: self._with_derived(resource, track) for resource, track in self.tracks.items()}
 
     def _members(self, controlled: Mapping[int, _Controlled], existing: Mapping[str, int]) -> dict[int, list[int]]:
+        """Return the recorded series of each owner's pods. `existing` has the owner of each pod of the run, or -1."""
+        # `match_pods` takes text as the key of a workload, so the owners are converted to text and back.
         owners = [item for owner, part in controlled.items() for item in _pod_owners(str(owner), part)]
         known = {name: str(owner) if owner >= 0 else None for name, owner in existing.items()}
         members: defaultdict[int, list[int]] = defaultdict(list)
@@ -135,11 +154,13 @@ class RecordedSeries:
         for position, (name, number) in enumerate(present.items()):
             segments = {resource: found[position] for resource, found in histories.items()}
             sources = {segment.source for found in segments.values() for segment in found}
+            # A pod that follows only its own recorded series needs no derived series.
             if number < 0 or sources != {number}:
                 self._pod_series[name] = recorded_count + len(self._derived)
                 self._derived.append(_Derived(owner, segments))
 
     def _with_derived(self, resource: str, track: Track) -> Track:
+        """Return the recorded series of a resource followed by the derived series, which may be empty."""
         series = [samples_of(track, number) for number in range(len(self.usage.names))]
         for owner, segments in self._derived:
             if resource in segments:
@@ -176,6 +197,8 @@ class RecordedSeries:
     def _total_cores(self, owner: int, part: Deployment | StatefulSet) -> Samples | None:
         """Return the CPU that all pods of a workload use, or None if that was not measured."""
         track = self.usage._tracks[CPU]
+        # The total is the sum of the measured pods if their times are known. Otherwise it is the usage of one pod, from
+        # the workload's own series or from the mean of its pods, times the replicas.
         scale = float(parse_quantity(part.requests.get(CPU, 0))) if track.is_fraction else 1.0
         usage = self._workloads.get(owner, {}).get(CPU)
         number = self._number(part.name, part.namespace) if self.usage.subject == "workload" else -1
@@ -195,11 +218,16 @@ class RecordedSeries:
             return Assignment(self._series_of_pods(pods, owners.tolist()), np.zeros_like(pod_rows), {})
         if self.usage.subject == "workload":
             return Assignment(self._find(_workloads(world, pod_rows), pods), np.zeros_like(pod_rows), {})
+
+        # The usage is by job. A pod's job is its Job workload, or else its job label, its gang or its own name.
         specs = {owner: world.workloads.spec(owner) for owner in np.unique(owners[owners >= 0]).tolist()}
         jobs = {owner: spec for owner, spec in specs.items() if spec.kind == "Job"}
         listed = zip(owners.tolist(), _labels(pods, JOB), _labels(pods, GANG), pods.names, strict=True)
         names = [jobs[owner].name if owner in jobs else job or gang or name for owner, job, gang, name in listed]
         series = self._find(names, pods)
+
+        # A job's usage is a total, unless it is a fraction of the requests. Its pods share the total by their requests,
+        # and the pods of a Job workload share it equally among those that run at once.
         weights = {}
         for row, name in enumerate(world.state.schema.names):
             track = self.tracks.get(GPU if is_gpu(name) else name)
@@ -210,6 +238,7 @@ class RecordedSeries:
         return Assignment(series, np.zeros_like(pod_rows), weights)
 
     def _series_of_pods(self, pods: PodColumns, owners: Sequence[int]) -> Ints:
+        """Return each pod's series: its derived one, or else its recorded one, or else the mean of its workload."""
         series = self._find(pods.names, pods)
         if not self._mean_series:
             return series
@@ -264,6 +293,7 @@ def _labels(pods: PodColumns, key: str) -> Sequence[str | None]:
 def _workloads(world: World, pod_rows: Ints) -> list[str | None]:
     """Return the name of each pod's workload or stream."""
     names = np.array([*world.workloads.names, None], dtype=object)[world.state.pod_owner[pod_rows]]
+    # Only the first batch, which starts at row 0, has the pods of streams. Their names are STREAM-NUMBER.
     if pod_rows[0] == 0:
         for source in world.jobs.bare:
             if not source.is_trace:

@@ -80,6 +80,8 @@ class RecordedUsage:
 
         sources = read_usage_samples(source, format)
         common = sources[0]
+        # The private attributes are also read by `RecordedSeries`. `_tracks` has the series of each resource, in the
+        # order of `names`, and `_follows_age` tells whether their times count from the start of a pod.
         self._origin = " and ".join(dict.fromkeys(samples.origin for samples in sources))
         self._sample_count = sum(len(samples.codes) for samples in sources)
         if not self._sample_count:

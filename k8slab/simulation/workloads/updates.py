@@ -210,6 +210,7 @@ def with_hash_labels(parts: Sequence[Part], updates: Sequence[WorkloadUpdate]) -
     """Give the Deployments that will be updated the label pod-template-hash, which matchLabelKeys may name."""
     names = {update.workload for update in updates}
     return [
+        # The first of HASH_LABELS is pod-template-hash.
         replace(part, labels={HASH_LABELS[0]: "1", **part.labels})
         if isinstance(part, Deployment) and not isinstance(part, Imported) and part.name in names
         else part
@@ -244,7 +245,8 @@ class Updater:
         self.last_ns = duration_ns(self._due[-1].at) if self._due else 0
         self.replaced: list[tuple[str, Rollout, RolloutStatus]] = []
         specs: dict[str, WorkloadSpec] = {}
-        for update in self._due:  # Report mistakes before the run.
+        # Apply all updates to copies of the specs now, so that a mistake is reported before the run.
+        for update in self._due:
             try:
                 spec = specs.get(update.workload) or workloads.spec(workloads.owner(update.workload))
                 specs[update.workload] = _updated(spec, update, workloads)
@@ -281,6 +283,7 @@ class Updater:
         started = workloads.update(owner, new, now_ns, restart=update.restart)
         if update.undo:
             workloads.rollback(owner, now_ns)
+        # Keep the last status of a rollout that this update supersedes. A draft never started, so it has no status.
         if previous is not None and (started or update.undo) and not is_draft(previous, spec):
             self.replaced.append((update.workload, previous, status))
         if update.replicas is not None and update.replicas != workloads.replicas(owner):

@@ -1,4 +1,10 @@
-"""The resource usage of simulated pods, for any pod and time."""
+"""The resource usage of simulated pods, for any pod and time.
+
+`PodUsage` keeps the inputs as arrays, from which kernels compute the usage on request. A pod's "share" is its usage as
+a fraction of its "declared" request, which is the request in its workload's template. A "load" is a total CPU demand
+that the ready pods of a workload divide equally. An "owner" is the index of a workload, and a `resource` argument is an
+index into the state's schema.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +35,7 @@ from k8slab.units import Quantity, cpu_milli, duration_ns
 if TYPE_CHECKING:
     from k8slab.simulation.workloads.usage_series import PodSeries
 
+# Shares are stored as integers, in parts per million.
 _PPM: Final = 1_000_000
 
 
@@ -173,15 +180,22 @@ class PodUsage:
     def __init__(self, state: ClusterStatePort, scale: ScalePort) -> None:
         self._state = state
         self._scale = scale
+        # int64[P, R]: the share of each pod. It may lack the latest pods, which then use their full request.
         self._share = Rows2D(len(state.schema))
+        # int64[owners, R]: the declared request of each workload.
         self._declared = Rows2D(len(state.schema))
         self._cpu = state.schema.index(CPU)
         self.loads_by_owner: dict[int, Load | RecordedLoad] = {}
-        # One column per load. `_curve` holds the mean, swing, peak and period of a cosine. `_spans` holds the range of
-        # a recorded load in `_samples`, whose rows are times and mCPU. `_load_of` is each workload's column, or -1.
+        # The loads as arrays for the kernels, which `set_loads` extends. `_curve` and `_spans` have one column per
+        # load:
+        # - `_curve` has the mean, swing, peak and period of a cosine, or zeros for a recorded load.
+        # - `_spans` has the start and the end of a recorded load's columns in `_samples`. A cosine has an empty span.
+        # - `_samples` has the times in row 0 and the mCPU in row 1, for all recorded loads one after another.
+        # - `_load_of` has each workload's column in `_curve` and `_spans`, or -1.
         self._curve = np.zeros((4, 0))
         self._spans = self._samples = np.zeros((2, 0), dtype=np.int64)
         self._load_of = np.full(0, -1, dtype=np.int64)
+        # The result of `terminating_ns`, and the version of the state up to which it has read the journal.
         self._terminating_ns = np.where(is_terminating(state), 0, NEVER)
         self._seen = state.version
 
@@ -245,13 +259,15 @@ class PodUsage:
     def set_declared_requests(self, owner: int, pod_rows: Ints, requests: Ints) -> None:
         """Set the template requests, int64[n, R], of new pods of a workload that has several templates.
 
-        The kernels read one request per workload. That request becomes the largest so far, and the shares are rescaled.
+        The kernels read one declared request per workload, so that request becomes the largest so far. The shares are
+        scaled down to keep each pod's usage: a pod that uses 0.6 of 1 core gets the share 0.3 of 2 cores.
         """
         known = self._declared.view[owner].copy() if owner < len(self._declared.view) else np.zeros_like(requests[0])
         largest = np.maximum(known, requests.max(axis=0))
         self.set_declared_request(owner, largest)
         share = self._share.view
         divisor = np.maximum(largest, 1)
+        # If the declared request has grown, the earlier pods of the workload need smaller shares too.
         if known.any() and (largest != known).any():
             others = np.setdiff1d(np.flatnonzero(self._state.pod_owner == owner), pod_rows)
             share[others] = np.rint(share[others] * (known / divisor))
@@ -335,6 +351,9 @@ class PodUsage:
         index = np.arange(len(pod_rows))
         if self.series is None or not (covered := self.series.covers(pod_rows, resource)).any():
             return DemandSteps(index, start_ns, amount)
+
+        # A pod without samples has one step. Give every pod its number of steps with these constant values, and then
+        # overwrite the steps of the pods that have samples.
         counts = np.ones(len(pod_rows), dtype=np.int64)
         counts[covered], at_ns, sampled = self.series.steps(
             pod_rows[covered], start_ns[covered], end_ns[covered], resource

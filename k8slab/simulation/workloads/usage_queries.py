@@ -27,11 +27,13 @@ from k8slab.simulation.workloads.recorded_load import is_range_query
 from k8slab.units import counted, joined
 
 _CPU_REMEDY: Final = "Query cores with rate(container_cpu_usage_seconds_total[5m])"
+# By resource, the names of metrics that certainly measure something else.
 _OTHER_METRICS: Final = {
     CPU: re.compile(r"memory|_bytes|^DCGM_|^container_spec_|^kube_pod_"),
     MEMORY: re.compile(r"cpu|^DCGM_|^container_spec_|^kube_pod_"),
     GPU: re.compile(r"cpu|memory|_bytes|^kube_pod_|^DCGM_(?!FI_DEV_GPU_UTIL$|FI_PROF_\w+_ACTIVE$)"),
 }
+# The GPU metrics that are in percent.
 _GPU_PERCENT: Final = re.compile(r"(?i)DCGM_FI_DEV_GPU_UTIL|dcgm_gpu_utilization|\w*duty_cycle")
 # Even a pause container has a larger working set.
 _LEAST_MEMORY_BYTES: Final = 2**15
@@ -48,7 +50,8 @@ _TOLERATED_OFFSET_S: Final = 3600
 
 def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
     """Read the answer of one query for each resource: a file, or the parsed JSON."""
-    results, origins = {}, {}
+    results = {}
+    origins = {}
     for resource, answer in answers.items():
         if resource not in RESOURCES:
             raise UnknownName("resource", str(resource), RESOURCES, "In usage, give one range query by resource.")
@@ -61,8 +64,10 @@ def read_range_queries(answers: Mapping[str, Any]) -> list[UsageSamples]:
         results[resource].notices.extend(skipped)
     if len({result.subject for result in results.values()}) != 1:
         raise InputError("usage: expected range queries that are all by pod, or all by workload")
+    # A notice about all queries is attached to the first one.
     next(iter(results.values())).notices.extend(_period_notices(results))
     names = list(dict.fromkeys(series.name for result in results.values() for series in result.series))
+    # Each result is dropped as soon as it is converted.
     return [_as_samples(results.pop(resource), resource, names, origin) for resource, origin in origins.items()]
 
 

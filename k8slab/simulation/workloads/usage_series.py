@@ -1,4 +1,10 @@
-"""Step functions of usage, and the function that each pod of a run follows."""
+"""Step functions of usage, and the function that each pod of a run follows.
+
+A "series" is one step function: each sample holds until the next one. A `Track` stores all series of one resource one
+after another. Series k has the samples from `first[k]` up to `first[k + 1]` of `at_ns` and `value`. For example,
+first = [0, 2, 2, 3] describes series with two samples, no samples and one sample. In `PodSeries`, a `resource` is an
+index into the state's schema.
+"""
 
 from __future__ import annotations
 
@@ -31,18 +37,23 @@ class Track(NamedTuple):
     def means(self) -> Floats:
         """Return float64[K]: the mean of each series over time. The last sample lasts for the average interval."""
         counts = np.diff(self.first)
-        series = np.repeat(np.arange(len(counts)), counts)
-        held_ns = np.diff(self.at_ns, append=0).astype(np.float64)
+        series_of_sample = np.repeat(np.arange(len(counts)), counts)
+
+        # Each sample lasts until the next. The last sample of a series has no next one, so its entry is replaced.
+        length_ns = np.diff(self.at_ns, append=0).astype(np.float64)
         starts = self.first[:-1][counts > 0]
         lasts = self.first[1:][counts > 0] - 1
-        held_ns[lasts] = np.maximum((self.at_ns[lasts] - self.at_ns[starts]) / np.maximum(lasts - starts, 1), 1)
-        totals = np.bincount(series, held_ns * self.value, len(counts))
-        return np.asarray(totals / np.maximum(np.bincount(series, held_ns, len(counts)), 1))
+        length_ns[lasts] = np.maximum((self.at_ns[lasts] - self.at_ns[starts]) / np.maximum(lasts - starts, 1), 1)
+
+        # Weight the values by these lengths, and sum by series.
+        totals = np.bincount(series_of_sample, length_ns * self.value, len(counts))
+        return np.asarray(totals / np.maximum(np.bincount(series_of_sample, length_ns, len(counts)), 1))
 
     def peaks(self) -> Floats:
         """Return float64[K]: the highest value of each series, or 0 for an empty one."""
         peaks = np.zeros(len(self.first) - 1)
         has_samples = np.diff(self.first) > 0
+        # reduceat takes the maximum from each start up to the next start, so empty series must be left out.
         peaks[has_samples] = np.maximum.reduceat(self.value, self.first[:-1][has_samples])
         return peaks
 
@@ -113,6 +124,7 @@ class PodSeries:
         self.source = source
         kinds = [GPU if is_gpu(name) else name for name in world.state.schema.names]
         self.resources = {row: source.tracks[kind] for row, kind in enumerate(kinds) if kind in source.tracks}
+        # The `Assignment` of each pod, by pod row. `_assign_new_pods` extends these columns when they are read.
         self._series = Column(np.int64)
         self._shift_ns = Column(np.int64)
         self._weights = {row: Column(np.float64) for row in self.resources}
@@ -214,6 +226,7 @@ class PodSeries:
         return integrals
 
     def _origin_ns(self, pod_rows: Ints, started_ns: Ints) -> Ints:
+        """Return the time of the run that corresponds to time 0 of each pod's series."""
         return np.asarray((started_ns if self.source.follows_age else 0) - self._shift_ns.view[pod_rows])
 
     def _scale(self, pod_rows: Ints, resource: int) -> Floats:

@@ -1,7 +1,9 @@
 """Sort measured samples into step functions, and combine series that begin and end at different times.
 
-A whole, such as a pod, has a sample whenever one of its parts has one. A part counts from its first sample until one
-step after its last, but not in its gaps. If no part has a sample, as when scrapes fail, the last sum holds.
+A series is often a sum: a pod is the sum of its containers, and a workload is the sum of its pods. The sum is called
+the "whole", and the summed series its "parts". The whole has a sample whenever one of its parts has one. A part counts
+from its first sample until one step after its last, but not in its gaps. A "step" is the usual time between two
+samples. If no part has a sample, as when scrapes fail, the last sum holds.
 """
 
 from __future__ import annotations
@@ -64,7 +66,11 @@ class SampleTimes(NamedTuple):
     def expiry_ns(self, at_ns: Ints, is_replaced: bool) -> Ints:
         """Return int64[n]: until when each sample of a series counts.
 
-        is_replaced : whether the series ends before the longest-lasting series begins, as an init container does
+        is_replaced : whether the series ends before the start of the series that ends last, as an init container does
+
+        A sample normally counts until the next one, and the last sample forever. In a measured series, which has dates
+        or a regular step, the last sample and each sample before a gap count for only one step. The last sample of a
+        replaced series also counts for only one step.
         """
         intervals = np.diff(at_ns)
         expiry_ns = np.append(at_ns[1:], NEVER)
@@ -80,7 +86,8 @@ class SampleTimes(NamedTuple):
     def expiries_ns(self, parts: Sequence[Samples]) -> list[Ints]:
         """Return `expiry_ns` for each part of a whole."""
         latest = max(parts, key=lambda part: part.at_ns[-1])
-        # A single row that comes later than the others is a change, and does not replace them.
+        # The parts that end before `latest` begins were replaced by it. If `latest` has only a single row, that
+        # row is a change of value, and replaces no part.
         replaced_ns = latest.at_ns[0] if len(latest.at_ns) > 1 else -NEVER
         return [self.expiry_ns(part.at_ns, bool(part.at_ns[-1] < replaced_ns)) for part in parts]
 
@@ -99,6 +106,7 @@ def common_times(parts: Sequence[Samples]) -> Ints:
 
 def current_samples(at_ns: Ints, expiry_ns: Ints, times_ns: Ints) -> tuple[Ints, Ints]:
     """Return the positions in `times_ns` at which a series counts, and its sample at each."""
+    # Take the times within the life of the series, find the latest sample at each, and drop the expired samples.
     positions = np.arange(*np.searchsorted(times_ns, [at_ns[0], expiry_ns[-1]]))
     samples = np.searchsorted(at_ns, times_ns[positions], side="right") - 1
     is_current = times_ns[positions] < expiry_ns[samples]
@@ -150,13 +158,18 @@ def sort_usage(samples: UsageSamples, resource: str, start_s: float) -> SortedUs
     """Sort the samples of a resource by name and time, and add up the containers of each name."""
     container_count = len(samples.containers)
     keys, track = _sorted_series(samples, resource, start_s)
+    # Without containers, each key is the number of a name. The names without samples get empty series.
     if container_count == 1 and not samples.containers[0]:
         first = track.first[np.searchsorted(keys, np.arange(len(samples.names) + 1))]
         return SortedUsage(track._replace(first=first), {}, [])
+
+    # Group the series by name, and then by container.
     sampling = SampleTimes.of(track.first, track.at_ns, samples.clock == "date")
     parts_by_name: list[dict[str, Samples]] = [{} for _ in samples.names]
     for series, key in enumerate(keys.tolist()):
         parts_by_name[key // container_count][samples.containers[key % container_count]] = samples_of(track, series)
+
+    # Add up the real containers of each name. A name without any keeps the total of its pod or its pause container.
     totals = []
     containers = {}
     skipped = 0
@@ -190,7 +203,8 @@ def _add_up(parts: dict[str, Samples], sampling: SampleTimes, lingers: bool) -> 
     for row, part, expiry_ns in zip(values, series, sampling.expiries_ns(series), strict=True):
         positions, samples = current_samples(part.at_ns, expiry_ns, times_ns)
         row[positions] = part.value[samples]
-        # An init container has freed its memory before the next container starts, but seems to overlap with it.
+        # An init container has freed its memory before the main container starts, but seems to overlap with it,
+        # because Prometheus repeats its last sample. So it does not count while the main container has samples.
         if (
             lingers
             and part.at_ns[0] <= main_times_ns[0]
@@ -201,7 +215,11 @@ def _add_up(parts: dict[str, Samples], sampling: SampleTimes, lingers: bool) -> 
 
 
 def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tuple[Ints, Track]:
-    """Return the ascending key of each series with samples, which is name * containers + container, and the series."""
+    """Sort the samples of a resource into one series for each pair of a name and a container.
+
+    Each pair has the key: number of the name * number of containers + number of the container. Returns the ascending
+    keys of the pairs that have samples, and a track with the series of each.
+    """
     container_count = len(samples.containers)
     keys = samples.codes if samples.parts is None else samples.codes.astype(np.int64) * container_count + samples.parts
     seconds = samples.seconds
@@ -217,6 +235,8 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
     keys = keys[order]
     at_ns = at_ns[order]
     values = values[order]
+
+    # Samples with the same key and time must agree, and only one of them is kept.
     repeats = np.flatnonzero((keys[1:] == keys[:-1]) & (at_ns[1:] == at_ns[:-1]))
     conflicts = repeats[values[repeats] != values[repeats + 1]]
     if len(conflicts):
@@ -229,12 +249,15 @@ def _sorted_series(samples: UsageSamples, resource: str, start_s: float) -> tupl
         keys = np.delete(keys, repeats)
         at_ns = np.delete(at_ns, repeats)
         values = np.delete(values, repeats)
+
+    # A series starts wherever the key changes.
     starts = np.flatnonzero(np.diff(keys, prepend=-1))
     return keys[starts], Track(np.append(starts, len(keys)), at_ns, values, resource in samples.fractions)
 
 
 def _order(keys: Ints, at_ns: Ints) -> Ints:
     """Return the order by key and time. Most sources list the samples of each key in order, which saves one sort."""
+    # NumPy sorts small integer types much faster.
     small_keys = keys.astype(np.min_scalar_type(keys.max(initial=0)))
     order = np.argsort(small_keys, kind="stable")
     goes_back = (np.diff(small_keys[order]) == 0) & (np.diff(at_ns[order]) < 0)

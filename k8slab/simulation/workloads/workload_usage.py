@@ -3,6 +3,13 @@
 A pod that exists at the start of a run follows its own samples. Before and after its samples, it follows the pods that
 it replaced or that replaced it, so that their peaks are kept. At other times it follows the mean of the pods that were
 running, as do all pods that the run creates.
+
+Terms. A "series" is the usage of one recorded pod, identified by its number. The "life" of a recorded pod is the time
+span of its samples. A "chain" lists the lives that one pod of the run follows, in order of time. A "segment" says which
+series the pod follows from a certain time on. A "step" is the usual time between two samples.
+
+For example, pod A has samples from 0 to 5 h and no longer exists, and pod B has samples from 6 h on. The chain of B is
+[A, B], and its segments are A from 0, the mean from 5 h, and B from 6 h.
 """
 
 from __future__ import annotations
@@ -45,6 +52,7 @@ class MeasuredLoad(RecordedLoad):
 
     def __init__(self, cores: Samples) -> None:
         # A run may start before the samples, or among them.
+        # The load begins with the last sample at or before time 0, or else with the first sample.
         first = max(int(np.searchsorted(cores.at_ns, 0, side="right")) - 1, 0)
         self.times_ns = np.append(0, cores.at_ns[first + 1 :])
         self.cpu_milli = np.rint(cores.value[first:] * 1000).astype(np.int64)
@@ -60,9 +68,12 @@ class WorkloadUsage:
 
     def __init__(self, track: Track, members: Sequence[int], sampling: SampleTimes) -> None:
         self._sampling = sampling
+        # The samples of each recorded pod that has any, by the number of its series.
         self._pods = {number: pod for number in members if len((pod := samples_of(track, number)).at_ns)}
         pods = list(self._pods.values())
         times_ns = _thinned(common_times(pods), sampling.step_ns, max(len(pod.at_ns) for pod in pods))
+
+        # At each of these times, add up the usage and count the running pods.
         total, running = np.zeros((2, len(times_ns)))
         self._lives = {}
         for (number, pod), expiry_ns in zip(self._pods.items(), sampling.expiries_ns(pods), strict=True):
@@ -80,6 +91,7 @@ class WorkloadUsage:
         A recorded pod that no longer exists extends the history of at most one pod. The chain of a pod is the list
         of the lives that it follows, in order of time.
         """
+        # Each chain starts with the pod's own life. The lives of the pods that are gone then extend the chains.
         chains = [[self._lives[number]] if number in self._lives else [] for number in present]
         taken = set(present)
         gone = [life for number, life in self._lives.items() if number not in taken]
@@ -136,6 +148,7 @@ class WorkloadUsage:
         return Containers(tuple(names), at_ns, np.concatenate(parts, axis=1))
 
     def _mean_containers(self, containers_of: Callable[[int], Containers]) -> Containers:
+        """Return the mean usage of each container over the running pods, at the times of `mean`."""
         found = [containers_of(number) for number in self._pods]
         if not all(pod.names for pod in found):
             return NO_CONTAINERS
@@ -146,6 +159,7 @@ class WorkloadUsage:
             positions, samples = current_samples(pod.at_ns, expiry_ns, times_ns)
             before = totals[:, positions]
             added = _by_names(pod, samples, names)
+            # A total stays NaN until some pod runs the container at that time.
             totals[:, positions] = np.where(np.isnan(before), added, before + np.nan_to_num(added))
         return Containers(tuple(names), times_ns, totals / self._running)
 
@@ -188,14 +202,19 @@ def _prepend(chains: list[list[_Life]], gone: list[_Life], step_ns: int) -> list
 
 
 def _reversed(lives: list[_Life]) -> list[_Life]:
+    """Mirror lives in time, so that their ends become their starts. Applying this twice restores them."""
     return [_Life(life.series, -life.until_ns, -life.from_ns) for life in reversed(lives)]
 
 
 def _splice(times: Sequence[Ints], segments: Sequence[Segment]) -> tuple[Ints, list[Ints]]:
-    """Return the times of a series that is made of segments, and the rows that it takes from the source of each."""
+    """Return the times of a series that is made of segments, and the rows that it takes from the source of each.
+
+    times : the sample times of each segment's source
+    """
     ends_ns = [*(item.from_ns for item in segments[1:]), NEVER]
     spliced, rows = [], []
     for at_ns, segment, until_ns in zip(times, segments, ends_ns, strict=True):
+        # A segment takes the sample that holds at its start, moved to that start, and all samples until its end.
         first = max(int(np.searchsorted(at_ns, segment.from_ns, side="right")) - 1, 0)
         rows.append(np.arange(first, np.searchsorted(at_ns, until_ns)))
         spliced.append(np.maximum(at_ns[rows[-1]], segment.from_ns))
