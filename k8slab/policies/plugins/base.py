@@ -241,7 +241,7 @@ class Filter(Protocol):
         kube-scheduler's PreFilter, which restricts the nodes by name.
     ``idle(snapshot) -> bool``
         Whether there is nothing to check for any of the snapshot's pods.
-    ``depends_on_other_pods(decision) -> bool``
+    ``heeds_others(decision) -> bool``
         Whether the result for this pod can ever depend on other pods.
     """
 
@@ -260,7 +260,7 @@ class Score(Protocol):
         Whether the plugin skips this pod.
     ``idle(snapshot) -> bool``
         Whether it gives all nodes the same score for each of the snapshot's pods.
-    ``depends_on_other_pods(decision) -> bool``
+    ``heeds_others(decision) -> bool``
         As for `Filter`.
     ``by_itself(decision) -> Floats | None``
         For a plugin that compares nodes: each node's normalized score minus that of a node without the relevant labels,
