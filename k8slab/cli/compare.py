@@ -164,6 +164,10 @@ def compare_command(
 def _write(
     result: Comparison, output: OutputFolder, recipe: str, workers: int | None, *, no_report: bool
 ) -> dict[str, Path]:
+    """Write the tables and the report, and return the paths by file name. Ctrl-C still saves the tables.
+
+    recipe : how the inputs were loaded, for the report
+    """
     try:
         result.node_order_sensitivity(workers=workers)  # cached for the summary and the report
         if no_report:

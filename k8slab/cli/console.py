@@ -42,7 +42,8 @@ def report_spinner() -> Status:
 
 def print_table(cells: pd.DataFrame, text_columns: int = 1) -> None:
     """Print a frame of text. The first `text_columns` columns are aligned left, and the others right."""
-    console, table = Console(), Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    console = Console()
+    table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for position, heading in enumerate(cells.columns):
         table.add_column(plain(heading), justify="left" if position < text_columns else "right", no_wrap=True)
     for row in cells.itertuples(index=False):
@@ -53,7 +54,7 @@ def print_table(cells: pd.DataFrame, text_columns: int = 1) -> None:
 
 
 def print_json(**document: Any) -> None:
-    """Print the output of --json. A frame becomes a list of rows, a path text, and a number that is not finite null."""
+    """Print the output of --json. Frames become lists of rows, paths become text, and NaN and infinity become null."""
     print(json.dumps(_json_value(document), indent=2))
 
 

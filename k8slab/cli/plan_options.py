@@ -1,4 +1,8 @@
-"""The options that ask for a plan, and the check of their combination."""
+"""The options that ask for a plan, and the check of their combination.
+
+A plan answers one of three questions of `k8slab what-if`: --consolidate, --cheapest-nodes or --make-room. Options are
+named here like the arguments of the `ClusterWhatIf` method of that question.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +24,7 @@ if TYPE_CHECKING:
 # The options that turn usage into requests.
 _SIZING: Final = ("percentile", "margin", "floor")
 _RESERVES: Final = ("headroom", "survive", "accept")
+# How far back usage is read from Prometheus.
 _HISTORY: Final = "7d"
 _RESOURCES: Final = ("cpu", "memory")
 # By question: the options that it takes.
@@ -113,11 +118,11 @@ class PlanOptions:
         if self.question is None:
             for name in given:
                 if name not in ("catalogue", "namespace", "accept"):
-                    takers = [_flag(question) for question, settings in _SETTINGS.items() if name in settings]
-                    raise InputError(f"{_flag(name)} requires {' or '.join(takers)}")
+                    questions = [_flag(question) for question, settings in _SETTINGS.items() if name in settings]
+                    raise InputError(f"{_flag(name)} requires {' or '.join(questions)}")
             return
-        if foreign := [name for name in dict.fromkeys([*given, *others]) if name not in _SETTINGS[self.question]]:
-            raise InputError(f"{_flag(self.question)} cannot be combined with {joined(map(_flag, foreign))}")
+        if not_taken := [name for name in dict.fromkeys([*given, *others]) if name not in _SETTINGS[self.question]]:
+            raise InputError(f"{_flag(self.question)} cannot be combined with {joined(map(_flag, not_taken))}")
         if self.survive not in (None, "node", "zone"):
             raise InputError(f"--survive {self.survive}: expected node or zone")
         if self.max_types is not None and self.max_types < 1:
@@ -156,6 +161,7 @@ class PlanOptions:
         return found
 
     def _given(self) -> dict[str, Any]:
+        """Return the options that the user has given, by name."""
         values = {field.name: getattr(self, field.name) for field in fields(self)}
         return {name: value for name, value in values.items() if value is not None and value is not False}
 
@@ -170,6 +176,7 @@ def _read_requests(texts: list[str]) -> Any:
         from k8slab.infrastructure.prometheus.source import PrometheusSource
 
         return PrometheusSource(texts[0]).usage(_HISTORY)
+    # One value is passed on as it is, unless it has the form RESOURCE=VALUE or is "random" and names no file.
     is_named = texts[0].partition("=")[0] in (*_RESOURCES, "gpu") or texts[0] == "random"
     if len(texts) == 1 and (Path(texts[0]).exists() or not is_named):
         return texts[0]
@@ -198,7 +205,7 @@ def _share(text: str) -> float:
     try:
         share = _fraction(text)
     except ValueError:
-        share = -1
+        share = -1  # out of range, so the error below is raised
     if not 0 <= share < 1:
         raise InputError(f"--headroom {text}: expected a share below 100%, as in 20% or 0.2")
     return share

@@ -248,7 +248,7 @@ def _print_summary(run: Run, other: Counterfactual | None, remedies: Remedies | 
     if other is None:
         print_table(run.table())
     else:
-        print_table(other.table().iloc[:, :3])
+        print_table(other.table().iloc[:, :3])  # the metric, and its value under each policy
         Console().print(plain(f"\n{other.answer()}"))
     if other is not None and len(other.pairs) > 1:
         Console().print(

@@ -58,7 +58,12 @@ def suite_command(
     spellings: Mapping[str, str],
     run: Callable[..., Any],
 ) -> None:
-    """Run a suite, save its result and print it. `spellings` has the text on the command line for each policy name."""
+    """Run a suite, save its result and print it.
+
+    own_options : the options of the calling command that may be combined with --suite, besides the shared options
+    spellings   : the text on the command line for each policy name
+    run         : runs the comparison, given the suite, the seeds, the metric and its direction
+    """
     from k8slab.analysis.suites import text
     from k8slab.datasets.suites.catalog import load_suite
 

@@ -89,6 +89,7 @@ def sweep_command(
     from k8slab.experiments.sweeps.scenario_grid import parse_settings, parse_value, scenario_plan
     from k8slab.experiments.sweeps.sweep import run_plan
 
+    # Only to validate --seeds and --workers.
     seed_range(0, seeds, workers)
     grid = parse_settings(settings or ())
     if until is not None and "until" in grid:
@@ -111,7 +112,8 @@ def sweep_command(
             with report_spinner():
                 report = output.write_text(REPORT, result.report(shown))
     if as_json:
-        answer, manifest = result.answer(next(iter(shown), None)), result.manifest()
+        answer = result.answer(next(iter(shown), None))
+        manifest = result.manifest()
         print_json(answer=answer, summary=result.summary(), failures=result.failures, folder=out, manifest=manifest)
     else:
         _print_summary(result, shown, report)

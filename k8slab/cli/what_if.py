@@ -53,6 +53,7 @@ def _option(group: str, *names: str, metavar: str | None = None, text: str, **se
 
 def _in_group(group: str, shared: Any) -> Any:
     """Return a copy of the option in an annotation that several commands share, in a group of this command's help."""
+    # `shared` is Annotated[type, option], whose metadata holds the option.
     option = copy(shared.__metadata__[0])
     option.rich_help_panel = group
     return option
@@ -266,6 +267,8 @@ def what_if_command(
         "kubeconfig": kubeconfig,
         "context": context,
     }
+
+    # The options that were given, as arguments of `ClusterWhatIf.change`. A plan has its own options.
     changes: dict[str, Any] = {name: value for name, value in given.items() if value}
     plan = plans.PlanOptions(
         consolidate,
@@ -316,6 +319,7 @@ def what_if_command(
             answer = _ask(cluster, {**changes, "namespace": namespace, "fail_on": failing}, more_replicas, lose_any)
         document = _write_answer(answer, report, printed, as_json=as_json, verbose=verbose)
     report_version(cluster.cluster, [chosen])
+    # An answer that Ctrl-C cut short has been printed, but the command still ends as interrupted.
     if document.get("interrupted"):
         raise KeyboardInterrupt
     if not answer.ok:

@@ -2,6 +2,9 @@
 
 kube-scheduler picks one of the best nodes at random. Each path is therefore asked for the best node with the lowest
 row, which must be the lowest row among the recorded best nodes.
+
+A placement path is one implementation of the choice of a node, such as the score index ("tree") or a scan of all nodes.
+The batch paths place a list of pods on fixed columns, and the incremental paths follow a cluster state.
 """
 
 from __future__ import annotations
@@ -128,9 +131,10 @@ def _service_choices(policy: Policy, state: ClusterState, rows: Ints) -> Iterato
         chosen = {"incremental tree": node_row} if used_index else {}
         if not isinstance(scan, str) and scan.sync(nodes := state.node_columns()):
             pod = state.pod_columns(row)
+            # Use the cached tables if they exist and support the pod, and otherwise the scan.
             with cache.current(nodes) as tables:
                 decisions = tables and tables.decide(pod, tie_break_args(pod, 0, "lowest"))
             decisions = decisions or scan.decide(nodes, pod, 0)
-            assert decisions is not None, "every pod is a sample"
+            assert decisions is not None, "every pod is a sample"  # The scan was built for exactly these pods.
             chosen["incremental scan"] = decisions.node_rows.item()
         yield chosen

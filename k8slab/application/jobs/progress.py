@@ -1,4 +1,10 @@
-"""The progress of jobs: work that advances at some speed, is saved at checkpoints, and is lost when a job stops."""
+"""The progress of jobs: work that advances at some speed, is saved at checkpoints, and is lost when a job stops.
+
+`JobProgress` does not advance the work continuously. It stores each job's totals as of one time, `since_ns`, together
+with the job's speed, and brings the totals up to date (`settle`) before the speed or the pods of the job change. A
+timer for each job fires when its first pod will be done. Jobs are identified by their numbers in the `JobTable`, and
+pods and nodes by their rows in the cluster state.
+"""
 
 from __future__ import annotations
 
@@ -106,6 +112,7 @@ class KubeletsPort(Protocol):
 class SpeedPort(Protocol):
     """The speed of running jobs. Implemented by `JobSpeeds`."""
 
+    # The jobs whose speed depends on the time or on their progress.
     timed: set[int]
 
     @property
@@ -168,10 +175,13 @@ class JobProgress:
         self.done_ns = self.attained_ns = self.since_ns = self.resume_ns = self.cost_ns = ints
         self.overhead_ns = self.lost_ns = self.requeues = self.preemptions = self.resizes = ints
         self.attained_gpu_s = self.speed = self.gpus = self.last_key = floats
+        # By pod row: `_pod_done` is the work done as of its job's `since_ns`, `_pod_saved` the work at the last
+        # checkpoint, and `_pod_end` the time at which the pod will finish, or NEVER. `grow` sizes all columns.
         self.position = self._pod_done = self._pod_saved = self._pod_end = ints
         self.running: dict[int, Ints] = {}
+        # By pod row: whether the pod is in `running`.
         self._pod_runs = np.zeros(0, dtype=np.bool_)
-        # The parts of `lost_ns`, apart from the losses to preemptions in a compiled loop.
+        # The single losses that add up to `lost_ns`. Losses to preemptions in a compiled loop are not listed.
         self.losses: list[Loss] = []
         # A heap of (end, job). An entry is stale if the job's first pod to end no longer ends then.
         self._timers: list[tuple[int, int]] = []
@@ -181,7 +191,9 @@ class JobProgress:
         self._orphaned: dict[int, list[int]] = {}
         # The jobs whose bound pods the next `sync` must read, as an ordered set.
         self._changed = dict.fromkeys(table.jobs_of(np.flatnonzero(state.pod_node >= 0)).tolist())
+        # -1 stands for the pods that belong to no job.
         self._changed.pop(-1, None)
+        # The state version up to which the journal has been read.
         self._seen = state.version
         self.grow()
 
@@ -193,6 +205,7 @@ class JobProgress:
 
     def done_at(self, jobs: int | Ints, now_ns: int) -> Floats:
         """Return the work that jobs have done, in nanoseconds."""
+        # The speed is capped because it can be infinite, and 0 * infinity is NaN.
         if isinstance(jobs, int):  # NumPy is slow for one job
             run_ns = max(now_ns - max(self.since_ns.item(jobs), self.resume_ns.item(jobs)), 0)
             done = self.done_ns.item(jobs) + float(round(run_ns * min(self.speed.item(jobs), float(NEVER))))
@@ -226,23 +239,30 @@ class JobProgress:
         state = self._state
         jobs = self._table.jobs_of(pod_rows)
         done_ns = self._pod_done[pod_rows]
+
+        # Find the speed of each pod. Only the jobs that `sync` has seen running have an entry in `self.speed`.
         is_bound = state.pod_node[pod_rows] >= 0
-        is_known = is_bound & self._pod_runs[pod_rows]
-        speeds = np.where(is_known, self.speed[jobs], speed)
-        for job in set(jobs[is_bound & ~is_known].tolist()):  # bound since the last `sync`
+        is_running = is_bound & self._pod_runs[pod_rows]
+        speeds = np.where(is_running, self.speed[jobs], speed)
+        for job in set(jobs[is_bound & ~is_running].tolist()):  # bound since the last `sync`
             speeds[is_bound & (jobs == job)] = self.speed_with(job, jobs[:0], jobs[:0], now_ns)
         # A replacement pod will continue from the saved work of a lost one.
         for owner, saved in self._orphaned.items():
             if saved:
-                done_ns[~is_known & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)] = saved[0]
+                done_ns[~is_running & (done_ns == 0) & (state.pod_owner[pod_rows] == owner)] = saved[0]
+
+        # Find the time from which the remaining work counts, relative to now. For a pod that advances, this time can be
+        # in the past, because `done_ns` is the work as of `since_ns`.
         has_run = (self.attained_ns[jobs] > 0) | (done_ns > 0)
         cost_ns = np.where(has_run, self._restart_cost_ns, self._start_cost_ns)
-        advances = is_known & (self.resume_ns[jobs] < NEVER)
-        begin_ns = np.where(advances, np.maximum(self.since_ns[jobs], self.resume_ns[jobs]) - now_ns, cost_ns)
+        advances = is_running & (self.resume_ns[jobs] < NEVER)
+        begins_in_ns = np.where(advances, np.maximum(self.since_ns[jobs], self.resume_ns[jobs]) - now_ns, cost_ns)
+
+        # Add the time for the remaining work. It is infinite at speed 0, and 0 if no work is left.
         left_ns = np.where(work_ns < NEVER, work_ns - done_ns, np.inf)
         with np.errstate(divide="ignore"):
             run_ns = np.divide(left_ns, np.minimum(speeds, NEVER), out=np.zeros(len(jobs)), where=left_ns > 0)
-        return np.asarray(np.maximum(begin_ns + np.rint(run_ns), 0))
+        return np.asarray(np.maximum(begins_in_ns + np.rint(run_ns), 0))
 
     def time_to_do_ns(self, pod_rows: Ints, work_ns: Ints) -> Ints:
         """Like `time_left_ns`, in int64, for pending pods without an owner that will run at speed 1."""
@@ -251,7 +271,7 @@ class JobProgress:
         has_run = (self.attained_ns[self._table.jobs_of(pod_rows)] > 0) | (done_ns > 0)
         cost_ns = np.where(has_run, self._restart_cost_ns, self._start_cost_ns)
         left_ns = np.where(work_ns < NEVER, np.maximum(work_ns - done_ns, 0), NEVER)
-        return np.asarray(cost_ns + np.minimum(left_ns, NEVER - cost_ns))
+        return np.asarray(cost_ns + np.minimum(left_ns, NEVER - cost_ns))  # The minimum caps the sum at NEVER.
 
     def speed_with(self, job: int, pod_rows: Ints, node_rows: Ints, now_ns: int) -> float:
         """Return the speed that a job would have with its bound pods, and these further pods on these nodes."""
@@ -265,6 +285,7 @@ class JobProgress:
 
     def _default_speed(self, job: int, size: int) -> float:
         """Return the speed without a speed model: 1, or for an elastic job, in proportion to its size."""
+        # The nominal size is the size of an elastic job in its trace, and 0 for any other job.
         nominal: int = self._table.nominal.item(job)
         return size / nominal if nominal else 1.0
 
@@ -302,12 +323,16 @@ class JobProgress:
         if not changes and not self._changed:
             return
         self._seen = self._state.version
+
+        # Interrupt the jobs that have lost a pod. If speeds depend on neighbors, collect the nodes whose pods changed.
         nodes: set[int] = set()
         for change in changes:
             if change.event_type in _POD_EVENTS:
                 if self.speeds is not None and self.speeds.reads_neighbors:
                     nodes.update(change.node_rows.tolist(), self._state.pod_node[change.pod_rows].tolist())
                 self._apply(change, now_ns)
+
+        # Read the bound pods of the changed jobs, and then update the speeds of these jobs and of their neighbors.
         changed = self._changed
         self._changed = {}
         for job in changed:
@@ -325,6 +350,7 @@ class JobProgress:
                 continue
             rows = change.pod_rows.tolist()
             for job in dict.fromkeys(self._table.job_of[change.pod_rows].tolist()):
+                # A binding starts all pods of the job. Any other entry ends some pods, and the rest keep running.
                 if change.event_type == "BOUND":
                     pods = self._table.pods_of(job)
                 else:
@@ -353,12 +379,13 @@ class JobProgress:
         work = zip(self._kubelets.lifetime(pods).tolist(), self._pod_done[pods].tolist(), strict=True)
         ends = [min(begin_ns + _time_for(total, done, speed), NEVER) for total, done in work]
         first_end_ns = min(ends)
+        # If the first end has not moved, the heap already has its timer.
         if first_end_ns < NEVER and first_end_ns != min(self._pod_end[pods].tolist()):
             heapq.heappush(self._timers, (first_end_ns, job))
         self._pod_end[pods] = ends
 
     def settle(self, job: int, now_ns: int) -> None:
-        """Bring the columns of a running job up to date."""
+        """Advance `since_ns` of a running job to now, and add the time and the work in between to its totals."""
         since_ns = self.since_ns.item(job)
         resume_ns = self.resume_ns.item(job)
         if now_ns <= since_ns:
@@ -367,6 +394,8 @@ class JobProgress:
         self.since_ns[job] = now_ns
         self.attained_ns[job] += now_ns - since_ns
         self.attained_gpu_s[job] += (now_ns - since_ns) / SECOND_NS * self.gpus.item(job)
+
+        # The work advances only from `resume_ns` on, when the start or restart cost is paid.
         begin_ns = max(since_ns, resume_ns)
         if now_ns <= begin_ns:
             return
@@ -406,13 +435,15 @@ class JobProgress:
     def import_work(self, jobs: Ints, saved_ns: Ints, end_ns: Ints) -> None:
         """Continue after a compiled loop that has updated the columns.
 
-        jobs : the jobs that the loop has changed, except for jobs that both arrived and ended during the loop
+        jobs             : the jobs that the loop has changed, except for jobs that both arrived and ended during it
+        saved_ns, end_ns : int64[J]  the columns of `export_work`, as the loop has left them
         """
         self._seen = self._state.version
         self.grow()
         has_started = (self.attained_ns[jobs] > 0) | (self.since_ns[jobs] < NEVER) | np.isin(jobs, list(self.running))
         for job in jobs[has_started].tolist():
             pods = self._table.pods_of(job)
+            # First treat the job as stopped. It is entered as running again below if it holds nodes.
             self._pod_runs[self.running.pop(job, pods)] = False
             self.gpus[job] = 0.0
             self._pod_done[pods] = self.done_ns[job]
@@ -439,7 +470,8 @@ class JobProgress:
             if job < 0:
                 continue
             self._changed[job] = None
-            # A workload replaces its pod as soon as it terminates.
+            # A workload replaces its pod as soon as the pod fails or begins to terminate. A LEAVING entry with the
+            # value 0 means that the pod is no longer terminating.
             is_replaced = owner >= 0 and (fails or (event_type == "LEAVING" and change.value != 0))
             if (fails or is_replaced or event_type in ("UNBOUND", "RESTARTED")) and pod in self.running.get(job, ()):
                 self._interrupt(job, now_ns, saves=False)
@@ -490,6 +522,7 @@ class JobProgress:
             self._interrupt(job, now_ns, saves=False)
         else:
             self._resume(job, max(now_ns, *state.pod_runs_ns[pods].tolist()))
+        # `_interrupt` may have marked the job as changed again, but its pods have just been read.
         self._changed.pop(job, None)
 
     def _set_pods(self, job: int, pods: Ints, now_ns: int) -> None:
@@ -498,6 +531,7 @@ class JobProgress:
         before = self.running.get(job)
         if before is not None:
             self.settle(job, now_ns)
+            # An elastic job that gains pods while it advances is resized: it keeps its work and pays a restart.
             has_grown = self._table.nominal[job] and len(pods) > len(before)
             if has_grown and self.resume_ns[job] < NEVER:
                 self._interrupt(job, now_ns, saves=True)
@@ -531,6 +565,7 @@ class JobProgress:
     # -- Controller interface --------------------------------------------------------------
 
     def next_ns(self, now_ns: int) -> int | None:
+        # Unread changes need a `sync` now. Otherwise the first timer that is not stale is next.
         if self._changed or self._seen != self._state.version:
             return now_ns
         while self._timers:

@@ -1,4 +1,8 @@
-"""Queue policies: the order of waiting jobs, and what happens at a job that does not fit."""
+"""Queue policies: the order of waiting jobs, and what happens at a job that does not fit.
+
+A pass is one attempt to start the waiting jobs. This module holds the settings of a pass (`QueuePolicy`), the built-in
+policies, and the conversion of a name or a function to a policy. `JobScheduler` carries out the passes.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +32,7 @@ from k8slab.units import duration_ns
 Order = Callable[[QueuedJob], Any]
 WhenBlocked = Literal["wait", "skip", "backfill", "hold"]
 Preemption = Literal["suspend", "restart"]
+# The fields of `QueuePolicy` that hold functions.
 FUNCTIONS: Final = ("order", "backfill_order", "timer", "allocate", "on_arrival", "on_completion")
 _WHEN_BLOCKED: Final = {
     "wait": "No later job starts.",
@@ -147,6 +152,7 @@ class QueuePolicy:
             raise InputError("QueuePolicy: timer requires preemption, and no allocate")
         if self.every is not None and not allocates:
             raise InputError("QueuePolicy: every requires allocate")
+        # The head is the first job in the order that does not fit.
         protects_head = self.when_blocked in ("backfill", "hold")
         if allocates and protects_head:
             raise InputError(f'QueuePolicy: when_blocked="{self.when_blocked}" has no effect with allocate')
@@ -189,6 +195,7 @@ class QueuePolicy:
             The name and `when_blocked`. A custom policy also has a hash of the code of each order, and under
             `follows` the built-in policy of a paper if it only changes the settings of that.
         """
+        # The name identifies a built-in policy, so only the functions of a custom policy are hashed.
         functions = () if self in QUEUES.values() else FUNCTIONS
         hashes = {key: lambda_safe_hash(getattr(self, key)) for key in functions if getattr(self, key) is not None}
         used = [key for key in ("preemption", "every", "topology") if getattr(self, key) is not None]
@@ -197,7 +204,7 @@ class QueuePolicy:
         return {"name": self.name, "when_blocked": self.when_blocked, **settings, **hashes, **follows}
 
     def _baseline(self) -> str:
-        """Return the name of the built-in queue of which this one changes only the settings, or ""."""
+        """Return the name of the built-in queue from a paper that this queue is a variant of, or ""."""
         if isinstance(self.order, preemptive_orders.TiresiasOrder):
             return "tiresias"
         for name, built_in in QUEUES.items():
@@ -206,6 +213,7 @@ class QueuePolicy:
         return ""
 
     def _is_variant_of(self, built_in: QueuePolicy) -> bool:
+        """Return whether this policy has the algorithm of a built-in policy, whatever its name and its settings."""
         if built_in.allocate is not None:
             # Objects of one class differ only in their settings, but all functions have the same class.
             if inspect.isroutine(built_in.allocate):
@@ -365,6 +373,7 @@ def as_queue(queue: QueueLike) -> QueuePolicy:
         raise InputError(f"queue has type {type(queue).__name__}; expected a name, a QueuePolicy or a function")
     name = queue.lower().replace("_", "-")
     if name.startswith("tiresias:"):
+        # The thresholds follow the colon, as seconds or as durations: "tiresias:3600,2h".
         limits = name.partition(":")[2].split(",")
         return QueuePolicy.tiresias([float(text) if text.replace(".", "", 1).isdecimal() else text for text in limits])
     if name not in QUEUES:

@@ -24,6 +24,9 @@ class OrderInputs:
 
     shares : returns the weighted dominant share of each tenant, float64[T]
     progress : None in a run that does not track it
+
+    `QueuedJob` sets `read_time` when the function reads the waiting time or any progress, and `read_share` when it
+    reads a tenant's share. The caller learns from these flags when the order has to be evaluated again.
     """
 
     def __init__(
@@ -182,6 +185,7 @@ def sort_positions(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs:
 
     Raises PluginError if the function fails, or returns something other than numbers.
     """
+    # `lexsort` sorts by its last key first, so the keys are reversed.
     return np.lexsort(order_keys(order, inputs, jobs)[::-1]) if len(jobs) else jobs
 
 
@@ -207,7 +211,7 @@ def order_keys(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Int
 
 
 def _keys_at_once(order: Callable[[QueuedJob], Any], inputs: OrderInputs, jobs: Ints) -> Floats | None:
-    """Return the keys, float64[K, n], or None if the function does not work on arrays."""
+    """Call the function once for all jobs. Return the keys, float64[K, n], or None if it does not work on arrays."""
     try:
         result = order(QueuedJob(inputs, jobs))
         keys = np.array(result if isinstance(result, tuple | list) else [result], dtype=np.float64)

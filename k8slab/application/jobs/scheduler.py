@@ -1,4 +1,10 @@
-"""The scheduler of simulations with gangs or a queue policy."""
+"""The scheduler of simulations with gangs or a queue policy.
+
+`JobScheduler` reads the journal of the cluster state, keeps a `JobTracker` up to date, and makes a pass over the
+waiting jobs after each change that could let a job start. "Other pods" are the pods that belong to no job; the base
+class schedules them. A compiled loop can take over for a fast-forward interval, and then reports through
+`record_fast_forward`. The tracker catches up with such an interval only when it is needed.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +32,9 @@ from k8slab.domain.scheduling.queueing.queue import MAX_UNSCHEDULABLE_NS
 from k8slab.policies import Policy
 
 _NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED")
+# The journal entries that change the requests on a node.
 _USAGE_EVENTS: Final = ("BOUND", "UNBOUND", "FINISHED", "POD_REMOVED", "POD_UPDATED")
+# The journal entries after which a waiting job may fit.
 _PASS_EVENTS: Final = ("POD_ADDED", "UNBOUND", "FINISHED", "POD_REMOVED", "POD_UPDATED", "NOMINATED", *_NODE_EVENTS)
 # cluster-autoscaler's default --max-node-provision-time.
 SCALE_UP_TIMEOUT_NS: Final = 900 * SECOND_NS
@@ -107,6 +115,7 @@ class JobScheduler(SchedulingController):
         self._model = CapacityModel(
             state, policy, table, self._tracker, queue.topology.levels if queue.topology else ()
         )
+        # The objects that the passes work on.
         self.parts = QueueParts(
             state=state,
             queue=queue,
@@ -122,17 +131,25 @@ class JobScheduler(SchedulingController):
         if queue.topology is not None:
             self.parts.topology = TopologyPlacer(self.parts, queue.topology)
             self.parts.topology.read_new_jobs()
+        # The state version up to which this class has read the journal. The base class has its own, `_seen_version`.
         self._read_version = state.version
+        # Set by `record_fast_forward`, and reset once the tracker has caught up.
         self._interval = _NO_INTERVAL
         self._needs_pass = bool(self._tracker.waiting)
         # Whether pods that belong to no job may have become pending since their queue last ran.
         self._has_other_pods = bool(len(self._initial_rows))
+        # When to make a pass even if nothing changes. Each pass resets it, and `_retry_by` lowers it.
         self._retry_ns: int | None = None
+        # The time of the last `run_once`.
         self._now_ns = 0
+        # By job that is too large for the current nodes: until when it waits for an autoscaler. `_may_grow` adds the
+        # entry, growth of the cluster extends it, and the job's start removes it.
         self._grow_deadlines: dict[int, int] = {}
         # The largest total of each resource since a job last began to wait for nodes.
         self._peak_capacity = self._capacity()
+        # The cached result of `waiting_rows`, or None after a change.
         self._waiting_rows: Ints | None = None
+        # Whether a pod of any job has constraints that depend on other pods, such as pod affinity.
         self._has_peer_constraints = not state.plain(table.members[: table.member_count]).all()
 
     @property
@@ -181,6 +198,7 @@ class JobScheduler(SchedulingController):
 
     def record_fast_forward(self, attempts: int, failed_ns: Ints, failed_rows: Ints) -> None:
         """Adopt the compiled loop's journal entries and attempts, and report the pods not bound on arrival."""
+        # If the tracker has not applied the previous interval yet, the two intervals are merged.
         since = self._interval.since if self._interval.rows else self._read_version
         self._interval = _Interval(since, rows=len(self._state.record(since).pod))
         self._read_version = self._seen_version = self._state.version
@@ -190,12 +208,17 @@ class JobScheduler(SchedulingController):
             self._emit_failed(failed_rows.copy(), failed_ns.copy())
 
     def reload(self, jobs: Ints, planned_ns: int) -> None:
-        """Follow `record_fast_forward` for an interval with preemptions. See `JobProgress.import_work` for `jobs`."""
+        """Read the jobs anew after a fast-forward interval with preemptions. Call it after `record_fast_forward`.
+
+        jobs       : the jobs that the interval has changed, as for `JobProgress.import_work`
+        planned_ns : the time of the next call of `plan`
+        """
         self._interval = _NO_INTERVAL
         self._retry_ns = self.planned_ns = planned_ns
         self._tracker.reload(jobs)
 
     def _apply_interval(self) -> None:
+        """Let the tracker catch up with the fast-forwarded events, if there are any."""
         interval = self._interval
         if not interval.rows:
             return
@@ -213,7 +236,11 @@ class JobScheduler(SchedulingController):
             self._waiting_rows = None
 
     def record_held(self, held: Collection[int], released: Collection[int]) -> None:
-        """Follow `record_fast_forward` with the net changes of holds. Waiting jobs are last in `released`, in order."""
+        """Apply the net effect that a fast-forward interval had on `set_held`. Call it after `record_fast_forward`.
+
+        held     : the jobs that are now kept out of the queue
+        released : the jobs that have entered the queue. The jobs that still wait come last, in their order of waiting
+        """
         self._tracker.set_held(held, is_held=True)
         self._apply_interval()
         self._tracker.set_held(released, is_held=False)
@@ -249,8 +276,12 @@ class JobScheduler(SchedulingController):
     def run_once(self, now_ns: int) -> None:
         self._now_ns = now_ns
         self._read_journal()
+
+        # A gang that has lost a pod stops as a whole.
         while self._tracker.requeue_broken_gangs():
             self._read_journal()
+
+        # Other pods are scheduled before the jobs.
         if self._has_other_pods or len(self._unschedulable.rows):
             self._has_other_pods = False
             super().run_once(now_ns)
@@ -258,11 +289,12 @@ class JobScheduler(SchedulingController):
         if self._needs_pass or (self._retry_ns is not None and self._retry_ns <= now_ns):
             self._make_pass(now_ns)
         if not self._has_other_pods and not len(self._unschedulable.rows):
-            # No change that has been read matters to an empty queue of other pods.
+            # The base class has no pod to schedule, so it can skip the journal entries up to here.
             self._seen_version = self._read_version
         self._waiting_rows = None
 
     def _still_pending(self, rows: Ints) -> Ints:
+        """Hide the pods of jobs from the base class, as `_needs_node` does."""
         others = rows[self._table.jobs_of(rows) < 0]
         return super()._still_pending(others) if len(others) else others
 
@@ -270,6 +302,7 @@ class JobScheduler(SchedulingController):
         return np.asarray(super()._needs_node(rows) & (self._table.jobs_of(rows) < 0))
 
     def _read_journal(self) -> None:
+        """Pass new journal entries to the tracker and the capacity model, and note whether a pass is needed."""
         if self._interval.rows:
             self._apply_interval()
         if self._read_version == self._state.version:
@@ -281,7 +314,7 @@ class JobScheduler(SchedulingController):
             event_type = change.event_type
             if event_type in _NODE_EVENTS:
                 self._follow_nodes(change)
-            elif -1 in self._table.jobs_of(change.pod_rows).tolist():
+            elif -1 in self._table.jobs_of(change.pod_rows).tolist():  # Some pod belongs to no job.
                 self._follow_other_pods(change)
             if event_type == "POD_UPDATED":
                 updated.append(change.pod_rows)
@@ -323,6 +356,7 @@ class JobScheduler(SchedulingController):
     # -- Passes ----------------------------------------------------------------------------
 
     def _make_pass(self, now_ns: int) -> None:
+        """Start the waiting jobs that can start, plan the next retry, and report the new pods that still wait."""
         self._needs_pass = False
         self._retry_ns = None
         tracker = self._tracker
@@ -348,6 +382,7 @@ class JobScheduler(SchedulingController):
                 self._emit_failed(np.array(failed_pods, dtype=np.int64), now_ns)
 
     def _shares(self) -> Floats:
+        """Return the weighted dominant share of each tenant, float64[T]."""
         used = self._tracker.used[: len(self._table.tenants)]
         return np.asarray((used / share_capacity(self._state)).max(axis=1) / self.tenant_weights())
 
@@ -358,6 +393,7 @@ class JobScheduler(SchedulingController):
         self._read_journal()
 
     def _may_grow(self, job: int) -> bool:
+        """Return whether a job that is too large still waits for an autoscaler. The first call starts its timeout."""
         if not self.has_autoscaler:
             return False
         if job not in self._grow_deadlines:
@@ -368,6 +404,7 @@ class JobScheduler(SchedulingController):
         return deadline_ns > self._now_ns
 
     def _capacity(self) -> Floats:
+        """Return the total allocatable of the live nodes, float64[R]."""
         return np.asarray(self._state.allocatable.astype(np.float64) @ self._state.node_alive)
 
     def _retry_by(self, at_ns: int) -> None:

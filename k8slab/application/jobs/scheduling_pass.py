@@ -1,4 +1,14 @@
-"""One pass over the job queue: start jobs in order, then skip or backfill past the first that does not fit."""
+"""One pass over the job queue: start jobs in order, then skip or backfill past the first that does not fit.
+
+The head is the first job in the order that does not fit. With backfilling, the head gets a reservation at its shadow
+time, which is when enough running jobs are expected to have ended. A later job may start if it ends by then, or if it
+uses only spare capacity, which the head does not need at that time.
+
+A job first has to pass a cheap test of the free capacity, and only then goes to the placer, which runs the placement
+policy. The test is exact for some jobs (`CapacityModel.is_exact`), and only rules out jobs otherwise. The placer
+remembers the nodes that it has chosen, so each placed pod must be either bound or withdrawn with `forget`. Jobs of one
+shape (`CapacityModel.shape`) are interchangeable in capacity tests.
+"""
 
 from __future__ import annotations
 
@@ -118,7 +128,9 @@ class SchedulingPass:
         self._parts = parts
         self._inputs = inputs
         self._waiting = parts.tracker.waiting
+        # The number of jobs that `_start_leading` has started since its last failure.
         self._in_a_row = 0
+        # The job shapes that did not fit on the spare nodes. Each binding clears the set.
         self._shapes_without_spare: set[int] = set()
 
     @property
@@ -126,13 +138,16 @@ class SchedulingPass:
         return self._parts.free_now.capacity
 
     def run(self) -> Ints:
-        """Start jobs. Return the jobs whose turn came but which did not fit, in order."""
+        """Start jobs, and return the jobs whose turn came but which did not fit, in order.
+
+        With ``when_blocked="skip"``, every job has its turn, and the result also includes the jobs that started.
+        """
         jobs = self._in_order(np.fromiter(self._waiting, dtype=np.int64))
         if self._parts.queue.when_blocked == "skip":
             self._start_each(self._fitting(jobs), by_share=self._inputs.read_share)
             return jobs
         failed = []
-        turn = -1
+        turn = -1  # the job that blocks the queue, or -1 for none
         while len(jobs):
             # Each start changes a tenant's share, so an order that reads it must be evaluated again.
             started = self._start_leading(jobs[:1] if self._inputs.read_share else jobs)
@@ -158,6 +173,8 @@ class SchedulingPass:
             head = jobs.item(0)
             count = self._start_leading(jobs[:1] if by_share else jobs)
             jobs = jobs[max(count, 1) :]
+            # After a failure, drop the jobs that would fail too: by the capacity test if that test stopped the job, and
+            # otherwise by asking the placer.
             if not count and not self._may_fit(head):
                 jobs = self._fitting(jobs)
             elif not count:
@@ -172,6 +189,7 @@ class SchedulingPass:
         """
         parts = self._parts
         table = parts.table
+        # A batch takes only single pods without a topology key and without constraints between pods.
         is_simple = (table.size[jobs] == 1) & (table.topology[jobs] < 0)
         is_simple &= parts.state.plain(table.leaders(jobs))
         count = _leading_count(is_simple)
@@ -182,6 +200,7 @@ class SchedulingPass:
             return jobs
         pods = table.leaders(batch)
         failed = parts.placer.place(pods) < 0
+        # Nothing is bound here. The caller places the first pod that got a node again.
         parts.placer.forget(pods[~failed])
         failures = _leading_count(failed)
         parts.attempts += failures
@@ -197,6 +216,7 @@ class SchedulingPass:
         if parts.queue.order is not submit_time:
             jobs = jobs[sort_positions(parts.queue.order, self._inputs, jobs)]
         not_nominated = parts.state.pod_nominated[table.leaders(jobs)] < 0
+        # The last key decides first, and False sorts before True. Ties keep the queue's order.
         jobs = jobs[np.lexsort((not_nominated, parts.tracker.is_extra[jobs]))]
         if parts.tracker.turn >= 0:
             # The job that keeps its turn precedes all others.
@@ -211,8 +231,10 @@ class SchedulingPass:
         """Return whether later jobs must wait for a job that does not fit. They need not if waiting cannot help it."""
         parts = self._parts
         waiting = self._waiting[job]
+        # The job already has its minimum number of pods, and optional pods block no other job.
         if waiting.is_extra:
             return False
+        # Waiting helps if the job fits once the running jobs have ended, or if an autoscaler may add nodes.
         if parts.tracker.running and parts.model.fits_drained(job):
             return True
         return parts.may_grow(job)
@@ -243,7 +265,7 @@ class SchedulingPass:
         parts = self._parts
         table = parts.table
         is_single = (table.size[jobs] == 1) & (table.topology[jobs] < 0)
-        jobs = jobs[np.logical_and.accumulate(is_single)]
+        jobs = jobs[np.logical_and.accumulate(is_single)]  # up to the first job that is not single
         if len(jobs) < 2 or not parts.model.allows_batches or not self._may_fit(jobs.item(0)):
             return 0
         pods = np.concatenate([self._waiting[job].pods for job in jobs.tolist()])
@@ -270,12 +292,13 @@ class SchedulingPass:
         if topology is not None and topology.accepts(job, waiting):
             assigned = topology.choose(job, waiting, self._free, nodes)
             return None if assigned is None else PlacedPods(waiting.pods[: len(assigned)], assigned)
-        if self._parts.table.topology[job] >= 0:
+        if self._parts.table.topology[job] >= 0:  # All pods must be in one domain, such as a rack.
             return self._place_in_domain(job, waiting, nodes)
         chosen = placer.place(waiting.pods) if nodes is None else placer.place_within(waiting.pods, nodes)
         return self._accept(waiting, chosen)
 
     def _accept(self, waiting: WaitingJob, nodes: Ints) -> PlacedPods | None:
+        """Return the placed pods if there are enough, and otherwise withdraw them. `nodes` has -1 for no node."""
         self._parts.attempts += len(nodes)
         placed = nodes >= 0
         count = np.count_nonzero(placed)
@@ -295,11 +318,16 @@ class SchedulingPass:
             candidates = model.fitting_domains(self._free, job, waiting)
         else:
             candidates = list(range(len(domains.bounds) - 1))
+
+        # By node row: the node's domain while that domain is still to be tried, and otherwise -1.
         domain_of = np.full(len(self._free.resources), -1)
         for domain in candidates:
             domain_of[domains.nodes[domains.bounds[domain] : domains.bounds[domain + 1]]] = domain
         if nodes is not None:
             domain_of[~nodes] = -1
+
+        # Ask the policy where it would put the largest pod, and try the whole job in that node's domain. If the policy
+        # finds no node, try the domain of the first remaining node.
         while (remaining := domain_of >= 0).any():
             preferred = placer.place_within(waiting.pods[:1], remaining).item(0)
             placer.forget(waiting.pods[:1])
@@ -324,6 +352,8 @@ class SchedulingPass:
             return
         if queue.backfill_order is not None:
             jobs = jobs[sort_positions(queue.backfill_order, self._inputs, jobs)]
+
+        # Keep the jobs that may end within the window before the shadow time, or may fit the spare capacity.
         reservation = self._reserve(head)
         window_ns = np.inf if reservation.shadow_ns == NEVER else reservation.shadow_ns - now_ns
         time_ns: Ints | Floats = self._parts.table.estimate_ns[jobs]
@@ -337,7 +367,8 @@ class SchedulingPass:
             eligible |= _is_within(self._parts.tracker.least.take(jobs, axis=0), self._spare(reservation, head))
         jobs = jobs[eligible]
         overruns = overruns[eligible]
-        # Jobs that surely end in time need no further check, so each series of them can start as a batch.
+        # Go through the jobs that need a check of their own. The jobs between them surely end in time, so they start
+        # together. `first` is the position of the first job that has not had its turn.
         needs_check = overruns if progress is None else np.ones(len(jobs), dtype=np.bool_)
         first = 0
         for position in needs_check.nonzero()[0].tolist():
@@ -366,6 +397,7 @@ class SchedulingPass:
         return True
 
     def _reserve(self, head: int) -> _Reservation:
+        """Find the head's shadow time. The kernel turns `future` into the free capacity at that time."""
         parts = self._parts
         model = parts.model
         waiting = self._waiting[head]
@@ -398,12 +430,17 @@ class SchedulingPass:
             return
         if not all(map(le, parts.tracker.least[job].tolist(), self._spare(reservation, head).tolist())):
             return
+
+        # `spare` is a mask of the nodes that the job may use, or None for all nodes.
         spare = model.spare_nodes(self._free, reservation.future, head, waiting.pods.item(0))
         if spare is not None and not model.fits_on(self._free, waiting, spare):
             self._shapes_without_spare.add(model.shape(job))
             return
         if self._repels(job, head) or (placed := self._place(job, spare)) is None:
             return
+
+        # Subtract the job from the capacity at the shadow time (sign -1). If the head no longer fits then, add the
+        # job's requests back (sign 1) and withdraw the placement.
         pods, nodes = placed
         units = self._units(placed)
         kernels.capacity.add_pods(reservation.future, model.needs, pods, nodes, units, -1)
@@ -432,6 +469,7 @@ class SchedulingPass:
             return False
         specs = state.pod_columns(pods).specs
         heads = state.pod_columns(self._waiting[head].pods)
+        # The code -1 marks a pod without a spec.
         terms = {term for code in set(specs.codes.tolist()) - {-1} for term in specs.values[code].anti_affinity}
         return any(selector_mask(term.selector, heads.labels, len(heads)).any() for term in terms)
 

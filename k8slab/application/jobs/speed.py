@@ -19,7 +19,9 @@ if TYPE_CHECKING:
 
 Speed = Callable[[ActiveJob], float]
 SpeedLike: TypeAlias = "Speed | pd.DataFrame | Sequence[Speed | pd.DataFrame]"
+# The prefix of a speed table's column that holds a node label.
 NODE_LABEL: Final = "label:"
+# The built-in key columns of a speed table, and how to read each from a job.
 KEYS: Final[dict[str, Callable[[ActiveJob], Any]]] = {
     "job": lambda job: job.name,
     "tenant": lambda job: job.tenant,
@@ -49,6 +51,7 @@ class SpeedTable:
         self.keys = [name for name in columns if name != "speed"]
         if "speed" not in columns or not self.keys:
             raise InputError(f'the speed table has the columns {list(columns)}; expected "speed" and at least one key')
+        # A table that does not depend on the job's size gives a factor: an elastic job still speeds up with its size.
         self.is_factor = {"size", "gpus"}.isdisjoint(self.keys)
         self.speeds: dict[tuple[Any, ...], float] = {}
         rows = zip(columns["speed"], *(columns[name] for name in self.keys), strict=True)
@@ -73,6 +76,7 @@ class SpeedTable:
         return table
 
     def _values(self, job: ActiveJob, name: str) -> list[Any]:
+        """Return the value of a key column for each pod of a job."""
         if name == "job" and self._is_for_sample:
             return [job.name.rpartition(".")[0]] * job.size
         if name.startswith(NODE_LABEL):
@@ -110,7 +114,7 @@ def _name(function: Speed) -> str:
 
 
 class JobSpeeds:
-    """Multiplies the speed functions of a run, and records what each job's speed depends on.
+    """Multiplies the speed functions of a run, and records what each job's speed depends on. See `SpeedPort`.
 
     timed : the jobs whose speed depended on the time or on progress. It is evaluated again at each pass of the queue.
     without_effect : the positions of the functions that have returned only 1
@@ -120,7 +124,9 @@ class JobSpeeds:
     def __init__(self, functions: Sequence[Speed], inputs: JobInputs) -> None:
         self._functions = functions
         self._inputs = inputs
+        # If all functions are factors, none accounts for an elastic job's size, so `_product` does.
         self._scales = all(getattr(function, "is_factor", False) for function in functions)
+        # By node row: the jobs on it whose speed has read their neighbors. `speed` adds them; `affected` takes them.
         self._watched: dict[int, set[int]] = {}
         self.timed: set[int] = set()
         self.without_effect = list(range(len(functions)))
@@ -129,6 +135,7 @@ class JobSpeeds:
     def speed(self, job: int, now_ns: int) -> float:
         inputs = self._inputs
         inputs.now_ns = now_ns
+        # The view sets these flags when a speed function reads the time or the job's neighbors.
         inputs.read_time = inputs.read_neighbors = False
         view = ActiveJob(inputs, job)
         speed = self._running_speed(view)

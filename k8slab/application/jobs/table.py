@@ -1,4 +1,8 @@
-"""The jobs of a run, as columns. A job is a gang, or a pod that belongs to none."""
+"""The jobs of a run, as columns. A job is a gang, or a pod that belongs to none.
+
+Jobs are numbered in the order in which they are added. A job's leader is its first pod, which is its largest. In the
+array shapes, J counts jobs, P pod rows, M the pods of all jobs, and R resources.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +53,17 @@ class JobTable:
 
     def __init__(self, resources: Sequence[str]) -> None:
         self.resources = tuple(resources)
+        # By resource: the milli-GPU in one unit. The dot product with a request gives the request's milli-GPU.
         self.milli_gpus = milli_units(self.resources)
         self.count = self.member_count = 0
         self.has_elastic = False
         self.tenants: dict[str, int] = {}
         self.topology_keys: dict[str, int] = {}
+        # By job: its current pods, if `set_pods` has changed them. These replace the job's part of `members`.
         self._joined: dict[int, Ints] = {}
         # Each batch of added pods, with the position of each job's first pod in the batch.
         self._batches: list[tuple[PodColumns, Ints]] = []
+        # The cached results of `column`. An entry that is shorter than `count` is out of date.
         self._columns: dict[str, npt.NDArray[Any]] = {}
         empty: Ints = np.zeros(0, dtype=np.int64)
         self.job_of = self.members = self.first = self.size = self.min_count = self.nominal = empty
@@ -82,6 +89,7 @@ class JobTable:
         """Return the job of each pod, or -1."""
         try:
             return self.job_of[pod_rows]
+        # `job_of` grows on demand for the pods that were created after the last job.
         except IndexError:
             self.job_of = with_room(self.job_of, int(pod_rows.max()) + 1, -1)
             return self.job_of[pod_rows]
@@ -113,6 +121,7 @@ class JobTable:
     def name_of(self, job: int) -> str:
         """Return the trace's id of a job, or else the name of its gang or its pod."""
         for pods, first in self._batches:
+            # `job` counts from the start of the current batch.
             if job < len(first):
                 labels = (pods.labels[key][first.item(job)] for key in (JOB, GANG) if key in pods.labels)
                 return next(filter(None, labels), pods.names[first.item(job)])
@@ -151,6 +160,9 @@ class JobTable:
         """Add the jobs of pods that are sorted by arrival. Without `gangs`, each pod is a job."""
         if not len(pods):
             return
+        # Group the pods by job. Here, jobs and pods are numbered within the batch. `job` is indexed by pod, and `size`,
+        # `first` and `leader` by job. `order` lists the pods job by job, largest first, and job j starts at
+        # `order[first[j]]`. If each pod is its own job, `job` is 0, 1, 2, ..., which is that order already.
         job = job_numbers(pods) if gangs and GANG in pods.labels else np.arange(len(pods))
         size = np.bincount(job)
         order = job if len(size) == len(pods) else np.lexsort((*-_size_keys(pods), job))
@@ -160,21 +172,28 @@ class JobTable:
         def per_job(operation: np.ufunc, values: npt.NDArray[Any]) -> npt.NDArray[Any]:
             return values if len(size) == len(pods) else operation.reduceat(values[order], first)
 
+        # Reduce the values of the pods to one for each job. `fmax` ignores NaN, which marks a missing value.
         longest_ns = per_job(np.maximum, duration_ns)
         estimate_s = per_job(np.fmax, _array(pods, ESTIMATE_S))
         min_count = per_job(np.fmax, _min_counts(pods)) if gangs else np.full(len(size), np.nan)
         _check(pods, leader, ESTIMATE_S, estimate_s, estimate_s < 0, "0 or more")
         invalid = (min_count < 1) | (np.floor(min_count) < min_count) | (min_count > 2**31)
         _check(pods, leader, MIN_COUNT, min_count, invalid, "a whole number of 1 or more")
+
+        # A job without a tenant label has its namespace as its tenant.
         tenant = _renumber(pods.labels.get(TENANT), leader, self.tenants)
         unnamed = np.flatnonzero(tenant < 0)
         tenant[unnamed] = _renumber(pods.namespaces, leader[unnamed], self.tenants)
         topology = _renumber(pods.labels.get(TOPOLOGY_KEY), np.arange(len(pods)), self.topology_keys)
+
+        # The total request of an elastic job is that of `nominal` copies of its leader.
         nominal = np.nan_to_num(_array(pods, NOMINAL_PODS)[leader])
         total = per_job(np.add, pods.requests)
         if nominal.any():
             self.has_elastic = True
             total = np.where(nominal[:, None] > 0, pods.requests[leader] * nominal.astype(np.int64)[:, None], total)
+
+        # Append the batch, with its numbers shifted past the existing jobs and members.
         self._batches.append((pods, leader))
         self._append(
             self.count,
@@ -199,6 +218,7 @@ class JobTable:
         self.member_count += len(pods)
 
     def _append(self, start: int, **columns: npt.NDArray[Any]) -> None:
+        """Write values to the columns of these names from row `start` on, and grow the columns if needed."""
         for name, values in columns.items():
             if not start:
                 setattr(self, name, np.array(values, dtype=np.int64, order="C"))
@@ -217,8 +237,12 @@ def gang_keys(labels: Codes[str] | None, namespaces: Codes[str]) -> Ints:
 
 
 def job_numbers(pods: PodColumns) -> Ints:
-    """Number the jobs in the order of their first pods."""
+    """Return the job of each pod, int64[P]. Jobs are numbered in the order of their first pods.
+
+    For example, pods of the gangs [b, none, b, a] get the jobs [0, 1, 0, 2].
+    """
     keys = gang_keys(pods.labels.get(GANG), pods.namespaces)
+    # By pod: the earliest pod of its gang, or the pod itself if it has no gang.
     leader = np.arange(len(pods))
     in_gang = np.flatnonzero(keys >= 0)
     _, first, inverse = np.unique(keys[in_gang], return_index=True, return_inverse=True)
@@ -228,7 +252,10 @@ def job_numbers(pods: PodColumns) -> Ints:
 
 
 def _size_keys(pods: PodColumns) -> Ints:
-    """Return the keys, int64[R, P], by which `lexsort` orders pods: extended resources, then CPU, then memory."""
+    """Return keys, int64[R, P], by which `lexsort` orders pods by extended resources, then CPU, then memory.
+
+    Callers negate the keys to put the largest pod first.
+    """
     requests = pods.requests.T
     # `lexsort` sorts by the last key first, so memory and CPU are swapped.
     return np.concatenate([requests[1::-1], requests[2:]])
@@ -251,6 +278,7 @@ def _min_counts(pods: PodColumns) -> Floats:
     for text in label.values:
         if not text.isdecimal():
             raise InputError(f"the label {MIN_COUNT_LABEL} is {text!r}; expected a whole number of 1 or more")
+    # A pod without the label has the code -1, which selects the NaN at the end.
     return np.where(np.isnan(counts), np.array([*map(float, label.values), np.nan])[label.codes], counts)
 
 
@@ -263,6 +291,7 @@ def _check(pods: PodColumns, leader: Ints, name: str, values: Floats, invalid: M
 def _nanoseconds(seconds: Floats) -> Ints:
     """Convert seconds to nanoseconds, with NEVER for values that are missing or out of range."""
     in_range = seconds < NEVER // SECOND_NS
+    # Whole seconds are converted as integers, because float64 cannot hold every number of nanoseconds.
     fraction, whole = np.modf(np.where(in_range, seconds, 0.0))
     exact_ns = whole.astype(np.int64) * SECOND_NS + np.rint(fraction * SECOND_NS).astype(np.int64)
     return np.where(in_range, exact_ns, NEVER)
@@ -273,6 +302,7 @@ def _renumber(column: Codes[str] | None, rows: Ints, numbers: dict[str, int]) ->
     if column is None:
         return np.full(len(rows), -1)
     codes = column.codes[rows]
+    # By code: the number of its value. The extra last entry stays -1, and the code -1 selects it.
     translation = np.full(len(column.values) + 1, -1)
     # Visit only the codes that occur. Adding 1 makes room for the code -1, whose count is then dropped.
     for code in np.flatnonzero(np.bincount(codes + 1)[1:]).tolist():

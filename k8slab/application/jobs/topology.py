@@ -1,4 +1,10 @@
-"""`Topology`, and the placement of jobs in it by the rules of Kueue's topology-aware scheduling."""
+"""`Topology`, and the placement of jobs in it by the rules of Kueue's topology-aware scheduling.
+
+A domain is the set of nodes with one value of a level's label, such as one rack. `TopologyPlacer` counts how many pods
+of a job fit on each node, lets `domain.topology.placement.place` choose the nodes from these counts, and has the
+placement policy's filters confirm the choice. As in Kueue, a leader is a pod whose requests differ from those of the
+job's other pods, and a slice is a group of pods that must share a domain.
+"""
 
 from __future__ import annotations
 
@@ -120,12 +126,15 @@ class TopologyPlacer:
         """
         parts = self._parts
         needs = parts.model.needs
+        # A node is usable if it is in one of the job's domains, passes the pods' static filters and is in `nodes`.
         usable = np.zeros(len(free.resources), dtype=np.bool_)
         domains = parts.model.domains(job, waiting)
         if len(domains.bounds) > 1:
             usable[domains.nodes[domains.bounds[0] : domains.bounds[-1]]] = True
         usable &= needs.allowed[needs.node_class[waiting.pods[0]]] & (True if nodes is None else nodes)
-        # Only the policy's filters know that a GPU is partly used, for example. A rejection lowers the node's limit.
+        # By node: the most pods that it may get. The number of the job's pods stands for no limit. Only the policy's
+        # filters know that a GPU is partly used, for example, so each rejection lowers the node's limit to the pods
+        # that were accepted there, and the choice is repeated.
         limits = usable * len(waiting.pods)
         while True:
             chosen = self._assign(job, waiting, free.resources, limits)
@@ -144,26 +153,34 @@ class TopologyPlacer:
         return bool((requests[pods[0]] != requests[pods[-1]]).any())
 
     def _assign(self, job: int, waiting: WaitingJob, free: Ints, limits: Ints) -> Ints | None:
-        """Return the nodes by the free resources, int64[N, R]. `limits`, int64[N], has the most pods of each node."""
+        """Return the nodes of as many of the first pods as fit, or None if too few pods fit.
+
+        free   : int64[N, R]  the free resources of each node
+        limits : int64[N]     the most pods that each node may get
+        """
         tree = self._parts.model.tree
         request = self.requests[job]
-        first, last = self._parts.state.pod_request[waiting.pods[[0, -1]]]
-        # With the node as the last level, each leaf is one node.
-        fitting = fitting_pods(free, first)
-        room = np.where(limits < len(waiting.pods), np.minimum(fitting, limits), fitting)[tree.nodes]
+        worker_request, leader_request = self._parts.state.pod_request[waiting.pods[[0, -1]]]
+        # With the node as the last level, each leaf of the tree is one node, and `tree.nodes` has its row. `place`
+        # takes the number of pods that fit on each leaf. It returns the chosen leaves, or a string that says why it
+        # failed.
+        fitting = fitting_pods(free, worker_request)
+        pods_per_leaf = np.where(limits < len(waiting.pods), np.minimum(fitting, limits), fitting)[tree.nodes]
         count = len(waiting.pods)
         if self._has_leader(waiting.pods):
             # The number of other pods that fit beside the leader, or -1 where the leader does not fit.
-            beside = np.where(fitting_pods(free, last) > 0, fitting_pods(free - last, first), -1)
+            beside = np.where(
+                fitting_pods(free, leader_request) > 0, fitting_pods(free - leader_request, worker_request), -1
+            )
             beside = np.where(limits < count, np.minimum(beside, limits - 1), beside)[tree.nodes]
-            leaves = place(tree, request, count - 1, room, beside)
+            leaves = place(tree, request, count - 1, pods_per_leaf, beside)
             if not isinstance(leaves, str):
                 return tree.nodes[[*leaves.pods, leaves.leader]]
-            count -= 1
+            count -= 1  # The whole job does not fit, so the smaller sizes below leave out the leader.
         # Try the sizes from the largest down, in whole slices.
         step = request.slices[0].size if request.slices else 1
-        for size in range(min(count, room.sum()) // step * step, waiting.needed - 1, -step):
-            leaves = place(tree, request, size, room)
+        for size in range(min(count, pods_per_leaf.sum()) // step * step, waiting.needed - 1, -step):
+            leaves = place(tree, request, size, pods_per_leaf)
             if not isinstance(leaves, str):
                 return tree.nodes[leaves.pods]
         return None

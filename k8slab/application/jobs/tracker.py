@@ -1,4 +1,8 @@
-"""Follow the journal to know which jobs wait, which pods run, and which gangs have lost a pod."""
+"""Follow the journal to know which jobs wait, which pods run, and which gangs have lost a pod.
+
+`JobScheduler` passes each journal entry to `JobTracker.apply`, and then calls `requeue_broken_gangs`. A gang is broken
+when one of its running pods stops before it is done. In the array shapes, J counts jobs, T tenants and R resources.
+"""
 
 from __future__ import annotations
 
@@ -117,10 +121,12 @@ class JobTracker:
         last_position = np.empty(self._state.pod_count, dtype=np.int64)
         last_position[events.pod] = positions
         is_last = last_position[events.pod] == positions
+        # Release the pods that were running before the interval and have ended in it.
         for pod in self.running.keys() & events.pod[~is_added & ~is_bound].tolist():
             del self.running[pod]
             tenant = self._table.tenant[self._table.job_of[pod]]
             self.used[tenant] -= self._charged.pop(pod)
+        # Record the pods that were bound in the interval and still run.
         for pod, job, at_ns in np.column_stack([events.pod, jobs, events.at_ns])[is_bound & is_last].tolist():
             self._record_start(pod, job, at_ns)
         started = set(jobs[is_bound].tolist())
@@ -144,6 +150,7 @@ class JobTracker:
             self._refresh(job)
 
     def _record_start(self, pod: int, job: int, at_ns: int) -> None:
+        """Count a pod as running from a time on, and add its request to its tenant's usage unless it was running."""
         if job == self.turn:
             self.turn = -1
         if pod not in self.running:
@@ -165,6 +172,7 @@ class JobTracker:
         return [self.waiting[job].pods for job in jobs if job in self.waiting]
 
     def _refresh(self, job: int) -> None:
+        """Compute a job's entries in `waiting`, `least` and `is_extra` from the current state of its pods."""
         if job in self.held:
             return
         state = self._state
@@ -182,11 +190,14 @@ class JobTracker:
         if PENDING not in phase.tolist():
             return
         nodes = state.pod_node[pods]
-        stays = ~is_terminating(state, pods)
-        pending = pods[state.pod_alive[pods] & (phase == PENDING) & (nodes < 0) & stays]
+        is_not_terminating = ~is_terminating(state, pods)
+        pending = pods[state.pod_alive[pods] & (phase == PENDING) & (nodes < 0) & is_not_terminating]
         if not len(pending):
             return
-        peer_node = int(nodes[stays].max())
+
+        # An unbound pod has the node -1, so the maximum is -1 only if no pod of the job runs. Pods that have succeeded
+        # count toward the minimum. Once a job runs or has reached its minimum, each further pod can start alone.
+        peer_node = int(nodes[is_not_terminating].max())
         needed = self._table.min_count.item(job) - int(np.count_nonzero(phase == SUCCEEDED))
         is_extra = peer_node >= 0 or needed <= 0
         self.is_extra[job] = is_extra

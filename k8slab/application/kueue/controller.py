@@ -1,4 +1,10 @@
-"""Hold each job back from the job queue while Kueue has not admitted it."""
+"""Hold each job back from the job queue while Kueue has not admitted it.
+
+`KueueScheduler` in the domain layer makes Kueue's decisions on workloads, and appends them to its log. This controller
+submits a workload for each job, and applies the new log entries to the job's pods: an admission adds the node labels
+and tolerations of the assigned flavors and releases the job to the `JobScheduler`, and an eviction unbinds the pods and
+holds the job again. A workload has the number of its job.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +34,7 @@ _POD_EVENTS: Final = ("POD_ADDED", "FINISHED", "POD_REMOVED")
 _ADMIT, _EVICT, _FINISH = EventKind.ADMIT, EventKind.EVICT, EventKind.FINISH
 
 
-# Whether a pod has arrived or else ended, the pod, and its job.
+# (True if the pod has arrived and False if it has ended, the pod's row, the pod's job)
 PodChange = tuple[bool, int, int]
 
 
@@ -70,17 +76,18 @@ class KueueController:
     applied    : the number of log entries that have reached the pods. The compiled queue loop can leave the entries of
                  the next time step, in which that step's arrivals and completions are then ignored
     edits_pods : whether admissions change the pods
-    variant_of : job -> the `variant` that all its pods have, if an admission has changed them
+    variant_of : job -> its key from `variant`, if an admission has given all its pods the same flavors
     """
 
     name = "kueue"
-    rank: int = Rank.SCHEDULING - 1
+    rank: int = Rank.SCHEDULING - 1  # Admission comes just before scheduling in each time step.
     notices: tuple[Notice, ...] = ()
 
     def __init__(
         self, kueue: KueueScheduler, scheduler: JobScheduler, jobs: ManagedJobs, watcher: NodeWatcher | None = None
     ) -> None:
         self.kueue = kueue
+        # Follows the nodes for topology-aware scheduling, or is None.
         self._watcher = watcher
         self.jobs = jobs
         self.arrival_ns: dict[int, int] = {}
@@ -95,9 +102,13 @@ class KueueController:
         self._table = scheduler.parts.table
         self._seen = self._state.version
         self._timers = PodsReadyTimers(kueue, kueue.config.pods_ready) if kueue.config.pods_ready else None
+        # By job: the pods that have arrived and not ended. `_track_pods` removes the entry with the job's last pod.
         self._live_pods: dict[int, set[int]] = {}
+        # By job: its workload, from `_submit` until the job's last pod ends.
         self._workloads: dict[int, Workload] = {}
+        # By job: its shape, which is the division of its pods into Kueue's pod sets.
         self._shape_of: dict[int, JobShape] = {}
+        # The cache of `_shape`. The key is whether the queue has a topology, and each pod's template and requests.
         self._shapes: dict[tuple[bool, tuple[PodKind, ...]], JobShape] = {}
         self._flavored = cache(self._with_flavors)
         scheduler.set_held(jobs.queues, True)
@@ -158,6 +169,7 @@ class KueueController:
 
         It is None if the pod sets have different flavors.
         """
+        # `flavors` maps each pod set to its flavor for each resource. Collect the distinct lists of flavor names.
         names = {tuple(dict.fromkeys(chosen.values())) for chosen in flavors.values()}
         if len(names) != 1:
             return None
@@ -180,7 +192,7 @@ class KueueController:
             self.variant_of.pop(job, None)
 
     def _leaves(self, job: int) -> dict[str, Iterator[NodeSelector]]:
-        """Return by pod set the node labels of its pods in the job's placement."""
+        """Return, by pod set, an iterator over the node selectors that the topology assignment gives to its pods."""
         if self._watcher is None:
             return {}
         placement = self._workloads[job].placement or {}
@@ -205,19 +217,21 @@ class KueueController:
         logged = len(kueue.log)
         for job in self._track_pods(changes, now_ns):
             self._submit(job, now_ns)
-        has_new_room = self._watcher is not None and self._watch_nodes(self._watcher, now_ns)
+        has_more_capacity = self._watcher is not None and self._watch_nodes(self._watcher, now_ns)
         if self._timers:
             if len(kueue.log) > logged:
                 self._timers.observe(kueue.log[logged:])  # A job that has finished must not time out.
             self._timers.run(now_ns)
-        if has_new_room or len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
+
+        # Run Kueue's scheduling cycles only if capacity was gained, a workload has changed or a timer is due.
+        if has_more_capacity or len(kueue.log) > logged or (kueue.next_ns is not None and kueue.next_ns <= now_ns):
             logged = len(kueue.log)
             kueue.run(now_ns)
             if self._timers:
                 self._timers.observe(kueue.log[logged:])
 
     def _watch_nodes(self, watcher: NodeWatcher, now_ns: int) -> bool:
-        """Update the nodes, and evict the workloads that have lost one. Return whether others have gained room."""
+        """Update the nodes, and evict the workloads that have lost one. Return whether a pending one may fit now."""
         placed = [workload for queue in self.kueue.queues.values() for workload in queue.admitted if workload.placement]
         has_new_room = watcher.update(placed)
         if has_new_room:
@@ -255,6 +269,7 @@ class KueueController:
         name, priority = self.jobs.queues[job]
         self.arrival_ns.setdefault(job, now_ns)
         local_queue = self.kueue.config.local_queues[name]
+        # The job may have ended in the time step of its arrival, or may have been submitted already.
         if job not in self._live_pods or job in self._workloads or local_queue.blocked:
             return
         queue = self.kueue.queues[local_queue.cluster_queue]
@@ -295,16 +310,19 @@ class KueueController:
         return self._shapes[has_topology, kinds]
 
     def _edit_pods(self, admitted: Mapping[int, Flavors]) -> None:
+        """Apply the flavors of newly admitted jobs to their pods."""
         changed_jobs = self._scheduler.parts.model.changed_jobs
         self._scheduler.read_journal()
         unchanged = [job for job in admitted if job not in changed_jobs]
         for job, flavors in admitted.items():
             self.apply_flavors(job, flavors, self._live_pods[job])
         self._scheduler.read_journal()
-        # The compiled loop leaves changed jobs to Python, but it follows the variants.
+        # The capacity model notes each job whose pods were edited in `changed_jobs`, and the compiled loop leaves such
+        # jobs to Python. The loop does know the edits that a variant describes, so these jobs are taken out again.
         changed_jobs -= {job for job in unchanged if job in self.variant_of}
 
     def _with_flavors(self, template: int, leaf: NodeSelector, *flavors: str) -> tuple[Tolerations, PodSpec]:
+        """Return the tolerations and the spec of a pod template with these flavors and a topology's node selector."""
         tolerations = self.jobs.templates[template].tolerations
         spec = self.jobs.templates[template].spec
         for name in dict.fromkeys(flavors):

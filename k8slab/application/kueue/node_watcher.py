@@ -19,12 +19,17 @@ NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED", "NODE_REMOVED"
 
 
 class NodeWatcher:
-    """Follows the state. The pods of jobs with a placement count as assigned, and all others as they are bound."""
+    """Keeps `usage`, Kueue's view of the nodes, up to date with the cluster state.
+
+    A placement is the topology assignment of an admitted workload. Kueue counts such a workload on its assigned nodes,
+    whether or not its pods are bound. All other pods count on the nodes to which they are bound.
+    """
 
     def __init__(self, state: ClusterStatePort, table: JobTable, config: KueueConfig) -> None:
         self._state = state
         self._table = table
         self._seen = state.version
+        # Set for good by the first change to any node. Until then, no placement can have lost a node.
         self._has_unusable_nodes = False
         self.usage = NodeUsage(config.flavors, self._nodes(), self._unclaimed([]))
 
@@ -43,6 +48,7 @@ class NodeWatcher:
         """Return the workloads that have a pending pod, and a node in their placement that they can no longer use."""
         if not self._has_unusable_nodes:
             return []
+        # By job. The extra last entry takes the pods without a job, whose job is -1.
         is_pending = np.zeros(self._table.count + 1, dtype=np.bool_)
         is_pending[self._table.jobs_of(self._state.pending_rows())] = True
         waiting = (workload for workload in placed if is_pending[workload.number])
@@ -54,6 +60,7 @@ class NodeWatcher:
         return Nodes(columns.names, columns.schema.names, columns.labels, columns.taints, is_ready)
 
     def _unclaimed(self, placed: Iterable[Workload]) -> Ints:
+        """Return the free resources of the nodes, int64[N, R], as if the pods of these workloads were not bound."""
         state = self._state
         unclaimed: Ints = (state.allocatable - state.requested).T.copy()
         if jobs := [self._table.pods_of(workload.number) for workload in placed]:

@@ -155,16 +155,20 @@ class ClusterAutoscaler:
         managed = np.flatnonzero(provider.group_of() >= 0).tolist()
         self._tainter = SoftTainter(state, config.soft_taint_count if config.scale_down else 0, managed)
         self._ticks = Ticks(config.scan_ns, config.scan_ns)
+        # Whether a setting is in use that the skipping of scans does not support. Every scan then runs.
         self._unsupported = SCANS.unsupported([config, config.limits, config.rules, config.times, *provider.groups])
         # By pod row: the reason in the pod's latest NotTriggerScaleUp event.
         self._reported: dict[int, str] = {}
         # By group: requested nodes that had neither joined nor failed at the last check.
         self._requested: dict[int, int] = {}
+        # No node is deleted before this time.
         self._cooldown_until_ns = 0
+        # Whether the last scan found too many unready nodes to do anything.
         self._halted = False
         # Whether the state is unchanged since unneeded nodes were last computed.
         self._is_unneeded_current = False
-        # The time, state version and other inputs at the start of the last scan; None if time alone can change it.
+        # The time, the state version and `_scan_inputs` at the start of the last scan, for `skip_repeated_scans`. It is
+        # None if the next scan may have another result even with the same inputs.
         self._last_scan: tuple[int, int, tuple[object, ...]] | None = None
 
     @property
@@ -198,6 +202,7 @@ class ClusterAutoscaler:
             return None
         next_ns = self._ticks.next_ns
         every_ns = self._ticks.period_ns
+        # The interval ends before a deletion or a launch timeout needs the controller.
         before_ns = min(
             self._deletion.next_action_ns(),
             self._provider.next_failure_ns(self._config.provision_ns),
@@ -211,6 +216,7 @@ class ClusterAutoscaler:
     def _is_idle(self) -> bool:
         """Return whether only a node that becomes eligible, or a new pending pod, can give a scan an effect."""
         # The pods of a draining node may trigger a scale-up.
+        # The second item of `in_progress` is the number of drains.
         has_work = len(self._unschedulable()) or self._deletion.in_progress()[1] or self._tainter.any_tainted
         return self._is_unneeded_current and not has_work
 
@@ -231,6 +237,8 @@ class ClusterAutoscaler:
         cooldown_ns = self._cooldown_until_ns
         if version != self._state.version or inputs != self._scan_inputs():
             return False
+        # Scans repeat until the first timer expires. If the last scan was in a cooldown, a node can be deleted when the
+        # cooldown ends, and otherwise when the node has been unneeded for long enough.
         before_ns = min(
             before_ns,
             self._deletion.next_ns() or NEVER,
@@ -301,12 +309,14 @@ class ClusterAutoscaler:
     # -- scale-up -----------------------------------------------------------------------
 
     def _handle_launch_failures(self, now_ns: int) -> None:
+        """Put the groups with a failed launch in backoff, and end the backoff of the groups whose nodes joined."""
         failures = self._provider.take_failures(now_ns - self._config.provision_ns, now_ns)
         self._reset_backoffs({failure.group for failure in failures})
         self._is_unneeded_current = self._is_unneeded_current and not failures  # A group may be at its minimum again.
         for failure in failures:
             self._last_scan = None
             group = self._provider.groups[failure.group].name
+            # A timeout ends the group's whole request, and a rejection only removes the rejected nodes from it.
             remaining = 0 if failure.timed_out else self._requested.get(failure.group, 0) - failure.count
             self._requested[failure.group] = max(remaining, 0)
             until_ns = self._backoff.record_failure(group, now_ns)
@@ -322,6 +332,7 @@ class ClusterAutoscaler:
                 self._backoff.record_success(self._provider.groups[group].name)
 
     def _is_halted(self, unready: int, alive: int, now_ns: int) -> bool:
+        """Return whether too many nodes are unready, and record the start or the end of a halt."""
         halted = self._too_many_unready(unready, alive)
         if halted != self._halted:
             self._halted = halted
@@ -388,6 +399,7 @@ class ClusterAutoscaler:
         )
         for groups, drained in ((due.empty, False), (due.drain, True)):
             for group in groups:
+                # The deletion budget takes node names, so the planner has passed the rows as text.
                 nodes = [*map(int, group.nodes)]
                 for node, since_ns in zip(nodes, self._down.take(nodes), strict=True):
                     span_ns = now_ns - since_ns

@@ -2,6 +2,10 @@
 
 It holds the free capacity, condition and pod list of each node. An update costs time proportional to the events since
 the previous update, not to the size of the cluster. See `kernels.cluster_snapshot` for the arrays.
+
+An upcoming node has been requested but has not joined yet. A reservation is capacity that a scan sets aside for a
+pending pod. Pod classes are those of `FeasibilityCache`. A trial is a scheduling simulation with the policy's plugins.
+In the array shapes, N counts node rows, K selected nodes, G node groups and R resources.
 """
 
 from __future__ import annotations
@@ -92,6 +96,7 @@ class BudgetUse(NamedTuple):
     allowed: Ints
 
 
+# The result of `_reserved_classes` for no reservations.
 _NO_PODS: Final[Ints] = np.zeros((2, 0), dtype=np.int64)
 NO_RESERVATIONS: Final = Reservations(np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int64))
 
@@ -119,11 +124,14 @@ class ClusterSnapshot:
         # The live nodes and the unready nodes, by group. The last column counts the nodes without a group.
         self._counts = np.zeros((2, len(provider.groups) + 1), dtype=np.int64)
         self._cached_counts: NodeCounts | None = None
+        # The next four arrays are indexed by node row, and have spare rows. `_grow` resizes them, and `sync` fills
+        # them. The condition is ABSENT, SCHEDULABLE, CORDONED or UNREADY, and an open node accepts pods.
         self._condition: npt.NDArray[np.int8] = np.zeros(0, dtype=np.int8)
         self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self._allocatable = self._free
         self._is_open: Mask = np.zeros(0, dtype=np.bool_)
         self._pods = PodsByNode(state)
+        # Whether the first `sync` has read all nodes.
         self._is_initialized = False
 
     def sync(self) -> Ints | None:
@@ -135,8 +143,10 @@ class ClusterSnapshot:
         record = state.record(self._version)
         self._version = state.version
         event_types = set(record.event_type.tobytes())  # Each event type is one byte.
+        # Events of containers change no node's requests.
         if event_types <= _CONTAINER_EVENTS and self._is_initialized:
             return record.node[:0]
+        # A POD_UPDATED event names no node, so `places` looks up the node of its pod. -1 stands for no node.
         nodes = record.places(state.pod_node) if _POD_UPDATED in event_types else record.node
         nodes = nodes[nodes >= 0]
         feasibility.apply_events(record)
@@ -308,6 +318,7 @@ class ClusterSnapshot:
             self._condition = with_room(self._condition, nodes)
         allowed = self._feasibility.matrix()
         request = self._feasibility.request
+        # By pod class: the node row at which the search for a fitting node starts. A new class starts at 0.
         first = snapshot.first
         if len(request) > len(first):
             first = np.pad(first, (0, len(request) - len(first)))

@@ -3,6 +3,10 @@
 Pods with equal requests, tolerations, spec, profile and GPU models form a class. A bool[C, N] matrix records which
 nodes pass the static filters (labels and taints) for each class. A new class costs one filter pass over the nodes, and
 a new node of a group copies its template's column. Other results are memoized by node description.
+
+A class is relational if the matrix and the free capacity do not suffice to tell where its pods fit, as with pod
+affinity, host ports or GPU devices. Callers run the filter plugins for such pods. Each class has a sample, the pod on
+which the filters are evaluated. In the array shapes, C counts classes, N nodes, G node groups and R resources.
 """
 
 from __future__ import annotations
@@ -64,6 +68,7 @@ class FeasibilityCache:
         self.relaxation = relaxation
         self._columns = template_columns(templates, state.schema)
         self._classes = PodClassIndex(self._key_columns)
+        # The pod rows below this number have a class. `sync` classifies the later rows.
         self._pod_count = 0
         nodes = state.node_columns()
         self._any_anti_affinity = any(_has_anti_affinity(spec) for spec in nodes.bound_specs)
@@ -73,12 +78,15 @@ class FeasibilityCache:
         self.request: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self.on_template: Mask = np.zeros((0, len(templates)), dtype=np.bool_)
         self.relational: Mask = np.zeros(0, dtype=np.bool_)
-        # Initial nodes can differ from their group's template.
+        # The node rows below this number have a column in `_on_node`. The initial nodes count from the start, so that
+        # they never copy the column of their group's template, from which they can differ.
         self._node_count = state.node_count
         self._on_node: Mask = np.zeros((0, self._node_count), dtype=np.bool_)
+        # The nodes that were updated since the last `matrix`, which evaluates them again.
         self._stale: set[int] = set()
         # Node description -> bool[C]. Many nodes get the same labels and taints during a run.
         self._by_description: dict[Any, Mask] = {}
+        # Whether a node's description may leave out its labels, or its hostname. `_add_classes` sets both.
         self._ignores_labels = False
         self._ignores_hostnames = True
 
@@ -147,12 +155,14 @@ class FeasibilityCache:
         count = self._state.pod_count
         if count > self._pod_count:
             self._classes.make_room(count)
-            rows, self._pod_count = np.arange(self._pod_count, count), count
+            rows = np.arange(self._pod_count, count)
+            self._pod_count = count
             self._classify(rows)
         nodes = self._state.node_count
         if nodes > self._node_count:
             new = range(self._node_count, nodes)
             if nodes > self._on_node.shape[1]:
+                # At least double the columns, so that the matrix is seldom copied.
                 more = np.zeros((len(self._classes.samples), max(nodes, 64)), dtype=np.bool_)
                 self._on_node = np.concatenate([self._on_node, more], axis=1)
             self._node_count = nodes
@@ -166,10 +176,12 @@ class FeasibilityCache:
             self._add_classes(np.array(new_samples, dtype=np.int64))
 
     def _key_columns(self, pods: PodColumns) -> KeyColumns:
+        """Return the columns in which the pods of one class are equal."""
         profiles = self._policy.profile_indices(pods)
         return [*pods.requests.T, pods.tolerations.codes, pods.specs.codes, profiles, model_codes(pods)]
 
     def _add_classes(self, sample: Ints) -> None:
+        """Append a row to each array for the new classes, of which `sample` has one pod each."""
         pods = self._state.pod_columns(sample)
         self._ignores_labels = ignores_node_labels(self._policy, pods)
         self._by_description.clear()
@@ -177,20 +189,24 @@ class FeasibilityCache:
         self._ignores_hostnames = self._ignores_hostnames and ignores_hostnames(self._policy, specs)
         self._any_anti_affinity = self._any_anti_affinity or any(_has_anti_affinity(spec) for spec in specs)
         self.is_custom |= bool(unsupported_field(self._policy, pods.specs.values))
+
+        # An unknown filter, or the anti-affinity of any pod, can affect every class, including the existing classes.
         all_relational = self.is_custom or self._any_anti_affinity
         relational = np.array([all_relational or _is_relational(spec) for spec in specs], dtype=np.bool_)
         relational |= self.needs_devices(pods.requests)
         self.relational = np.concatenate([self.relational | all_relational, relational | self._can_relax(pods)])
+
+        # Run the static filters on the templates and on the nodes. The new rows get the matrix's spare columns too.
         self.request = np.concatenate([self.request, pods.requests])
         static = self._run_static_filters(self._columns, sample)
         self.on_template = np.concatenate([self.on_template, static])
-        wide = np.zeros((len(sample), self._on_node.shape[1]), dtype=np.bool_)
+        new_rows = np.zeros((len(sample), self._on_node.shape[1]), dtype=np.bool_)
         if self._node_count:
             # The state may contain nodes that `sync` has not processed yet.
-            wide[:, : self._node_count] = self._run_static_filters(self._state.node_columns(), sample)[
+            new_rows[:, : self._node_count] = self._run_static_filters(self._state.node_columns(), sample)[
                 :, : self._node_count
             ]
-        self._on_node = np.concatenate([self._on_node, wide])
+        self._on_node = np.concatenate([self._on_node, new_rows])
 
     def _can_relax(self, pods: PodColumns) -> Mask:
         """Return which of these pods, bool[n], have a preference that Karpenter can relax."""
@@ -200,6 +216,7 @@ class FeasibilityCache:
         without_taints = relaxation._replace(taints=False)
         return np.array(
             [
+                # The first relaxation step is the unchanged pod.
                 len(relaxations(pods.spec(pod), without_taints)) > 1
                 or (relaxation.taints and any_untolerated(self._soft_taints, pods.tolerations[pod] or ()))
                 for pod in range(len(pods))
@@ -232,7 +249,8 @@ class FeasibilityCache:
 
     def _evaluate_nodes(self, nodes: Sequence[int]) -> None:
         """Evaluate the filters on these nodes. A group's node uses its template's result until it is updated."""
-        group, others = self._group_of(), []
+        group = self._group_of()
+        others = []  # the nodes that cannot use a template's result
         for row in nodes:
             if row in self._stale or group.item(row) < 0:
                 others.append(row)
@@ -244,6 +262,8 @@ class FeasibilityCache:
         self._update_soft_taints(columns)
         if not self._classes.samples:
             return
+
+        # Run the filters on one node of each new description, and then give every node the result of its description.
         descriptions = {row: node_key(columns, row, self._ignores_labels, self._ignores_hostnames) for row in others}
         new = {key: row for row, key in descriptions.items() if key not in self._by_description}
         if new:

@@ -20,6 +20,7 @@ from k8slab.domain.state_codes import BOUND_EVENT
 if TYPE_CHECKING:
     from k8slab.kernels.node_autoscaling.cluster_snapshot import PodsByNodeIndex
 
+# By event type: whether the event takes a pod off its node.
 _FREES: Final = np.isin(EVENT_TYPES, ("UNBOUND", "FINISHED", "POD_REMOVED"))
 _MOVING_EVENTS: Final = frozenset((BOUND_EVENT, *np.flatnonzero(_FREES).tolist()))
 
@@ -34,6 +35,7 @@ class PodsByNode:
         self._initial_events = [
             (np.full(len(bound), BOUND_EVENT, dtype=np.int8), bound, state.pod_node[bound].astype(np.int64))
         ]
+        # Stands in for `free` if the caller tracks no free capacity. It has no resource columns.
         self._no_free: Ints = np.empty((0, 0), dtype=np.int64)
 
     @cached_property
@@ -43,8 +45,10 @@ class PodsByNode:
 
     def apply_events(self, record: Record, free: Ints | None = None) -> None:
         """Apply the next journal events. If given, `free`, int64[>= N, R], is updated in place too."""
-        nodes, request = self._state.node_count, self._state.pod_request
+        nodes = self._state.node_count
+        request = self._state.pod_request
         if nodes > len(self.lists.first) or len(request) > len(self.lists.node):
+            # The first two arrays of the index are by node, and the other three by pod. -1 stands for no entry.
             rows = nodes, nodes, len(request), len(request), len(request)
             self.lists = kernels.cluster_snapshot.PodsByNodeIndex(*map(with_room, self.lists, rows, [-1] * 5))
             self._no_free = np.empty((len(self.lists.first), 0), dtype=np.int64)
@@ -52,6 +56,7 @@ class PodsByNode:
         apply = kernels.cluster_snapshot.apply_pod_events
         if self._initial_events:
             apply(*self._initial_events.pop(), BOUND_EVENT, _FREES, request, self.lists, free)
+        # Each event type is one byte. The first three columns of a record are the event types, pods and nodes.
         if not _MOVING_EVENTS.isdisjoint(record.event_type.tobytes()):
             apply(*record[:3], BOUND_EVENT, _FREES, request, self.lists, free)
 

@@ -1,4 +1,7 @@
-"""The limits of cluster-autoscaler on the total CPU and memory of a cluster."""
+"""The limits of cluster-autoscaler on the total CPU and memory of a cluster.
+
+Amounts are arrays over the K limited resources. "Room" is the amount of each that may still be added.
+"""
 
 from __future__ import annotations
 
@@ -43,8 +46,9 @@ class ResourceTotals:
         # Upstream counts whole cores.
         self._unit = np.array([1000 if name == CPU else 1 for name in self._names], dtype=np.int64)
         templates = [group.template for group in provider.groups]
+        # int64[G, K]: the capacity of one node of each group.
         self._of_group = self._rounded(np.array([template.capacity for template in templates]))
-        # The last row is for nodes in no group, whose reservations are unknown.
+        # By group: capacity minus allocatable. The last row is for the nodes in no group (-1), where it is unknown.
         reserved = [template.capacity - template.allocatable for template in templates]
         self._reserved = np.array([*reserved, np.zeros(len(state.schema), dtype=np.int64)])
 

@@ -1,4 +1,13 @@
-"""Scale-down planning of cluster-autoscaler: find unneeded nodes, and select those that are due for deletion."""
+"""Scale-down planning of cluster-autoscaler: find unneeded nodes, and select those that are due for deletion.
+
+A node goes through three stages. It is eligible if its utilization is below the threshold. It is unneeded if a
+simulated drain also finds other nodes for its pods. It is overdue once it has been unneeded for long enough. In each
+scan, the controller calls `update_nodes`, `update_unneeded`, `overdue` and `select_deletions`, in that order.
+
+The drain simulations take K `candidates` and the `rows` of their pods: the pods of candidate k are `rows[offsets[k] :
+offsets[k + 1]]`. Each pod has a status: it MOVES, it STAYS with its node, or, with any status above STAYS, it blocks
+the drain.
+"""
 
 from __future__ import annotations
 
@@ -106,6 +115,7 @@ class ScaleDownPlanner:
         self._gpu_rows = np.array(gpus, dtype=np.int64)
         self._resource_rows = np.array([names.index(name) for name in (CPU, MEMORY)], dtype=np.int64)
         thresholds = [_threshold(group, rules) for group in provider.groups]
+        # By group. Without any group it has one entry, so that the group -1 of an unmanaged node is a valid index.
         self._threshold = np.array(thresholds or [rules.utilization_threshold], dtype=np.float64)
         self._gpu = np.array([group.gpu for group in provider.groups], dtype=np.bool_)
         self._min_size: Ints = np.array([group.min_size for group in provider.groups], dtype=np.int64)
@@ -118,6 +128,7 @@ class ScaleDownPlanner:
         # By node row: whether its utilization makes it eligible, and since when it has been unneeded.
         self._is_eligible: Mask = np.zeros(0, dtype=np.bool_)
         self._since_ns: Ints = np.zeros(0, dtype=np.int64)
+        # By node whose simulated drain failed: the time before which the node is not simulated again.
         self._recheck_at_ns: dict[int, int] = {}
 
     # -- unneeded nodes ---------------------------------------------------------------------
@@ -150,7 +161,8 @@ class ScaleDownPlanner:
         if not len(nodes):
             return
         count = self._state.node_count
-        self._is_eligible, self._since_ns = with_room(self._is_eligible, count), with_room(self._since_ns, count, NEVER)
+        self._is_eligible = with_room(self._is_eligible, count)
+        self._since_ns = with_room(self._since_ns, count, NEVER)
         ignored = self._ignored_requests(nodes)
         kernels.scale_down.update_eligibility(
             nodes, self._snapshot.nodes(), ignored, self._eligibility_rules, self._is_eligible
@@ -184,6 +196,7 @@ class ScaleDownPlanner:
             self._recheck_at_ns = {node: until for node, until in self._recheck_at_ns.items() if until > now_ns}
         candidates = self._candidates(pending.reserved, sizes)
         removable = self._find_removable(candidates, pending, now_ns) if len(candidates) else candidates
+        # A newly unneeded node has the time NEVER, so the minimum starts its timer now.
         since_ns = np.minimum(self._since_ns[removable], now_ns)
         self._log_unneeded(removable, since_ns, now_ns)
         if len(removable) or len(self._unneeded):
@@ -215,6 +228,7 @@ class ScaleDownPlanner:
         eligible = self._is_eligible[: self._state.node_count].copy()
         eligible[self._excluded_nodes()] = False
         if len(reserved.pods):
+            # The pending pods that are expected on a node raise its utilization, which can make the node ineligible.
             kernels.scale_down.apply_reservations(
                 *reserved,
                 self._state.pod_request,
@@ -269,14 +283,19 @@ class ScaleDownPlanner:
         self, candidates: Ints, offsets: Ints, rows: Ints, statuses: DrainStatuses, removable: Mask, now_ns: int
     ) -> None:
         """Log why drains failed. The pods of each removable node use up their budgets for the later candidates."""
+        # By pod: the index of its candidate.
         candidate_of = np.arange(len(candidates)).repeat(np.diff(offsets))
         is_blocked = np.bincount(candidate_of[statuses > STAYS], minlength=len(candidates)) > 0
         exhausted: dict[int, str] = {}
+        # Budgets need to be examined only if a drain failed without a blocking pod.
         by_budget = {} if (removable | is_blocked).all() else self._budgets.group_by_budget(rows)
         for number, places in by_budget.items():
+            # `places` and `moving` are indices into `rows`. `evicted` and `allowed` are by candidate: the budget's pods
+            # that its drain evicts, and the evictions that the budget has left after the drains up to this candidate.
             moving = np.array(places)[statuses[places] == MOVES]
             evicted = np.bincount(candidate_of[moving], minlength=len(candidates)) * removable
             allowed = self._budgets.status(number, now_ns).disruptions_allowed - np.cumsum(evicted)
+            # A pod that is not marked safe to evict keeps its node if the budget has no eviction left.
             protected = candidate_of[moving[~self._classifier.is_safe_to_evict(rows[moving])]]
             nodes = candidates[protected[allowed[protected] < 1]]
             exhausted |= dict.fromkeys(nodes.tolist(), self._budgets.budgets[number].name)
@@ -329,6 +348,7 @@ class ScaleDownPlanner:
         drains, is_blocked = _pods_to_move(Drains(candidates, offsets, rows, *budgets), statuses)
         drains = _with_reserved_daemons(drains, pending.reserved, self._classifier.base_statuses(pending.reserved.pods))
         # Pods on upcoming nodes count for spread and anti-affinity, but no pod moves to such a node.
+        # An overhead of all its allocatable leaves a node without free capacity.
         full = {template: replace(template, overhead=template.allocatable) for template in set(pending.upcoming)}
         upcoming = [full[template] for template in pending.upcoming]
         with self._snapshot.trial(drains.pods, upcoming, pending.all()) as trial:
@@ -336,6 +356,7 @@ class ScaleDownPlanner:
                 trial.remove_node(node)
             outcomes = trial.drain_in_order(drains)
         removable = ~is_blocked
+        # `outcomes` has an entry for each candidate that is not blocked.
         removable[removable] = outcomes == DRAINED
         return removable
 
@@ -369,6 +390,7 @@ class ScaleDownPlanner:
         in_progress    : numbers of empty-node deletions and drains in progress
         """
         empty, drain = self._split_by_group(overdue, (sizes - ongoing - self._min_size).tolist())
+        # An all-or-nothing group is removed only as a whole. It has a target size and a number of joined nodes.
         atomic = {
             group.name: AtomicGroup(int(sizes[number]), int(sizes[number] - self._provider.upcoming()[number]))
             for number, group in enumerate(self._provider.groups)
@@ -381,7 +403,8 @@ class ScaleDownPlanner:
 
         remaining : how many nodes each group may lose
         """
-        is_empty = self._snapshot.count_pods_to_evict(nodes)[0] == 0
+        eviction_counts = self._snapshot.count_pods_to_evict(nodes)[0]
+        is_empty = eviction_counts == 0
         has_pods = set(nodes[~is_empty].tolist())
         ordered = np.concatenate([nodes[is_empty], nodes[~is_empty]])
         within_sizes = []
@@ -394,6 +417,7 @@ class ScaleDownPlanner:
         return self._by_group(empty), self._by_group([node for node in removable if node in has_pods])
 
     def _by_group(self, nodes: list[int]) -> list[GroupNodes]:
+        """Group nodes for the deletion budget, which takes names. A node's row, as text, serves as its name."""
         members: dict[str, list[str]] = {}
         for node, number in zip(nodes, self._provider.group_of()[nodes].tolist(), strict=True):
             members.setdefault(self._provider.groups[number].name, []).append(str(node))
@@ -422,6 +446,7 @@ def _with_reserved_daemons(drains: Drains, reserved: Reservations, statuses: Dra
     """Add the pending pods that are tied to a drained node. A pod that has yet to run needs a node like any other."""
     for index in np.flatnonzero(statuses == STAYS).tolist():
         for number in np.flatnonzero(drains.nodes == reserved.nodes[index]).tolist():
+            # Insert the pod after the node's other pods, without a budget, and shift the offsets of the later nodes.
             end = drains.offsets[number + 1]
             drains = drains._replace(
                 offsets=drains.offsets + (np.arange(len(drains.offsets)) > number),
@@ -441,5 +466,5 @@ def _threshold(group: ManagedGroup, rules: ScaleDownRules) -> float:
 def _unneeded_times(group: ManagedGroup, rules: ScaleDownRules) -> list[int]:
     """Return how long an unready node and a ready node of a group must be unneeded."""
     pairs = (group.unready_ns, rules.unready_ns), (group.unneeded_ns, rules.unneeded_ns)
-    # A time of 0 expires immediately.
+    # A node is overdue only after its time has passed, so 0 becomes -1, which makes the node overdue at once.
     return [(default if override is None else override) or -1 for override, default in pairs]

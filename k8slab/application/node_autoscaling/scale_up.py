@@ -1,4 +1,12 @@
-"""Scale-up planning of cluster-autoscaler: find the pods that need new nodes, estimate each group and choose one."""
+"""Scale-up planning of cluster-autoscaler: find the pods that need new nodes, estimate each group and choose one.
+
+Pending pods first go to existing nodes and to upcoming nodes, which have been requested but have not joined. The rest
+are packed on new nodes of each group, which gives one expansion option per group, and the expander chooses an option.
+
+Throughout, `number` is the index of a node group, `sizes` has each group's target size, and `room` is the CPU and
+memory that the cluster's limits still allow to be added. A pod class is a set of pods that are equal for scheduling;
+see `FeasibilityCache`. A trial is a scheduling simulation with the policy's plugins.
+"""
 
 from __future__ import annotations
 
@@ -153,8 +161,10 @@ class ScaleUpPlanner:
         self._similar = SimilarGroups(state, provider, snapshot, limits.balancing)
         self._pod_delay = pod_delay
         self._resource_rows = [state.schema.index(name) for name in (CPU, MEMORY, PODS)]
+        # By group: the allocatable for the estimator, and the capacity for the expander.
         self._node_shapes = [self._node_shape(group, group.template.allocatable) for group in provider.groups]
         self._capacities = [self._node_shape(group, group.template.capacity) for group in provider.groups]
+        # By pod class: the cached result of `_shape`.
         self._shapes: dict[int, PodShape] = {}
         self._available_of = lru_cache(maxsize=1)(_available_capacity)
 
@@ -194,6 +204,7 @@ class ScaleUpPlanner:
         nominated = nodes >= 0
         if not np.count_nonzero(nominated):
             return pods, NO_RESERVATIONS
+        # A nomination counts only if its node still exists.
         nominated[nominated] = self._state.node_alive[nodes[nominated]]
         return pods[~nominated], Reservations(pods[nominated], nodes[nominated])
 
@@ -233,6 +244,7 @@ class ScaleUpPlanner:
     def _best_plan(
         self, demand: _Demand, pending: PendingPlacement, now_ns: int, unready: Sequence[bool]
     ) -> ScaleUpPlan:
+        """Build an expansion option for each group that can grow, and return the plan for the expander's choice."""
         sizes = self.sizes()
         room = self._totals.room()
         reasons = {
@@ -314,6 +326,7 @@ class ScaleUpPlanner:
         count, helped = self._estimate(number, classes, demand, max_nodes) if classes else (0, _NO_PODS)
         reason = ""
         if len(helped) < len(demand.pods):
+            # The reason is that of the first pod that is not helped. This is the class of that pod.
             first_left = int(np.delete(demand.classes, helped)[0])
             is_at_max = count >= max_nodes or (count > 0 and group.all_or_nothing)
             reason = _AT_MAX if is_at_max else self._rejection_reason(group, number, first_left)
@@ -347,6 +360,7 @@ class ScaleUpPlanner:
             groups = [EquivalentPods(demand.pods[indices], pods.spec(indices[0])) for indices in members]
             template = self._provider.groups[number].template
             count, placed = pack_on_new_nodes(demand.trial, template, groups, max_nodes)
+        # `placed` has the number of pods of each class that got a node. These are the first pods of the class.
         helped = [index for indices, n in zip(members, placed, strict=True) for index in indices[:n]]
         return count, np.array(sorted(helped), dtype=np.int64)
 
@@ -376,6 +390,7 @@ class ScaleUpPlanner:
     # -- expander inputs and reasons -------------------------------------------------------
 
     def _shape(self, pod_class: int) -> PodShape:
+        """Return the CPU and memory requests of a pod class."""
         if pod_class not in self._shapes:
             request = self._feasibility.request[pod_class]
             self._shapes[pod_class] = PodShape(

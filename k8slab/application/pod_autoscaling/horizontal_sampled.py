@@ -88,12 +88,14 @@ class SampledSyncs:
         self._metric_columns = metric_columns
         self._owners = np.array(owners, dtype=np.int64)
         self._resources = resources
+        # The state version and the count of outages at the last `refresh`.
         self._seen_version = 0
         self._outages = metrics.outages
         self._buffers = self._allocate(0)
 
     def refresh(self, target: Ints) -> None:
         """Invalidate the counts of targets whose pods changed since the last call. `target` maps workloads to HPAs."""
+        # By autoscaler: the time from which its cached counts are valid. NEVER invalidates them.
         settled_ns = self._engine.counts.settled_ns
         if self._metrics.outages != self._outages:
             self._outages = self._metrics.outages
@@ -103,6 +105,8 @@ class SampledSyncs:
         for owner in set(self._state.pod_owner[rows[rows >= 0]].tolist()):
             if 0 <= owner < len(target) and target[owner] >= 0:
                 settled_ns[target[owner]] = NEVER
+
+        # Prepare the arguments of `decide`. The first buffer has one entry for each pod.
         self._rows, self._pod_owners = self._scale.members()
         if len(self._rows) > len(self._buffers[0]):
             self._buffers = self._allocate(2 * len(self._rows))

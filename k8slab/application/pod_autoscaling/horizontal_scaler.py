@@ -1,4 +1,12 @@
-"""The HorizontalPodAutoscaler controller, which syncs all autoscalers from the state's columns every 15 s."""
+"""The HorizontalPodAutoscaler controller, which syncs all autoscalers from the state's columns every 15 s.
+
+A sync computes the desired replicas of all H autoscalers. The engine holds the rules and the history, and its result is
+the verdict. Workloads are identified by their owner number in the cluster state.
+
+Two shortcuts leave the results unchanged. While all autoscalers are steady and their inputs are constant, the
+controller is idle and skips its syncs. Before a fast-forward interval, `look_ahead` runs the syncs that have no effect
+in advance, and `roll_back` undoes those that lie after the interval's actual end.
+"""
 
 from __future__ import annotations
 
@@ -132,6 +140,7 @@ class HorizontalScaler:
         self.autoscalers = tuple(autoscalers)
         hpas = [autoscaler.hpa for autoscaler in autoscalers]
         flags = config if config is not None else HpaConfig()
+        # By autoscaler: the owner number of its workload. `_target` is the inverse, with -1 for no autoscaler.
         self._owners = [scale.owner(autoscaler.workload) for autoscaler in autoscalers]
         self._owner_rows = np.array(self._owners, dtype=np.int64)
         self._reader = MetricReader(hpas, state.schema.names)
@@ -146,7 +155,9 @@ class HorizontalScaler:
         )
         self._rules.ambiguous[:] = [self._owners.count(owner) > 1 for owner in self._owners]
         self._target = self._targets(max(self._owners, default=-1) + 1)
+        # By condition (ABLE, ACTIVE, LIMITED) and autoscaler: the reason code at the last `_emit`, or -1 before it.
         self._emitted_reasons = np.full((3, len(hpas)), -1, dtype=np.int8)
+        # The fast path for resource metrics, or None if it does not apply.
         self._sampled = (
             SampledSyncs(
                 state, scale, metrics, self._engine, self._metric_columns, self._owners, self._reader.resources
@@ -161,7 +172,9 @@ class HorizontalScaler:
         self._idle: tuple[int, int] | None = None
         # The last time at which next_ns was called while syncs were skipped.
         self._polled_ns = start_ns
+        # The time of the last sync that ran.
         self._last_ns = start_ns
+        # One for each sync of the last `look_ahead`.
         self._checkpoints: list[_Checkpoint] = []
 
     @property
@@ -202,6 +215,7 @@ class HorizontalScaler:
     def next_ns(self, now_ns: int) -> int | None:
         if self._idle is None:
             return self._ticks.next_ns
+        # The controller is idle. It wakes up if a target's pods or the metrics may have changed.
         version, until_ns = self._idle
         # A node that fails stops its metrics without a journal entry.
         has_outage = self._outages() != self._idle_outages
@@ -216,6 +230,7 @@ class HorizontalScaler:
 
     def run_once(self, now_ns: int) -> None:
         if self._idle is not None:
+            # Skip to the latest sync time that is not after now.
             self._skip_to(self._tick_from(now_ns - self._ticks.period_ns + 1))
         self._refresh_targets()
         rescaled, changed = self._decide(now_ns)
@@ -240,6 +255,7 @@ class HorizontalScaler:
             checkpoint = _Checkpoint(at_ns, self._last_ns, self._engine.checkpoint())
             _, changed = self._decide(at_ns)
             if np.count_nonzero(changed):
+                # This sync has an effect, so it is undone here and runs again at its proper time.
                 self._engine.restore(checkpoint.memory)
                 return at_ns
             self._checkpoints.append(checkpoint)
@@ -315,6 +331,7 @@ class HorizontalScaler:
     def _tick_from(self, at_ns: int) -> int:
         """Return the time of the first sync at or after `at_ns`."""
         ticks = self._ticks
+        # The number of periods, rounded up.
         later = max(0, -(-(at_ns - ticks.next_ns) // ticks.period_ns))
         return ticks.next_ns + later * ticks.period_ns
 
@@ -347,6 +364,7 @@ class HorizontalScaler:
     # -- outputs ---------------------------------------------------------------------------
 
     def _write(self, autoscalers: list[int], now_ns: int) -> None:
+        """Scale the workloads of these autoscalers, and tell the engine whether each update succeeded."""
         for h in autoscalers:
             spec = int(self._rules.spec[h])
             try:
@@ -361,11 +379,13 @@ class HorizontalScaler:
         verdict = self._engine.verdict
         reasons = verdict.reasons
         self._emitted_reasons[:] = reasons
+        # The metrics of all autoscalers are in one list. Autoscaler h has those from `first[h]` up to `first[h + 1]`.
         first = self._metric_columns.first
         for h in changed.nonzero()[0].tolist():
             span = slice(first[h], first[h + 1])
             # The metric that proposes the most replicas, or -1 if the autoscaler has no metrics.
             winner = int(first[h] + np.argmax(verdict.proposal[span])) if first[h] < first[h + 1] else -1
+            # The code 0 is the empty reason: the sync did not get as far as computing replicas from a metric.
             valid = reasons[LIMITED, h] != 0
             utilization = int(verdict.utilization[winner]) if valid else -1
             metric = self.autoscalers[h].hpa.metrics[winner - int(first[h])] if valid else None

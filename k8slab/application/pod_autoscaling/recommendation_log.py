@@ -32,6 +32,7 @@ class RecommendationLog:
     """Keeps a container's recommendation if it is the last, if its target changed, or if a bound moved by over 1 %."""
 
     def __init__(self, workloads: int) -> None:
+        # By workload and container: the amounts that were kept last, or -1 before the first.
         self._kept = np.zeros((workloads, 0, len(ESTIMATES), 2), dtype=np.int64)
         self._parts: list[LoggedRecommendations] = []
         # The arguments of the last call, for the recommendations that it did not keep.

@@ -73,7 +73,9 @@ class ThresholdScaler:
         self._on_sync = on_sync
         self._ticks = Ticks(period_ns, start_ns)
         self._owners = [scale.owner(config.deployment_name) for config in configs]
+        # By config: the time of its last scaling, or None.
         self._last_ns: list[int | None] = [None] * len(self._owners)
+        # float64[2, H]: the CPU and memory targets of the H configs.
         self._targets = np.array([(c.target_cpu_utilization, c.target_memory_utilization) for c in configs]).T
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -116,13 +118,16 @@ class ThresholdScaler:
 
     def _utilization(self, now_ns: int) -> tuple[Ints, npt.NDArray[np.float64]]:
         """Return the ready pods, int64[H], and running pods' CPU and memory utilization in percent, float64[2, H]."""
-        state, count = self._state, len(self._owners)
+        state = self._state
+        count = len(self._owners)
         rows, owners = self._scale.members()
+        # By workload: the index of its config, or -1 if it is not autoscaled.
         scaler = np.full(max([*self._owners, int(owners.max(initial=-1))]) + 1, -1, dtype=np.int64)
         scaler[self._owners] = np.arange(count)
-        # Exclude the pods of workloads that are not autoscaled.
+        # Keep only the pods of autoscaled workloads. From here on, `scaler` has the config of each of these pods.
         targeted = scaler[owners] >= 0
-        rows, scaler = rows[targeted], scaler[owners][targeted]
+        rows = rows[targeted]
+        scaler = scaler[owners][targeted]
         running = state.pod_alive[rows] & ~is_terminating(state, rows) & (state.pod_phase[rows] == RUNNING)
         ready = np.bincount(scaler[running & (state.pod_ready_ns[rows] <= now_ns)], minlength=count)
         utilization = np.full((2, count), np.nan)
@@ -131,9 +136,12 @@ class ThresholdScaler:
             used, taken_ns = self._metrics.resources(rows, resources, now_ns)
         except MetricUnavailable:
             return ready, utilization
+        # Sum the usage and the requests of the pods that have a sample, by config.
         counted = running & (taken_ns != NEVER)
-        for side, r in enumerate(resources):
-            amount = np.bincount(scaler[counted], weights=used[side, counted], minlength=count)
-            requested = np.bincount(scaler[counted], weights=state.pod_request[rows[counted], r], minlength=count)
-            np.divide(100 * amount, requested, out=utilization[side], where=requested > 0)
+        for position, resource in enumerate(resources):
+            amount = np.bincount(scaler[counted], weights=used[position, counted], minlength=count)
+            requested = np.bincount(
+                scaler[counted], weights=state.pod_request[rows[counted], resource], minlength=count
+            )
+            np.divide(100 * amount, requested, out=utilization[position], where=requested > 0)
         return ready, np.round(utilization, 9)

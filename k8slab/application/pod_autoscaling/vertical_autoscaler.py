@@ -1,4 +1,10 @@
-"""The VerticalPodAutoscaler controller, which adjusts pod requests to match observed usage."""
+"""The VerticalPodAutoscaler controller, which adjusts pod requests to match observed usage.
+
+Each period has three steps: sample the usage and the kills, compute the estimates, and update the pods. Estimates are
+int64[W, C, 4, 2]: by workload, by position of the container in its pod, by kind (target, lower bound, upper bound,
+uncapped target), and by resource (mCPU, bytes). C is the most containers of any workload, so a workload with fewer has
+unused entries. `number` is a workload's index in `sized`, and `owner` is its index in the cluster state.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +94,7 @@ def _any_by_pod(values: Mask) -> Mask:
 
 def _relative_difference(requested: Ints, target: Ints) -> Floats:
     """Return float64[n]: the sum of each pod's relative differences from the target in CPU and memory."""
+    # Requests by container are summed for each pod first.
     if requested.ndim == 3:
         requested = requested.sum(axis=1)
         target = target.sum(axis=0)
@@ -143,7 +150,8 @@ class VerticalAutoscaler:
         self.log = RecommendationLog(len(self.sized))
         # Recommender i handles the i-th container of every workload.
         self._recommenders = [VerticalRecommender(len(self.sized), state.pod_count)]
-        # Per workload: how many containers have a recommendation, and how many share the minimum.
+        # Per workload: how many containers have a recommendation, and among how many the minimum request of a pod is
+        # divided. `_find_containers` sets both when the workload first has a bound pod; until then the count is 0.
         self._counts = np.zeros(len(self.sized), dtype=np.int64)
         self._shares = np.ones(len(self.sized), dtype=np.int64)
         # The workloads whose containers are sized one by one.
@@ -157,6 +165,7 @@ class VerticalAutoscaler:
         # A workload without a recommendation shows the minimum.
         is_used = np.arange(len(self._recommenders)) < np.maximum(self._counts, 1)[:, None]
         sums = (self._estimates() * is_used[:, :, None, None]).sum(axis=1)
+        # The fields are the target, the lower bound and the upper bound of CPU, and then those of memory.
         return Recommendations(*(sums[:, kind, axis] for axis in range(2) for kind in (TARGET, LOWER, UPPER)))
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -166,9 +175,12 @@ class VerticalAutoscaler:
         self._ticks.take(now_ns)
         self._sample(now_ns)
         estimates = self._estimates()
+        # Log the estimates within minAllowed and maxAllowed, for the containers that exist.
         allowed = estimates.clip(self._min_allowed[:, None, None], self._max_allowed[:, None, None])
         allowed[:, :, UNCAPPED] = estimates[:, :, TARGET]
         self.log.add(now_ns, np.arange(len(self._recommenders)) < self._counts[:, None], allowed)
+
+        # Apply the estimates, first within the namespace's limit ranges and then within the same bounds.
         for number, (workload, count) in enumerate(zip(self.sized, self._counts.tolist(), strict=True)):
             if workload.mode != "off" and count:
                 bounds = self._within_limit_ranges(workload, estimates[number, :count])
@@ -227,17 +239,21 @@ class VerticalAutoscaler:
     def _add_usage(self, rows: Ints, numbers: Ints, now_ns: int) -> None:
         """Add a sample for each container of these running pods. `numbers` holds their workloads, in order."""
         by_pod = self._usage.usage(rows, now_ns)[:, self._resources]
+        # By pod, container and resource. NaN means no sample. A pod that is sized as a whole is container 0.
         used = np.full((len(rows), len(self._recommenders), 2), np.nan)
         used[:, 0] = by_pod
         for number in self._by_container:
+            # `numbers` is sorted, so the pods of one workload are a slice.
             of_workload = slice(*numbers.searchsorted([number, number + 1]))
             used[of_workload, : self._counts[number]] = self.containers[number].usage(
                 rows[of_workload], by_pod[of_workload], now_ns
             )
         at_ns = np.full(len(rows), now_ns)
         for position, recommender in enumerate(self._recommenders):
-            cpu, memory = used[:, position, CPU_AXIS], used[:, position, MEMORY_AXIS]
-            has_cpu, has_memory = ~np.isnan(cpu), ~np.isnan(memory)
+            cpu = used[:, position, CPU_AXIS]
+            memory = used[:, position, MEMORY_AXIS]
+            has_cpu = ~np.isnan(cpu)
+            has_memory = ~np.isnan(memory)
             recommender.add_cpu(numbers[has_cpu], cpu[has_cpu] / 1000.0, at_ns[has_cpu])
             recommender.add_memory(rows[has_memory], numbers[has_memory], memory[has_memory], at_ns[has_memory])
 
@@ -289,6 +305,7 @@ class VerticalAutoscaler:
     # -- updating ------------------------------------------------------------------------
 
     def _apply(self, workload: SizedWorkload, containers: SizedContainers, bounds: Ints, now_ns: int) -> None:
+        """Give future pods the target, and update the outdated pods. `bounds` has the estimates, int64[C, 4, 2]."""
         state = self._state
         target = bounds[:, TARGET]
         lower = bounds[:, LOWER]
@@ -311,6 +328,8 @@ class VerticalAutoscaler:
         outdated |= self._quick_oom[rows] & (_relative_difference(requested, target) > 0)
         if not outdated.any():
             return
+
+        # Evict or resize the outdated pods in order, up to the tolerance. `done` has their indices in `candidates`.
         candidates = rows[outdated][update_order(requested[outdated], target)]
         replicas = self._workloads.replicas(workload.owner)
         # Replicas that are already missing count against the tolerance.

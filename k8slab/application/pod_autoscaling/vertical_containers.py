@@ -77,11 +77,13 @@ class MemoryKill(NamedTuple):
 
 
 def exceeded_memory(kill: MemoryKill, containers: SizedContainers) -> dict[int, int]:
-    """Return the memory that proved too small, by the position of each container that the recommender blames.
+    """Return the amount of memory that proved too small, by the position of each container that is to blame.
 
-    That is the request of a killed container, or the usage of an evicted one that was above its request.
+    After an OOM kill, the amount is the request of each killed container. After an eviction, it is the usage of each
+    container that was above its request.
     """
     requests = containers.requests(np.array([kill.pod_row]))[0, :, MEMORY_AXIS]
+    # Whether the kill names containers that can be matched with the sized containers.
     is_named = bool(kill.containers) and not isinstance(containers, WholePod)
     if kill.evicted_bytes is None:
         killed = [name in kill.containers for name in containers.names]
@@ -101,6 +103,7 @@ def apportioned(total: int, weights: Ints | Floats) -> Ints:
     >>> apportioned(10, np.array([1, 2])).tolist(), apportioned(5, np.array([0, 0])).tolist()
     ([3, 7], [2, 3])
     """
+    # Round the running totals instead of the parts, so that the parts add up to `total` exactly.
     sums = np.cumsum(weights if weights.any() else np.ones(len(weights)), dtype=np.float64)
     ends = np.rint(total * (sums / sums[-1])).astype(np.int64)
     return np.asarray(np.diff(ends, prepend=0))

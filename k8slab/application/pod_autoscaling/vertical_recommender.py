@@ -1,4 +1,8 @@
-"""The VerticalPodAutoscaler recommender, vectorized over many workloads."""
+"""The VerticalPodAutoscaler recommender, vectorized over many workloads.
+
+As upstream, usage goes into histograms whose weights decay over time: each CPU sample, and each pod's daily memory
+peak. A recommendation is a percentile with a safety margin. Its bounds are wider while the history is short.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +32,7 @@ from k8slab.domain.pod_autoscaling.vertical.histogram import CPU_CORES, HALF_LIF
 if TYPE_CHECKING:
     import pandas as pd
 
+# The weight of each CPU sample in its histogram.
 CPU_WEIGHT: Final = 0.1
 MEMORY_INTERVAL_NS: Final = 24 * 3600 * 10**9
 _QUANTILES: Final = np.array([TARGET, LOWER, UPPER])
@@ -60,6 +65,7 @@ class _Histograms:
     def __init__(self, workloads: int, buckets: ExponentialBuckets, half_life_ns: int) -> None:
         self._buckets = buckets
         self._half_life_ns = half_life_ns
+        # By workload: the weight of each bucket, their sum, and the time that the decay of weights is relative to.
         self._weights = np.zeros((workloads, buckets.count))
         self._total = np.zeros(workloads)
         self._reference_ns = np.full(workloads, NEVER)
@@ -104,10 +110,12 @@ class VerticalRecommender:
     def __init__(self, workloads: int, pods: int, *, half_life_ns: int = HALF_LIFE_NS) -> None:
         self._cpu = _Histograms(workloads, CPU_CORES, half_life_ns)
         self._memory = _Histograms(workloads, MEMORY_BYTES, half_life_ns)
+        # By workload: the times of the first and the last CPU sample, and the number of CPU samples.
         self._first_ns = np.full(workloads, NEVER)
         self._last_ns = np.zeros(workloads, dtype=np.int64)
         self._samples = np.zeros(workloads, dtype=np.int64)
-        # By pod: the state of `memory_peaks` in kernels.pod_autoscaling.vertical.
+        # By pod: the end of its current day (NEVER before its first sample), the time of its last sample, and the day's
+        # peaks from usage and from OOM kills. The kernel `memory_peaks` updates them.
         self._window_end_ns = np.full(pods, NEVER)
         self._seen_ns = np.full(pods, NEVER)
         self._peak = np.zeros(pods)
@@ -138,7 +146,9 @@ class VerticalRecommender:
     def add_oom(self, pod: Ints, workload: Ints, request_bytes: Ints, at_ns: Ints) -> Mask:
         """Add OOM kills, and return bool[n]: which kills count. Kills before a pod's current day are too old."""
         end = self._window_end_ns[pod]
+        # A kill counts if the pod has no day yet, or if the kill is not before the start of the pod's day.
         fresh = (end == NEVER) | (at_ns >= np.where(end == NEVER, 0, end) - MEMORY_INTERVAL_NS)
+        # The kill becomes a memory sample that is somewhat above what the container had.
         used = np.maximum(request_bytes.astype(np.float64), self._peak[pod])
         needed = np.floor(np.maximum(used + OOM_MIN_BUMP_BYTES, used * OOM_BUMP_RATIO))
         self._add_memory(pod[fresh], workload[fresh], needed[fresh], at_ns[fresh], np.ones(fresh.sum(), dtype=np.bool_))

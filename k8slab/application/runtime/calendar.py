@@ -1,4 +1,9 @@
-"""The event calendar, which runs all controllers in both simulations and live clusters."""
+"""The event calendar, which runs all controllers in both simulations and live clusters.
+
+Each controller states when it is next due. The calendar advances the clock to the earliest such time, and runs the due
+controllers in order of rank until none is due; that is one time step. A fast-forwarder can instead simulate many steps
+of some controllers at once, in compiled code, for as long as no other controller would have reacted.
+"""
 
 from __future__ import annotations
 
@@ -165,6 +170,7 @@ class Calendar:
         self._lookahead: list[LookaheadController] = []
         # The first ScanningController, cached because protocol checks are slow.
         self._scanner: ScanningController | None = None
+        # The controllers that declare `watches_pods_on`, and all `watches_node` methods. See `_index_controllers`.
         self._pod_watchers: list[Any] = []
         self._node_predicates: list[Callable[..., bool]] = []
         for controller in controllers:
@@ -203,6 +209,7 @@ class Calendar:
         self._index_controllers()
 
     def _index_controllers(self) -> None:
+        """Find the scanner and the watchers again, after a change to the list of controllers."""
         # Checking a whole protocol is much slower than checking one attribute.
         candidates = (controller for controller in self._controllers if hasattr(controller, "scan_schedule"))
         scanners = (candidate for candidate in candidates if isinstance(candidate, ScanningController))
@@ -295,10 +302,14 @@ class Calendar:
                     scanner_ns = next_ns
                 elif next_ns < before_ns and controller not in self._lookahead:
                     before_ns = next_ns
+
+        # Give up if another controller must run first, or would have to see each pod event.
         if scanner_ns <= at_ns and not getattr(scanner, "can_skip_scans", True):
             return False
         if before_ns <= at_ns or _any_watches("watches_pods", others, default=True):
             return False
+
+        # A node may join within the interval only if no other controller watches it.
         may_join = (lambda _: False) if _any_watches("watches_nodes", others, default=True) else self._is_unwatched
         # The scan schedule is needed only if the scanner is due before the others or watches pending pods.
         needs_scans = scanner_ns < before_ns or _watch(scanner, "watches_pending", False)
@@ -325,6 +336,7 @@ class Calendar:
         return advanced
 
     def _is_unwatched(self, node: NodeTemplate) -> bool:
+        """Return whether no controller's `watches_node` selects a node."""
         return not any(watches(node.labels, node.taints) for watches in self._node_predicates)
 
     def _run_round(self, now_ns: int) -> list[ControllerPort]:

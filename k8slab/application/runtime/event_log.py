@@ -61,6 +61,7 @@ class EventLog:
         """Return the rows from index `first` on, as arrays by column name, in emission order."""
         rows = self._rows[table][first:]
         width = len(TABLES[table])
+        # With all rows in one flat list, a column is every `width`-th value.
         flat = list(chain.from_iterable(rows))
         return {
             name: np.array(flat[offset::width], dtype=_DTYPES[kind])

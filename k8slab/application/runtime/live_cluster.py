@@ -1,4 +1,8 @@
-"""Run the simulation's controllers on a live cluster: workloads, autoscalers, disruption budgets and evictions."""
+"""Run the simulation's controllers on a live cluster: workloads, autoscalers, disruption budgets and evictions.
+
+A live cluster is the cluster of the orchestration API, which users change through method calls instead of a scenario.
+`owner` is the index of a workload in the workload controller.
+"""
 
 from __future__ import annotations
 
@@ -73,6 +77,7 @@ class LiveCluster:
         self._metrics = metrics
         self._control = control
         self._clock = clock
+        # The event sink, which stores the rows of the event tables.
         self.rows = draining.rows
         self._health: LiveHealth | None = None
         self._preemption: LivePreemption | None = None
@@ -82,13 +87,16 @@ class LiveCluster:
         )
         # Pods keep exactly the labels of their template unless the policy needs the workload's label.
         self.workloads.default_spread = False
-        self.budgets, self.evictor = draining.budgets, draining.evictor
+        self.budgets = draining.budgets
+        self.evictor = draining.evictor
         # The evictor's methods are replaced when it joins a Raft cluster, so the lookup must be late.
         self.workloads.terminate = lambda *arguments: self.evictor.delete(*arguments)
         self.budgets.set_scales(self.workloads)
+        # By Deployment name: a controller with that Deployment's one autoscaler.
         self._scalers: dict[str, HorizontalScaler] = {}
         self._intents = intents
         if intents is not None:
+            # From now on, calls of these four methods go through the Raft log, so that every member applies them.
             replicate(self, "live", intents, "autoscale", "protect", "delete", "set_budget")
         control.add(self.workloads)
 
@@ -189,7 +197,8 @@ class LiveCluster:
         """Create a Deployment, or give it the template and strategy of `spec`. None keeps its replica count."""
         with self._state.lock:
             self.check_apply(spec, replicas)
-            workloads, owner = self.workloads, self.workloads.find(spec.name)
+            workloads = self.workloads
+            owner = self.workloads.find(spec.name)
             if owner is None:
                 workloads.add(replace(spec, replicas=1 if replicas is None else int(replicas)))
                 return "created"
@@ -214,7 +223,8 @@ class LiveCluster:
         """Return how far the pods of a Deployment are from its template and its replica count."""
         with self._state.lock:
             owner = self._deployment(name)
-            status, replicas = self.workloads.status(owner, self._clock.now()), self.workloads.replicas(owner)
+            status = self.workloads.status(owner, self._clock.now())
+            replicas = self.workloads.replicas(owner)
             # Like kubectl, also wait for the pods of a new or scaled Deployment.
             waits = status.state == COMPLETE and not status.updated == status.available == replicas
             return status._replace(state=PROGRESSING if waits else status.state, revision=status.revision or "1")
@@ -233,6 +243,7 @@ class LiveCluster:
             self.workloads.scale(self._deployment(name), replicas)
 
     def _deployment(self, name: str) -> int:
+        """Return the index of a Deployment. Raises UnknownName if it does not exist."""
         owner = self.workloads.find(name)
         if owner is None:
             raise UnknownName("workload", name, [n for n in self.workloads.names if self.workloads.find(n) is not None])
@@ -280,7 +291,11 @@ class LiveCluster:
                 self._preemption.take_over()
 
     def reloaded(self, added: Ints, updated: Ints, undone: bool) -> None:
-        """Update derived state after durable storage has added and updated these pods, or has undone any changes."""
+        """Update the derived state after durable storage has changed the cluster state.
+
+        added, updated : the rows of the pods that the storage has added and updated
+        undone         : whether the storage has undone changes, so that all quota usage must be counted again
+        """
         if self._admission is not None and undone:
             self._admission.adopt()
         elif self._admission is not None:
@@ -292,7 +307,7 @@ class LiveCluster:
         self._find_unreachable()
 
     def prepare_compaction(self, rows: RowMap) -> None:
-        """Pass the renumbering to the controllers that were created here."""
+        """Tell the controllers that were created here how the coming compaction renumbers the pod rows."""
         for controller in (self.workloads, self._admission, self._preemption):
             if controller is not None:
                 controller.prepare_compaction(rows)
@@ -351,6 +366,7 @@ class LiveCluster:
         self._find_unreachable()
 
     def _find_unreachable(self) -> None:
+        """Tell the evictor which nodes are unreachable. Without the health controllers, no node counts as such."""
         unknown = [] if self._health is None else np.flatnonzero(self._state.node_state == UNKNOWN).tolist()
         self.evictor.restore_unreachable(unknown)
 
@@ -424,7 +440,8 @@ class LiveCluster:
         """Remove a node at once. The pods of Deployments on it are deleted, and the others become pending."""
         state = self._state
         with state.lock:
-            row, now_ns = self._row(state.node_row(node_id), "node", node_id), self._clock.now()
+            row = self._row(state.node_row(node_id), "node", node_id)
+            now_ns = self._clock.now()
             self.evictor.delete(state.pods_on(row), "node removed", now_ns)
             self.evictor.forget(row)
             nominees = np.flatnonzero(state.pod_alive & (state.pod_nominated == row))
@@ -432,6 +449,7 @@ class LiveCluster:
             state.remove_node(row)
 
     def _row(self, row: int, kind: str, name: str) -> int:
+        """Return the result of a look-up of a "node" or a "pod" by name. Raises UnknownName if it is -1."""
         if row < 0:
             state = self._state
             is_node = kind == "node"

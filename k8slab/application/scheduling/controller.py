@@ -24,6 +24,7 @@ _NODE_EVENTS: Final = ("NODE_ADDED", "NODE_STATE", "NODE_UPDATED")
 _PENDING_EVENTS: Final = ("POD_ADDED", "UNBOUND")
 # Event types that can make pods with required pod affinity or hard spread schedulable.
 _TOPOLOGY_EVENTS: Final = ("BOUND", "NODE_REMOVED")
+# The number of changed nodes that `_may_fit` compares with the pods at once.
 _NODE_BLOCK: Final = 64
 # The backoff table's length. An int64 backoff has reached its maximum after this many failures.
 _BACKOFF_STEPS: Final = 64
@@ -91,6 +92,7 @@ class UnschedulablePods:
         self, rows: Ints, sequence: Ints, failures: Ints, since_ns: int | Ints, capacity_only: Mask, needs_peers: Mask
     ) -> None:
         """Append pods that failed at `since_ns`."""
+        # Join each of the six columns with its new values. An empty queue just takes the new values.
         added: Iterable[Any] = rows, sequence, failures, np.full(len(rows), since_ns), capacity_only, needs_peers
         if len(self.rows):
             columns = self.rows, self.sequence, self.failures, self.since_ns, self.capacity_only, self.needs_peers
@@ -158,10 +160,13 @@ class SchedulingController:
         self._capacity_only = capacity_only
         self.set_backoff(backoff if backoff is not None else Backoff())
         self._unschedulable = UnschedulablePods()
+        # The pods that were pending at the start. The first run takes them.
         self._initial_rows = state.pending_rows()
         self._sequence = len(self._initial_rows)
         self._attempts = 0
+        # Whether a preemption has changed the state during the current `run_once`.
         self._preempted = False
+        # The state version up to which the journal has been read. With initial pods it is 0, which makes a run due.
         self._seen_version = 0 if len(self._initial_rows) else state.version
 
     @property
@@ -197,6 +202,7 @@ class SchedulingController:
     def set_backoff(self, backoff: Backoff) -> None:
         """Use another backoff from now on."""
         self._backoff = backoff
+        # By number of failures: the duration of the backoff.
         self._backoff_ns: Ints = np.array([backoff.duration_ns(n) for n in range(_BACKOFF_STEPS)], dtype=np.int64)
 
     def retry_rules(self, down: Mask) -> RetryRules:
@@ -245,6 +251,8 @@ class SchedulingController:
             self._seen_version = version
             return
         self._preempted = False
+
+        # Collect the new pods and the unschedulable pods that are due for a retry, and try them together.
         new_rows = self._newly_pending(changes)
         if len(self._unschedulable) and any(map(_may_end_a_wait, changes)):
             self._prune_queue()
@@ -264,6 +272,7 @@ class SchedulingController:
     # -- selecting pods --------------------------------------------------------------
 
     def _can_ignore(self, changes: Iterable[Change], now_ns: int) -> bool:
+        """Return whether these changes give no pod a reason for an attempt, and no pod has timed out."""
         event_types = {change.event_type for change in changes}
         if not len(self._unschedulable):
             return event_types.isdisjoint(_PENDING_EVENTS)
@@ -292,6 +301,7 @@ class SchedulingController:
         return np.asarray(pending & ~is_terminating(state, rows))
 
     def _prune_queue(self) -> None:
+        """Drop the unschedulable pods that no longer need a node."""
         needs = self._needs_node(self._unschedulable.rows)
         if np.count_nonzero(needs) < len(needs):
             self._unschedulable.keep(needs)
@@ -313,6 +323,9 @@ class SchedulingController:
         # A nomination to node -1 clears the nomination, which releases the capacity that it reserved.
         released = any(change.event_type == "NOMINATED" and -1 in change.node_rows.tolist() for change in changes)
         has_timeouts = now_ns >= self._leftover_ns()
+
+        # If capacity may have been freed, all pods are retried. Otherwise only the pods that have timed out are, and
+        # the pods that wait for other pods. `queue` ends up with the retried pods, and the rest stay unschedulable.
         if len(changed) or released:
             self._unschedulable = UnschedulablePods()
         elif has_timeouts or (np.count_nonzero(queue.needs_peers) and _changes_topology(changes)):
@@ -322,6 +335,8 @@ class SchedulingController:
             queue.keep(retry)
         else:
             return None, None
+
+        # These two changes can help a pod on a node that is not in `changed`.
         if released or self._anti_affinity_left(changes):
             return queue, None
         may_fit = self._may_fit(queue, changed)
@@ -420,6 +435,8 @@ class SchedulingController:
         if np.count_nonzero(placed) == len(rows):
             self._bind(rows, nodes)
             return len(rows)
+
+        # Commit the batch segment by segment. After a preemption, withdraw the placements of the later segments.
         first = 0
         for stop in self._split_points(rows, placed):
             segment = slice(first, stop)
@@ -434,13 +451,17 @@ class SchedulingController:
         self._state.bind(rows, nodes, devices=devices, force=self._force)
 
     def _split_points(self, rows: Ints, placed: Mask) -> list[int]:
-        """Return the batch's split points: before the first placed pod after each possible preemptor, and the end."""
-        indices = [] if self.preempt is None else placed.nonzero()[0].tolist()
-        if not indices or indices[-1] < len(indices):  # no placed pod follows a failed one
+        """Return the indices at which a batch is cut into segments, the last being its length.
+
+        A failed pod may preempt, which invalidates the later placements. So a segment ends before the first placed pod
+        that follows a possible preemptor. For [placed, failed, failed, placed], the result is [3, 4].
+        """
+        placed_indices = [] if self.preempt is None else placed.nonzero()[0].tolist()
+        if not placed_indices or placed_indices[-1] < len(placed_indices):  # no placed pod follows a failed one
             return [len(rows)]
         # Entry k + 1 is the number of possible preemptors that failed before the k-th placed pod.
-        preemptors = [0, *(self.may_preempt(rows) & ~placed).cumsum()[indices].tolist()]
-        return [*(index for k, index in enumerate(indices) if preemptors[k + 1] > preemptors[k]), len(rows)]
+        preemptors = [0, *(self.may_preempt(rows) & ~placed).cumsum()[placed_indices].tolist()]
+        return [*(index for k, index in enumerate(placed_indices) if preemptors[k + 1] > preemptors[k]), len(rows)]
 
     def _commit(self, rows: Ints, nodes: Ints, failures: Ints, now_ns: int) -> bool:
         """Bind the placed pods and requeue the others. Return whether preemption changed the state."""
@@ -461,6 +482,7 @@ class SchedulingController:
         return preempted
 
     def _requeue(self, rows: Ints, failures: Ints, now_ns: int) -> None:
+        """Add failed pods to the unschedulable pods, and note what each waits for. See `UnschedulablePods`."""
         new = rows[failures == 1]
         if len(new):
             self._emit_failed(new, now_ns)

@@ -30,7 +30,10 @@ _CLEARS_NOMINATION: Final = ("BOUND", "FINISHED", "POD_REMOVED")
 
 @dataclass(frozen=True, eq=False)
 class _NodeCache:
-    """A copy of the nodes as last reported to the queue. `unattributed` is int64[R, N]."""
+    """A copy of the nodes as last reported to the queue.
+
+    unattributed : int64[R, N]  the usage of each node that belongs to no known pod
+    """
 
     columns: NodeColumns
     unattributed: Ints
@@ -69,16 +72,19 @@ class Informer:
         self.nominated: dict[int, int] = {}
         self._state = state
         self._queue = queue
+        # The bound pods by row, and the nodes, as last reported to the queue.
         self._bound: dict[int, PodInfo] = {}
         self._nodes: _NodeCache | None = None
         self._read_version = 0
+        # The number of unread journal entries that `record_binding` has already reported. `catch_up` skips them.
         self._own_changes = 0
 
     def catch_up(self) -> tuple[bool, list[PodInfo]]:
         """Report the changes since the last call. Return whether there were any, and the newly pending pods."""
         changes = self._state.changes(self._read_version)
         self._read_version += len(changes)
-        unread, self._own_changes = changes[self._own_changes :], 0
+        unread = changes[self._own_changes :]
+        self._own_changes = 0
         if not unread:
             return False, []
         self._track_nominations(unread)
@@ -115,9 +121,12 @@ class Informer:
 
     def _current_pods(self, rows: list[int]) -> dict[int, PodInfo | None]:
         """Return the current version of these pods; None for a pod that is neither pending nor bound."""
-        state, pod_rows = self._state, np.array(rows, dtype=np.int64)
-        columns, names = state.pod_columns(pod_rows), state.node_names
-        alive, node_rows = state.pod_alive[pod_rows], state.pod_node[pod_rows].tolist()
+        state = self._state
+        pod_rows = np.array(rows, dtype=np.int64)
+        columns = state.pod_columns(pod_rows)
+        names = state.node_names
+        alive = state.pod_alive[pod_rows]
+        node_rows = state.pod_node[pod_rows].tolist()
         pending = alive & (state.pod_phase[pod_rows] == PENDING) & (columns.leaving == 0)
         pods: dict[int, PodInfo | None] = {}
         for index, (row, node_row) in enumerate(zip(rows, node_rows, strict=True)):
@@ -131,7 +140,9 @@ class Informer:
         return pods
 
     def _pod_events(self, row: int, current: PodInfo | None) -> Iterator[Event]:
-        before, after = self._bound.get(row), current if current is not None and current.node else None
+        """Yield the events for a pod as a bound pod. A move to another node is a deletion and an addition."""
+        before = self._bound.get(row)
+        after = current if current is not None and current.node else None
         if before is not None and after is not None and before.node == after.node:
             if before != after:
                 yield PodUpdated(before, after)
@@ -170,7 +181,8 @@ class Informer:
     def _node_events(self, rows: list[int]) -> Iterator[Event]:
         if not rows:
             return
-        before, current = self._nodes, _NodeCache.from_state(self._state)
+        before = self._nodes
+        current = _NodeCache.from_state(self._state)
         self._nodes = current
         if before is None or not self.pending:
             return
@@ -195,6 +207,7 @@ class Informer:
 
 def _affected_rows(unread: Sequence[Change], kind: str) -> list[int]:
     """Return the rows of the "pods" or "nodes" that the changes affect, in order of first appearance."""
+    # An entry about nodes has the pod row -1.
     about_pods = [change for change in unread if change.pod_rows[0] >= 0]
     if kind == "pods":
         parts = [change.pod_rows for change in about_pods]

@@ -1,4 +1,10 @@
-"""The scheduler of the orchestration API, which places one pod at a time."""
+"""The scheduler of the orchestration API, which places one pod at a time.
+
+It works on `Pod` and `Node` entities in repositories. A pod is charged to a node while the node lists the pod and
+counts its requests; the `Ledger` keeps both sides in step. If the repositories are views of a columnar cluster state,
+the scheduler reads that state directly, and otherwise it builds the columns from the entities. `stored` is always the
+repository's copy of the pod, or None.
+"""
 
 from __future__ import annotations
 
@@ -130,6 +136,7 @@ class PodScheduler:
     ) -> None:
         self._ledger = Ledger(pod_repo, node_repo)
         self._policy = LEAST_USED if policy == LEAST_USED.name else as_policy(policy)
+        # The cluster state behind the repository, or None if it has none.
         self._state = state_of(node_repo)
         if self._state is not None:
             names = self._state.schema.names  # nodes join later, but cannot have other resources than these
@@ -142,9 +149,12 @@ class PodScheduler:
             numpy_decisions=check_integer(numpy_decisions, "numpy_decisions", 0),
             waits_for_kernels=numpy_decisions == 0,
         )
+        # The cached hostname label of `_node_columns`.
         self._host_names: Codes[str] = Codes.none(0)
         self._seed = seed
+        # The number of pods placed so far, which numbers the next pod's row in its columns.
         self._placed = 0
+        # The node at which a sampling policy begins its next search.
         self._search_start = 0
         self.preemption: LivePreemption | None = None
 
@@ -268,6 +278,7 @@ class PodScheduler:
             self.observer.attempted_preemption()
 
     def _place(self, pod: Pod, stored: Pod | None) -> bool:
+        """Try to place a pod, and report the attempt to the observer."""
         observer = self.observer
         if observer is None:
             return self._attempt(pod, stored)
@@ -297,6 +308,7 @@ class PodScheduler:
     def _choose_node(self, pod: Pod, stored: Pod | None) -> tuple[str | None, Decisions]:
         """Return the name of the chosen node, or None, and the complete decision."""
         nodes = self._node_columns()
+        # A pod that is placed again needs a snapshot without its own requests.
         if stored is not None and self._is_charged(stored):
             decisions = self._service.choose_on(self._snapshot(pod, stored), self._search_start)
         else:
@@ -343,6 +355,7 @@ class PodScheduler:
             snapshot = policy.snapshot(columns, pods)
             snapshot.evict(bound_row)
             return snapshot
+        # The columns do not list the pod, so only its requests are subtracted.
         requested = columns.requested.copy()
         requested[:, columns.names.row(stored.node_id)] -= columns.schema.vector(request_of(stored))
         return policy.snapshot(replace(columns, requested=np.maximum(requested, 0)), pods)

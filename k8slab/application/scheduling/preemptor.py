@@ -1,4 +1,9 @@
-"""Preemption for the scheduling controller: evict lower-priority pods so that an unschedulable pod fits."""
+"""Preemption for the scheduling controller: evict lower-priority pods so that an unschedulable pod fits.
+
+A search for victims scans the whole cluster, and most unschedulable pods cannot preempt at all. So cheaper tests come
+first, each of which can only rule pods out: the priorities, the requests (`_chances`), and the requests together with
+the static filters (`_may_help`). A nominated pod skips these tests, because it may have to lose its nomination.
+"""
 
 from __future__ import annotations
 
@@ -83,6 +88,7 @@ class Preemptor:
         self._sink = sink
         self._seed = seed
         self._namespace_of = namespace_of
+        # Whether all profiles that preempt use only rules that the kernels know.
         self._known_rules = all(
             kernel_supports(profile) for profile in policy.profiles if profile.post_filter is not None
         )
@@ -107,6 +113,8 @@ class Preemptor:
         pod_rows = pod_rows[sum(1 for _ in takewhile(self._waits_for_victims, pod_rows.tolist())) :]
         if not len(pod_rows):
             return
+
+        # `candidates` marks the pods that pass the first test, and `doubtful` the candidates that get the second too.
         chances = self._chances(pod_rows)
         if chances is None:
             candidates = doubtful = state.pod_priority[pod_rows] > self._lowest_bound_priority()
@@ -123,6 +131,7 @@ class Preemptor:
             self._preempt_each(pod_rows[tried], None if chances is None else chances[tried], now_ns)
 
     def _preempt_each(self, pod_rows: Ints, chances: Ints | None, now_ns: int) -> None:
+        """Search victims for each pod in turn, and act on the result. `chances` is the result of `_chances`."""
         state = self._state
         version = self._state.version  # the version for which `chances` is valid
         classes: list[int] = []  # the filter class of each pod, computed at the first failed search
@@ -130,6 +139,7 @@ class Preemptor:
         failed_at: dict[int, int] = {}
         for index, pod in enumerate(pod_rows.tolist()):
             node = state.pod_nominated.item(pod)
+            # A pod without a nomination (node -1) needs a chance in the current state, which earlier pods may change.
             if node < 0 and chances is not None and version != state.version:
                 version = state.version
                 chances = self._chances(pod_rows)
@@ -137,6 +147,8 @@ class Preemptor:
                 continue
             if self._waits_for_victims(pod):
                 continue
+
+            # The search is not repeated if it has failed for an equal pod in the same state.
             has_failed = node < 0 and bool(classes) and failed_at.get(classes[index]) == state.version
             selection = None if has_failed else self._search(state.pod_columns(np.array([pod])), now_ns, node)
             if selection is not None and selection.node_row >= 0:
@@ -150,7 +162,11 @@ class Preemptor:
                 state.nominate(pod, -1)
 
     def _chances(self, pod_rows: Ints) -> Ints | None:
-        """Return the result of `kernels.runtime.preemptors`, or None if requests alone cannot rule a pod out."""
+        """Return a code for each pod that tells whether its requests allow a preemption, int64[n].
+
+        NO_NODE is the lowest code, and only POSSIBLE calls for a search now; see `kernels.runtime.preemptors`. Returns
+        None if requests alone cannot rule a pod out.
+        """
         state = self._state
         finder = self._compiled_search.get(self._policy)
         if finder is None or not finder.checks_all_requests():
@@ -238,6 +254,7 @@ class Preemptor:
         False remains valid, whichever pods finish, until other pods arrive or a node changes.
         """
         priority = self._state.pod_priority[pod_rows]
+        # A pod above the lowest of these priorities could preempt one of the others once that is bound.
         possible: Mask = priority > priority.min(initial=2**31 - 1)
         possible[~possible] = self._may_help(pod_rows[~possible], emptied=True)
         return possible
@@ -256,6 +273,8 @@ class Preemptor:
         # No pod is ruled out if the policy may overfill a node, or if a bound pod holds less than it requests.
         if self._policy.may_overfill or any(item.held < 0 for spec in columns.bound_specs for item in spec.adjustments):
             return ~possible
+
+        # Group the pods that are equal in all but their requests. `first` has one pod of each group.
         bound_rows = np.flatnonzero(state.pod_node >= 0)
         pods = state.pod_columns(pod_rows)
         profiles = self._policy.profile_indices(pods)
@@ -266,6 +285,7 @@ class Preemptor:
             members = np.flatnonzero(class_id == number)
             evictable = bound_rows[state.pod_priority[bound_rows] < pods.priority[pod]]
             nodes = state.pod_node[evictable]
+            # int64[R, N]: the free capacity after all evictable pods have left.
             free = state.allocatable
             if not emptied:
                 free = free - state.requested
@@ -308,6 +328,8 @@ class Preemptor:
             with compiled_search.filtered(pod) as filtered:
                 if filtered is not None:
                     return compiled_search.find(pod, nominated, budgets, filtered)
+
+        # Without a compiled search, run the policy on a snapshot that has the pod's nomination and the budgets.
         spec = pod.spec(0)
         node = self._state.node_name(nominated) if nominated >= 0 else ""
         if spec.nominated_to != node:

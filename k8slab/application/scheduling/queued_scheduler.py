@@ -136,7 +136,9 @@ class QueuedScheduler:
         self._evict = state.remove_pods if evict is None else evict
         queue.heed(queueing_hints(self._policy, lambda: state.objects))
         self._informer = Informer(state, queue)
+        # The snapshot for the next attempts. `_shared_for` builds it, and any outside change or error discards it.
         self._shared: _SharedSnapshot | None = None
+        # The node at which a sampling policy begins its next search.
         self._search_start = 0
         # The numbers of attempts that the current and the previous shared snapshot have served.
         self._served = 0
@@ -249,6 +251,7 @@ class QueuedScheduler:
         return self._make_attempt(pod, "bound", self._state.node_names[node_row])
 
     def _on_unschedulable(self, pod: PodInfo, evaluation: Evaluation) -> Attempt:
+        """Preempt for a pod that fits no node if that is possible, and otherwise requeue it."""
         if not evaluation.alive.any():
             # No plugin rejected the pod, so no queueing hint could wake it.
             return self._on_error(pod, "no nodes available to schedule pods", "unschedulable")
@@ -261,6 +264,7 @@ class QueuedScheduler:
         except BaseException:
             self._queue.requeue_error(pod)
             raise
+        # `preemption` is the pair of the selected victims and the snapshot that their rows refer to.
         if preemption is not None and preemption[0].node_row >= 0:
             return self._preempt(pod, evaluation, *preemption)
         # A pod keeps its nomination if it may not preempt, or if its victims are still terminating.
@@ -356,6 +360,7 @@ class QueuedScheduler:
         pending = np.fromiter(self._informer.pending, dtype=np.int64, count=len(self._informer.pending))
         # One sort key: descending priority in the high 32 bits, and the row, as the order of arrival, in the low bits.
         order = pending - (self._state.pod_priority[pending].astype(np.int64) << 32)
+        # Keep this pod and the pods after it in that order, and of these the first `count`.
         later = order >= pod.row - (pod.priority << 32)
         pending = pending[later]
         order = order[later]

@@ -1,4 +1,10 @@
-"""The controller that maintains the pods of Deployments, StatefulSets, Jobs and DaemonSets."""
+"""The controller that maintains the pods of Deployments, StatefulSets, Jobs and DaemonSets.
+
+`WorkloadPods` holds the workloads and their pods, and each kind has a `Reconciler` that creates and deletes pods. This
+module decides when a workload is reconciled, and keeps the history of its templates. A workload is known by its index,
+`owner`. A draft is a template of a paused Deployment that has no ReplicaSet yet. A compaction drops the deleted pods
+from the cluster state and renumbers the other pods.
+"""
 
 from __future__ import annotations
 
@@ -56,6 +62,7 @@ class WorkloadController(WorkloadPods):
     creates_together = False
     # The backoff of each workload whose last sync was rejected. With None, freed quota is used immediately.
     _backoffs: dict[int, CreateBackoff] | None = None
+    # Set by `retry_rejected`, until the next run has scheduled the retries of the workloads in backoff.
     _quota_freed = False
     name = "workloads"
     rank: int = Rank.WORKLOADS
@@ -70,11 +77,13 @@ class WorkloadController(WorkloadPods):
     ) -> None:
         super().__init__(state, sink, on_create)
         self._add_reconcilers()
+        # The workloads to reconcile in the next run.
         self._dirty: set[int] = set()
         # The (start time, index) of each workload that has not started yet, in time order.
         self._starts: list[tuple[int, int]] = []
         # The time at which to reconcile each workload again.
         self._requeue_ns: dict[int, int] = {}
+        # The state version up to which the journal has been read.
         self._seen = state.version
         # The state's version at its last compaction, and the number of pods per workload dropped so far.
         self._journal_start = 0
@@ -180,6 +189,9 @@ class WorkloadController(WorkloadPods):
         spec = self._with_defaults(spec)
         if restart or not self._is_same_template(current, spec):
             current = self._discard_draft(owner, current)
+
+        # Find the template to make current: the latest equal one, or else a new revision. If the template does not
+        # change, `new` is the very object `current`.
         previous = self._rollouts.get(owner)
         templates = rollouts.templates_so_far(previous, current)
         matches = [template for template in templates if self._is_same_template(template, spec)]
@@ -191,6 +203,7 @@ class WorkloadController(WorkloadPods):
             self._start_rollout(owner, current, now_ns)
         elif spec.strategy != current.strategy and (rollout := self.unfinished_rollout(owner)) is not None:
             self.set_rollout(owner, replace(rollout, counts=()))  # The progress deadline starts again.
+
         if (rollout := self.unfinished_rollout(owner)) is not None:
             # A new template of a paused workload is a draft. It uses up a revision number only when it is resumed.
             if is_new and spec.strategy.paused:
@@ -300,6 +313,8 @@ class WorkloadController(WorkloadPods):
             self.emit(owner, Condition.DEADLINE_EXCEEDED, f"revision {spec.revision or 1} makes no progress", now_ns)
         if rollout.deadline_exceeded and not updated.deadline_exceeded:
             self.log_condition(owner, Condition.PROGRESS_RESUMED, f"revision {spec.revision or 1} goes on", now_ns)
+
+        # The progress can change when a pod becomes ready or available, and at the progress deadline.
         times = np.concatenate([self._state.pod_ready_ns[active], self.available_ns(owner, active)]).tolist()
         if status.state == rollouts.PROGRESSING and not updated.deadline_exceeded:
             times.append(min(updated.progress_ns + spec.strategy.deadline_ns, NEVER))
@@ -348,7 +363,7 @@ class WorkloadController(WorkloadPods):
         self.adopt()  # a Raft follower does not track pods
         self._made = list(map(max, created, self._made))
         self._pods = [rows.renumber(pods).tolist() for pods in self._pods]
-        self._members = rows.renumber(self._members[0]), self._members[1]
+        self._members = rows.renumber(self._members[0]), self._members[1]  # the pod rows and their owners
         self._dropped.update(state.pod_owner[~state.pod_alive].tolist())
 
     # -- controller interface ------------------------------------------------------------
@@ -379,12 +394,14 @@ class WorkloadController(WorkloadPods):
         self._seen = self._state.version
 
     def _schedule_retries(self, now_ns: int) -> None:
+        """Reconcile each workload in backoff at the time of its controller's next retry."""
         self._quota_freed = False
         for owner, backoff in (self._backoffs or {}).items():
             retry_ns = backoff.next_sync_ns(now_ns, self._ready_times(owner))
             self._requeue_ns[owner] = min(retry_ns, self._requeue_ns.get(owner, NEVER))
 
     def _update_backoff(self, backoffs: dict[int, CreateBackoff], owner: int, now_ns: int) -> None:
+        """Extend a workload's backoff if admission has rejected a pod in this reconciliation, and else end it."""
         if not self._was_rejected:
             backoffs.pop(owner, None)
             return
@@ -399,11 +416,12 @@ class WorkloadController(WorkloadPods):
 
     def _reconcile_due(self, now_ns: int) -> None:
         self._dirty.update(owner for owner, at_ns in self._requeue_ns.items() if at_ns <= now_ns)
-        waiting = {owner for start, owner in self._starts}
+        # A workload is not reconciled before its start time.
+        not_started = {owner for start, owner in self._starts}
         if len(self._dirty) >= max(_MANY_WORKLOADS, len(self._specs)):
             self._dirty -= self._complete_deployments()
-        due = sorted(self._dirty - waiting)
-        # Admission decides on each pod from the pods before it.
+        due = sorted(self._dirty - not_started)
+        # With admission control (`gate`), each pod depends on the pods before it, so pods are not created together.
         if self.creates_together and self.gate is None:
             self._reconcile_together(due, now_ns)
         else:
@@ -421,6 +439,7 @@ class WorkloadController(WorkloadPods):
                     missing[owner] = count
                 if count >= 0:
                     continue
+            # This workload needs its reconciler. The pods collected so far come first, which keeps the order of pods.
             self.create_together(missing)
             missing = {}
             self._reconcile(owner, now_ns)
@@ -446,6 +465,7 @@ class WorkloadController(WorkloadPods):
         return complete.difference(self._rollouts, self._requeue_ns, self._backoffs or ())
 
     def _read_journal(self) -> None:
+        """Mark the workloads that the new journal entries affect as dirty, and count the ended pods of Jobs."""
         owner_of = self._state.pod_owner
         for change in self._state.changes(self._seen):
             if change.event_type in _END_EVENTS:

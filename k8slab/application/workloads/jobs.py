@@ -1,4 +1,8 @@
-"""Reconcile Jobs: run pods until enough have succeeded, or until the Job fails."""
+"""Reconcile Jobs: run pods until enough have succeeded, or until the Job fails.
+
+An index is one of a Job's completions. With backoffLimitPerIndex, failures are counted for each index. Pods do not
+carry their index here: a failed pod passes its failure count to the next pod that is created.
+"""
 
 from __future__ import annotations
 
@@ -90,12 +94,15 @@ class Jobs(Reconciler):
         deadline_ns = rules.deadline_ns if desired > 0 else NEVER
         # With `waits_for_failure`, a terminating pod is replaced only after it has ended.
         missing = desired - len(workloads.pods(owner) if rules.waits_for_failure else active)
+
+        # After a failure, no pod is created before the backoff has ended.
         first_ns, max_ns = JOB_BACKOFF_NS
         resumes_ns = progress.failed_ns + min(first_ns * 2 ** (progress.streak - 1), max_ns) if progress.streak else 0
         if missing > 0 and resumes_ns > now_ns:
             return int(min(resumes_ns, deadline_ns))
         if missing > 0:
             rows = workloads.create(owner, workloads.admit(owner, missing, now_ns)).tolist()
+            # The new pods take over the failure counts of the indexes that wait for a retry, in order.
             progress.retries.update(zip(rows, progress.waiting, strict=False))
             del progress.waiting[: len(rows)]
         elif len(active) > desired:
@@ -141,6 +148,7 @@ class Jobs(Reconciler):
                 self._count_failure(owner, row, is_disruption=change.event_type == "LEAVING")
 
     def _count_failure(self, owner: int, row: int, *, is_disruption: bool) -> None:
+        """Count a failed pod by the Job's podFailurePolicy, and fail the Job if it has reached a limit."""
         spec = self._workloads.spec(owner)
         progress = self._progress[owner]
         rules = spec.job_rules

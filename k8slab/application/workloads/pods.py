@@ -49,6 +49,7 @@ class WorkloadPods:
     _was_rejected = False
     # The pods with lower rows existed before time 0, so a pod among them that is ready at time 0 is also available.
     existing_pods = 0
+    # The attributes to which entries are only ever added.
     _append_only = ("_numbers",)
 
     def __init__(
@@ -57,6 +58,7 @@ class WorkloadPods:
         self._state = state
         self._sink = sink
         self._on_create = on_create
+        # The lists are indexed by workload. `_numbers` maps each name to its index, and `_pods` has the pod rows.
         self._specs: list[WorkloadSpec] = []
         self._numbers: dict[str, int] = {}
         self._replicas = array("q")
@@ -66,6 +68,7 @@ class WorkloadPods:
         # The result of `members`, and the rows that are yet to be dropped from it.
         self._members: tuple[Ints, Codes32] = np.zeros(0, dtype=np.int64), np.zeros(0, dtype=np.int32)
         self._removed: list[Ints] = []
+        # By workload: why admission rejected its latest pod. `admit` removes the entry when it admits all pods.
         self._rejections: dict[int, AdmissionResult] = {}
         # Requests set by a vertical autoscaler. The spec keeps the original requests.
         self._request_overrides: dict[int, Ints] = {}
@@ -190,6 +193,7 @@ class WorkloadPods:
         wait_ns = spec.strategy.min_ready_ns
         if not wait_ns and (spec.startup_ns or self.unfinished_rollout(owner) is None):
             return np.asarray(ready_ns)
+        # A ready pod has to wait, unless it was ready before time 0.
         waits = (ready_ns < NEVER) & ((rows >= self.existing_pods) | (ready_ns > 0))
         if not wait_ns:
             # Without minReadySeconds and a startup time, a rollout would take no time, so its new pods wait.
@@ -235,6 +239,7 @@ class WorkloadPods:
             costs = [deletion_cost(labels[index] if labels else None) for index in range(len(rows))]
             positions = {name: position for position, name in enumerate(spec.by_age)}
             ages = [positions.get(state.pod_name(row), -1) for row in rows.tolist()]
+        # Most important first. The pod with the lowest key is deleted first, and False is lower than True.
         keys: list[Any] = [
             nodes >= 0,
             state.pod_phase[rows] != PENDING,
@@ -283,6 +288,7 @@ class WorkloadPods:
     def _with_defaults(self, spec: WorkloadSpec) -> WorkloadSpec:
         if self.gate is None:
             return spec
+        # A check for 0 pods only applies the defaults of the namespace's limit ranges.
         request = self.gate.check_create(spec.namespace, spec.request, spec.priority, 0, spec.spec.limits).request
         if request is spec.request or (request == spec.request).all():
             return spec
@@ -346,10 +352,11 @@ class WorkloadPods:
                 first += count
 
     def reserve(self, owners: Ints) -> Ints:
-        """Reserve a row for the next pod of each of these Jobs or Deployments, and return the rows.
+        """Reserve a row for one new pod for each entry of `owners`, a Job or a Deployment, and return the rows.
 
-        `on_create` is not called.
+        The pods have not arrived yet: the caller lets them arrive in the state. `on_create` is not called.
         """
+        # `index` has each new pod's position in `distinct`. Values are read once for each workload and then expanded.
         distinct, index = np.unique(owners, return_inverse=True)
         specs = [self._specs[owner] for owner in distinct.tolist()]
         labels = [spec.pod_labels([0]) for spec in specs]
@@ -368,8 +375,12 @@ class WorkloadPods:
             tolerations=Codes.of(spec.tolerations for spec in specs).take(index),
             priority=np.array([spec.priority for spec in specs])[index],
             labels={
-                key: Codes.of(of_job[key][0] if key in of_job else None for of_job in labels).take(index)
-                for key in {key: None for of_job in labels for key in of_job}  # all keys, in order of appearance
+                key: Codes.of(
+                    workload_labels[key][0] if key in workload_labels else None for workload_labels in labels
+                ).take(index)
+                for key in {
+                    key: None for workload_labels in labels for key in workload_labels
+                }  # all keys, in order of appearance
             },
             specs=Codes.of(None if spec.spec == PLAIN else spec.spec for spec in specs).take(index),
             owner=owners,

@@ -149,6 +149,7 @@ def _earlier_files(folder: Path) -> Sequence[str]:
         return [*indexed, REPORT]
     if manifest.get("kind") == "replay":
         return [*indexed, *REPLAY_FILES, EXPLORER, REMEDIES]
+    # Any other result is that of a simulation, whose tables can have several formats.
     suffixes = [suffix for suffix in (".csv", ".csv.gz", ".parquet") if (folder / f"summary{suffix}").exists()]
     store = "store" in manifest
     jobs = [f"jobs{suffix}" for suffix in suffixes if "queue" in manifest]

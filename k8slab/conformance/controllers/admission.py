@@ -1,4 +1,8 @@
-"""Adapters for quota_cases: ResourceQuota and LimitRange."""
+"""Adapters for quota_cases: ResourceQuota and LimitRange.
+
+Each adapter turns a recorded case into a call of the domain code, and returns the result in the recorded form. `KINDS`
+has the adapter for each kind of case.
+"""
 
 from __future__ import annotations
 
@@ -234,6 +238,7 @@ def _limit_admission(case: Json) -> Json:
     # The case holds the pod as the plugin receives it, with API defaults already applied.
     pod = _pod({**case["pod"], "deletion_timestamp_s_ago": 0 if case["terminating"] else None})
     items = [_item(limit) for limit in case["limits"]]
+    # The second item of the result is the list of violations.
     return {"admitted": not admit_pod(pod, items, case["operation"], case["subresource"])[1]}
 
 

@@ -1,4 +1,9 @@
-"""Adapters for clusterautoscaler_cases: estimator, limits, expanders and scale-down."""
+"""Adapters for clusterautoscaler_cases: estimator, limits, expanders and scale-down.
+
+Each adapter turns a recorded case into a call of the domain code, and returns the result in the recorded form. `KINDS`
+has the adapter for each kind of case. Fields that a case omits get Kubernetes' defaults, such as 110 pods per node and
+a grace period of 30 s.
+"""
 
 from __future__ import annotations
 
@@ -105,6 +110,7 @@ def _limiter(case: Json) -> Json:
     ]
     limiter = EstimationLimiter(thresholds)
     now_ns = ns(case["elapsed_at_start_s"])
+    # Each operation is a reset, or the answer that the limiter must give to a request for one more node.
     for number, operation in enumerate(case["operations"]):
         if operation == "reset":
             limiter.start(now_ns)
@@ -233,6 +239,7 @@ def _eligibility(case: Json) -> Json:
         case["scale_down_unready_enabled"],
         IgnoredPods(daemon_sets=case["ignore_daemonsets"]),
     )
+    # The pods of a case all run on the first node whose name starts with "regular".
     node_with_pods = next((record["name"] for record in case["nodes"] if record["name"].startswith("regular")), "")
     result = {}
     for record in case["nodes"]:
@@ -278,6 +285,7 @@ def _unremovable_reason(case: Json) -> Json:
 
 def _deletion_budget(case: Json) -> Json:
     targets = case["atomic_target_sizes"]
+    # A range is (group, first node number, end). The ranges of a group add up to its registered nodes.
     all_ranges = [*case["empty"], *case["drain"], *case["other_nodes"]]
     atomic = {
         name: AtomicGroup(size, sum(end - first for group, first, end in all_ranges if group == name))

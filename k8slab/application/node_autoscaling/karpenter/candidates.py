@@ -1,4 +1,10 @@
-"""Find Karpenter's disruption candidates, and record why other nodes are blocked."""
+"""Find Karpenter's disruption candidates, and record why other nodes are blocked.
+
+A candidate is a node of a pool that Karpenter may delete or replace now. Each scan calls `CandidateFinder.find` first.
+The other queries of the scan add to its `blocked` and `next_change_ns`, and reuse its counts. A node is settling while
+its pool's `consolidate_after` has not passed since its last pod event. "Budget" means a pool's limit on disrupted nodes
+in `allowed` and `_active_budgets`, and a PodDisruptionBudget elsewhere.
+"""
 
 from __future__ import annotations
 
@@ -90,6 +96,7 @@ class CandidateFinder:
         self._marked = marked
         self._starts = starts
         self._version = state.version
+        # By node row: the time of its last pod event, the end of its protection by `nominate`, and when it joined.
         self._last_event_ns: Ints = np.zeros(state.node_count, dtype=np.int64)
         self._nominated_until_ns: Ints = self._last_event_ns.copy()
         self._joined_ns: Ints = self._last_event_ns.copy()
@@ -98,6 +105,7 @@ class CandidateFinder:
         self._pool = self._group
         # The last entry is for the group -1 of an unmanaged node.
         self._pool_of_group = np.append(offerings.pool, -1)
+        # By pool: its budgets, and whether the schedule of each is active. This holds until `_active_until_ns`.
         self._active: list[tuple[ActiveBudget, ...]] = []
         self._active_until_ns = 0
         self._consolidate_after_ns = np.array([pool.consolidate_after_ns for pool in pools], dtype=np.int64)
@@ -105,6 +113,7 @@ class CandidateFinder:
         self._consolidates = np.array([pool.consolidation != WHEN_EMPTY for pool in pools], dtype=np.bool_)
         # The blocked nodes of the last `find`, by row, with the reason.
         self.blocked: dict[int, str] = {}
+        # When the results of this scan can change without an event. `find` sets it, and the other queries lower it.
         self.next_change_ns = NEVER
         # By pool: the node count, and the count of disrupted or unready nodes. Cached until the next `find`.
         self._cached_counts: tuple[list[int], list[int]] | None = None
@@ -213,6 +222,7 @@ class CandidateFinder:
         return np.asarray(nodes[(settled_ns > now_ns) & (settled_ns != NEVER)])
 
     def _expect_change(self, times_ns: Ints, now_ns: int) -> None:
+        """Lower `next_change_ns` to the first of these times that is in the future."""
         self.next_change_ns = min(self.next_change_ns, int(times_ns[times_ns > now_ns].min(initial=NEVER)))
 
     def _block_by_label(self, excluded: Mask) -> Mask:
@@ -254,6 +264,7 @@ class CandidateFinder:
         """Yield each subset of `nodes` on which disruption budgets prevent an eviction, with the reason."""
         rows, node_index = self._pods.pods_on(nodes)
         evicted = (self._pods.statuses(rows) == MOVES) & ~self._pods.is_exempt_from_drains(rows)
+        # From here on, `rows` has the pods that a drain would evict, and `nodes` the node of each of these pods.
         rows = rows[evicted]
         nodes = nodes[node_index[evicted]]
         state = self._state
@@ -270,6 +281,7 @@ class CandidateFinder:
                 # A pod that becomes ready can raise the budget without an event.
                 self._expect_change(state.pod_ready_ns[self._budgets.members(number)], now_ns)
                 yield np.unique(nodes[covered]), f"pdb {budget.name} prevents pod evictions"
+        # By index in `rows`: the number of budgets that cover the pod.
         budget_counts = np.bincount(np.fromiter(chain.from_iterable(pods_by_budget.values()), dtype=np.int64))
         # The eviction API rejects a pod with several budgets, whatever they allow.
         for index in np.flatnonzero(budget_counts > 1).tolist():
@@ -296,6 +308,7 @@ class CandidateFinder:
         """Return the nodes to remove from a pool: first the empty nodes, and last the nodes with a blocking pod."""
         nodes = self._as_candidates(np.flatnonzero(self._managed() & ~self._marked() & (self._pool == pool)))
         is_blocked = self._pods.node_costs().is_blocked[nodes.rows]
+        # `lexsort` sorts by its last key first, and False sorts before True.
         return nodes.take(np.lexsort((nodes.cost, ~nodes.empty, is_blocked))[:count])
 
     def consolidatable(self, candidates: Candidates) -> Candidates:
@@ -322,6 +335,7 @@ class CandidateFinder:
         return self._allowed[reason]
 
     def _count(self) -> tuple[list[int], list[int]]:
+        """Return two lists by pool: the number of nodes, and the number of marked or unready nodes."""
         state = self._state
         nodes, disrupted = kernels.disruption.count_by_pool(
             self._pool, state.node_alive, self._marked(), state.node_state, _IS_UNREADY, len(self._pools)
@@ -332,6 +346,7 @@ class CandidateFinder:
         """Return the budgets of each pool, and lower `next_change_ns` to the next change in their schedules."""
         if self._active_until_ns <= now_ns:
             now = self._starts + timedelta(microseconds=now_ns // 1000)
+            # By budget: whether it is active now, and the date at which that changes, or None.
             activity = {budget: budget.active_until(now) for pool in self._pools for budget in pool.budgets}
             self._active = [
                 tuple(ActiveBudget(rule, activity[rule][0]) for rule in pool.budgets) for pool in self._pools

@@ -1,4 +1,10 @@
-"""NodeClaims in a scheduling snapshot. A claim has one host in each topology domain that its pods still allow."""
+"""NodeClaims in a scheduling snapshot. A claim has one host in each topology domain that its pods still allow.
+
+A NodeClaim is a node to launch whose instance type and zone are still open. Filter plugins know only concrete nodes, so
+the snapshot stands in for a claim with several nodes, called its hosts. A selector class is a set of pods that all
+label selectors treat alike. A layout numbers the values of a topology key: `layout.slot` has each node's number, or 0
+if the node does not count.
+"""
 
 from __future__ import annotations
 
@@ -46,10 +52,11 @@ class ClaimHosts:
         if self._snapshot.placements is None or not options.any():
             return options
         for count in self._counts_read_by(int(self._snapshot.incoming.selector_class[pod])):
+            # An affinity is unmatched if no pod matches it yet. Its first pod then chooses the domain.
             if count.key != HOSTNAME and (count.is_spread or not count.counter.counts.any()):
-                values = count.layout.slot[hosts]
-                emptiest = values[options][count.counter.counts[values[options]].argmin()]
-                options = options & (values == emptiest)
+                slot_of_option = count.layout.slot[hosts]
+                emptiest = slot_of_option[options][count.counter.counts[slot_of_option[options]].argmin()]
+                options = options & (slot_of_option == emptiest)
         return options
 
     def assume(self, pod: int, hosts: Ints) -> None:
@@ -59,6 +66,8 @@ class ClaimHosts:
         for affinity and spread.
         """
         snapshot = self._snapshot
+        # Adding the pod to each host counts it once per host. That is right for anti-affinity only, so the counts for
+        # affinity and spread are computed beforehand and written back at the end.
         corrected = self._after_adding(pod, hosts) if len(hosts) > 1 and snapshot.placements is not None else {}
         snapshot.assume(pod, int(hosts[0]))
         for host in hosts[1:].tolist():
@@ -72,6 +81,7 @@ class ClaimHosts:
         result = {}
         for count in self._counts_of_class[pod_class]:
             counts = result[count.counter] = count.counter.counts.copy()
+            # The pod counts only if its domain is certain. It then counts once in each slot of its hosts.
             if count.key == HOSTNAME or len(np.unique(count.layout.slot[hosts])) == 1:
                 slots = count.counter.layout.slot[hosts]
                 counts[np.unique(slots[slots > 0])] += count.counter.gain.get(pod_class, 0)
@@ -82,6 +92,7 @@ class ClaimHosts:
         """By selector class, the counts that its pods change and that a pod to schedule reads."""
         read = (count for reader in self._snapshot.incoming_classes for count in self._counts_read_by(reader))
         by_class = defaultdict(list)
+        # Visit each counter once. `trial_gain` has the selector classes whose pods the counter counts.
         for count in {count.counter: count for count in read}.values():
             for pod_class in count.counter.trial_gain:
                 by_class[pod_class].append(count)

@@ -1,4 +1,13 @@
-"""The Karpenter controller, which provisions nodes for batches of pending pods and disrupts nodes to lower cost."""
+"""The Karpenter controller, which provisions nodes for batches of pending pods and disrupts nodes to lower cost.
+
+The controller runs two loops. The provisioning loop collects pods in a batch window, and launches nodes for them when
+the window closes. The disruption loop scans the nodes at a fixed interval for a command that deletes or replaces some
+of them. It validates the command after a delay, marks the nodes for deletion, launches the replacements, and drains the
+marked nodes once the replacements have joined.
+
+An option is one way to launch a node: an instance type in a zone, with a capacity type. Each option is a node group of
+the provider. A static pool keeps a fixed number of nodes, whatever the pods need.
+"""
 
 from __future__ import annotations
 
@@ -162,6 +171,7 @@ class Karpenter:
         self._unschedulable = unschedulable
         self._pools = tuple(pools)
         self._max_ages_ns = [pool.expire_after_ns for pool in pools]
+        # Whether a setting is in use that fast-forwarding does not support.
         self._unsupported = SCANS.unsupported([config, *pools, *provider.groups])
         self._pods = pods
         self._budgets = budgets
@@ -200,15 +210,21 @@ class Karpenter:
             state, provider, simulator, self._launcher, self._finder, self._recorder, offerings, config.max_ns
         )
         self._window = BatchWindow(config.idle_ns, config.max_ns)
+        # The copy of the batch window that a fast-forward interval updates. `scan_schedule` makes it, and `skip_scans`
+        # reads it back.
         self._batches = NO_BATCH_WINDOW
+        # The last result of `unschedulable`. Callers of `_read_pending` first compare by identity, which is cheap.
         self._known_pending: Ints = np.zeros(0, dtype=np.int64)
+        # Whether a pod has become unschedulable since the batch window was last triggered.
         self._has_new_pods = False
         # Whether nodes marked for deletion had pods to reschedule at the last batch.
         self._has_draining_pods = False
         self._loop = _DisruptionState(config.poll_ns)
         self._set_timer()
+        # The state version and the provider's groups as `run_once` last read them.
         self._version = state.version
         self._groups = provider.groups
+        # The spot nodes whose interruption warnings the next `run_once` has to handle.
         self._interrupted: list[int] = []
         # When each option was avoided because of an interruption.
         self.avoided: list[Backoff] = []
@@ -264,9 +280,11 @@ class Karpenter:
             return None
         config = self._config
         window = self._window
+        # The compiled loop takes -1 for a window that is not open.
         opened_ns = -1 if window.opened_ns is None else window.opened_ns
         times = np.array([opened_ns, window.last_ns], dtype=np.int64)
         self._batches = BatchingWindow(config.idle_ns, config.max_ns, config.retry_ns, times)
+        # The interval ends at the next scan, poll of a drain, launch timeout, or retry for the pods of draining nodes.
         ends = (
             self._loop.next_ns,
             self._termination.next_ns(now_ns),
@@ -274,6 +292,7 @@ class Karpenter:
             self._next_retry_ns() if self._has_draining_pods else NEVER,
         )
         next_ns = NEVER if due_ns is None else due_ns
+        # Karpenter has no periodic scans to skip, so the schedule has no period and no utilization thresholds.
         return ScanSchedule(next_ns, 0, min(ends), NO_SCANS.threshold, NO_SCANS.resources, self._batches)
 
     def skip_scans(self, before_ns: int) -> None:
@@ -305,6 +324,8 @@ class Karpenter:
         if self._has_new_pods or self._next_retry_ns() <= now_ns:
             self._trigger(now_ns)
         self._proceed(now_ns)
+
+        # Provision nodes if the batch window has closed, and then run the disruption loop if it is due.
         closes_ns = self._window.closes_ns
         if closes_ns is not None and closes_ns <= now_ns:
             self._window.close()
@@ -324,6 +345,7 @@ class Karpenter:
             self._loop.until_ns = 0
 
     def _read_pending(self, rows: Ints) -> None:
+        """Store the unschedulable pods, and note whether any of them is new."""
         known = self._known_pending
         self._known_pending = rows
         if rows.tobytes() != known.tobytes():
@@ -331,6 +353,7 @@ class Karpenter:
             self._set_timer()
 
     def _trigger(self, now_ns: int) -> None:
+        """Open a batch window, or extend the open window."""
         self._window.trigger(now_ns)
         self._has_new_pods = False
 
@@ -348,6 +371,7 @@ class Karpenter:
     # -- node replacement and termination ------------------------------------------------------
 
     def _proceed(self, now_ns: int) -> None:
+        """Abandon late launches, continue or roll back the commands that await replacements, and advance drains."""
         for group in self._launcher.abandon_timed_out(now_ns):
             self._recorder.timed_out(group, now_ns)
         for replacement in self._loop.replacing.copy():
@@ -379,6 +403,7 @@ class Karpenter:
     # -- disruption ----------------------------------------------------------------------------
 
     def _disrupt(self, now_ns: int) -> None:
+        """Run one step of the disruption loop: validate and execute the waiting command, and search for the next."""
         self._expire(now_ns)
         self._keep_replicas(now_ns)
         loop = self._loop
@@ -387,6 +412,7 @@ class Karpenter:
             loop.command = None
             validated = self._disruption.validate(command, self._launcher.usable(now_ns), now_ns)
             if validated is None:
+                # Only a command that is executed gets a number.
                 self._recorder.command(-1, command, "invalid", "not so any more when looked at again", now_ns)
             # As upstream: restart from the first method after executing a command, else try the next method.
             loop.method = 0 if validated is not None and self._execute(validated, now_ns) else loop.method + 1
@@ -404,6 +430,7 @@ class Karpenter:
         key = (self._state.version, sum(self._provider.upcoming().tolist()))
         if key == loop.no_op_key and now_ns < loop.until_ns:
             return None
+        # `fruitless` remembers the consolidation methods that found nothing, until a change or a timeout.
         fruitless = self._disruption.fruitless
         fruitless.update(key, now_ns)
         usable = self._launcher.usable(now_ns)
@@ -476,16 +503,19 @@ class Karpenter:
                 continue
             in_pool = self._offerings.pool == number
             groups = self._provider.group_of()
+            # `total` includes the upcoming nodes, and `running` leaves out the nodes that are marked for deletion.
             total = int(self._node_index.sizes()[in_pool].sum())
             running = total - int(in_pool[groups[self._termination.marked() & self._state.node_alive]].sum())
             if running > pool.replicas:
                 surplus = self._finder.least_costly(number, running - pool.replicas)
                 self._force_removal(surplus, "static deprovisioning", "Deprovisioned", now_ns)
             else:
-                room = int(pool.limits[self._state.schema.index(PODS)]) - total
-                self._provisioner.add_static_nodes(number, min(pool.replicas - running, room), now_ns)
+                # A pool's limit on nodes is stored in place of its limit on pods.
+                below_limit = int(pool.limits[self._state.schema.index(PODS)]) - total
+                self._provisioner.add_static_nodes(number, min(pool.replicas - running, below_limit), now_ns)
 
     def _force_removal(self, nodes: Candidates, method: str, reason: str, now_ns: int) -> None:
+        """Start to drain nodes at once, without a simulation, a validation or a replacement."""
         if not len(nodes.rows):
             return
         self._loop.command_count += 1

@@ -1,6 +1,12 @@
 """Karpenter's disruption methods: emptiness, drift, multi-node consolidation and single-node consolidation.
 
 The methods are tried in this order, and produce one command at a time.
+
+A scan calls `find_candidates` and then `propose`. The controller later passes the command to `validate`. Consolidation
+simulates the removal of candidates: their pods must fit on the other nodes and at most one cheaper new node (a claim).
+Each simulation also includes the unplaced pods, which are pending or on nodes that are marked for deletion. A settling
+node is one whose `consolidateAfter` has not passed since its last pod event. `usable`, bool[G], always marks the launch
+options that are available now.
 """
 
 from __future__ import annotations
@@ -70,6 +76,7 @@ _KEEP_REASONS: Final = {
 }
 # With more candidates, building an input for all of them costs more than the multi-node search saves by sharing it.
 _MAX_SHARED_CANDIDATES: Final = 300
+# The candidate index of an unplaced pod.
 _NO_CANDIDATE: Final = np.array([-1])
 _BUDGET_EXHAUSTED: Final = "the pool's disruption budget allows none now"
 _NEEDS_SETTLING: Final = "its pods would need a node whose consolidateAfter has not passed"
@@ -131,11 +138,15 @@ class DisruptionPlanner:
         self._unplaced = unplaced
         self._spot_to_spot = spot_to_spot
         self._reasons = reasons
+        # The consolidation methods whose last full search found nothing. The controller expires the entries.
         self.fruitless = FruitlessSearches()
+        # The time of the current scan or validation. `_find` sets it, and clears the two caches below.
         self._scan_ns = 0
+        # The settling nodes, as of the last `_consolidation_input`.
         self._settling: set[int] = set()
         self._cached_unplaced: tuple[Ints, Ints] | None = None
         self._cached_input: tuple[SimulationInput, Ints] | None = None
+        # By outcome code of the single-node search: the ID of the reason for keeping the node.
         self._reason_ids = np.array(
             [reasons.intern(_KEEP_REASONS.get(outcome, "")) for outcome in range(max(_KEEP_REASONS) + 1)]
         )
@@ -153,6 +164,7 @@ class DisruptionPlanner:
             self._reasons.record(np.array([*blocked]), np.array([*map(self._reasons.intern, blocked.values())]))
 
     def _find(self, now_ns: int, among: Ints | None = None) -> Candidates:
+        """Start a scan or a validation, and return the candidates among these nodes, by default among all."""
         self._scan_ns = now_ns
         self._cached_unplaced = self._cached_input = None
         return self._finder.find(now_ns, among)
@@ -165,15 +177,20 @@ class DisruptionPlanner:
             return command
         if DRIFT in methods and (command := self._drift(usable, now_ns)):
             return command
+
+        # `methods` is a tail of METHODS, so without SINGLE it has no consolidation at all.
         nodes = self._finder.consolidatable(candidates)
         if SINGLE not in methods or not len(nodes.rows):
             return None
         allowed = self._finder.allowed(METHOD_REASONS[SINGLE], now_ns)
+        # Single-node consolidation takes turns among the pools, and skips the pools whose budget is used up.
         singles = nodes.take(interleave_pools(nodes.pool)) if len(self._pools) > 1 else nodes
         without_budget = singles.rows[:0]
         if not all(allowed.values()):
-            is_open = np.array([*allowed.values()], dtype=np.bool_)[singles.pool]
-            singles, without_budget = singles.where(is_open), singles.rows[~is_open]
+            has_budget = np.array([*allowed.values()], dtype=np.bool_)[singles.pool]
+            singles, without_budget = singles.where(has_budget), singles.rows[~has_budget]
+
+        # `_within_budgets` returns the same object if the budgets exclude no candidate.
         if MULTI in methods and len((chosen := self._within_budgets(nodes, allowed)).rows):
             command = self._multi_node(chosen, singles, usable)
             if self._is_accepted(MULTI, command, has_tried_all=chosen is nodes):
@@ -323,9 +340,15 @@ class DisruptionPlanner:
         return self._cached_input
 
     def _multi_node(self, candidates: Candidates, singles: Candidates, usable: Mask) -> DisruptionCommand | None:
+        """Return the command for the longest prefix of the candidates that a binary search can consolidate, or None.
+
+        singles : the candidates of single-node consolidation, whose simulation input is shared if it is not too large
+        """
         count = min(len(candidates.rows), MAX_CONSOLIDATION_NODES)
         if count < 2:
             return None
+
+        # `position` has, for each pod of the input, the index of its node in `candidates`, or -1 for an unplaced pod.
         if len(singles.rows) > _MAX_SHARED_CANDIDATES:
             inputs, position = self._consolidation_input(candidates.take(slice(count)), usable)
         elif len(self._pools) == 1:  # The candidates are the first of `singles`.
@@ -337,6 +360,7 @@ class DisruptionPlanner:
             of_node[candidates.rows[:count]] = np.arange(count)
             position = np.where(node_index < 0, -1, of_node[singles.rows[node_index]])
 
+        # Sort the pods once. Each attempt then selects the unplaced pods and the pods of its prefix.
         queue = inputs.queue((position < count).nonzero()[0])
         position = position[queue]
 
@@ -347,17 +371,21 @@ class DisruptionPlanner:
         return largest_prefix(count, attempt)
 
     def _single_node(self, candidates: Candidates, usable: Mask) -> DisruptionCommand | None:
+        """Return the command for the first candidate that can be deleted or replaced on its own, or None."""
         inputs, node_index = self._scan_input(candidates, usable)
         search = SingleNodeSearch.create(inputs, candidates.rows, candidates.price, node_index)
         begin = 0
         count = len(candidates.rows)
         command = None
+        # The search stops at each candidate whose pods fit elsewhere, and continues if `_command` rejects it.
         while command is None and begin < count:
             begin = self._simulator.find_consolidatable(inputs, search, begin)
             if begin < count and (result := self._simulator.found_removal(inputs, search, begin)):
                 command = self._command(SINGLE, candidates.take(slice(begin, begin + 1)), result)
             begin += 1
-        if command is None or SINGLE in self.fruitless.methods:  # Otherwise the scan reports no reasons.
+        # A scan reports reasons only if it ends without a command. `_is_accepted` drops a fruitless method's command.
+        if command is None or SINGLE in self.fruitless.methods:
+            # The outcome codes that keep a node are the highest codes.
             (kept,) = (search.outcome >= min(_KEEP_REASONS)).nonzero()
             self._reasons.record(candidates.rows[kept], self._reason_ids.take(search.outcome[kept]))
         return command
@@ -427,5 +455,6 @@ class DisruptionPlanner:
         return True
 
     def _record_reason(self, nodes: Candidates, reason: str) -> None:
+        """Record why a single node is kept. The failure of several nodes together is no reason for any one of them."""
         if len(nodes.rows) == 1:
             self._reasons.record(nodes.rows, reason)

@@ -36,6 +36,7 @@ class ClaimDomains(NamedTuple):
         for row, key in enumerate(keys):
             if key not in (HOSTNAME, EACH_NODE):
                 values = [template.labels.get(key) for template in self.templates]
+                # The code of a value is the index of the first domain that has it.
                 codes[row] = [values.index(value) for value in values]
         return codes
 
@@ -46,20 +47,22 @@ def claim_domains(
     """Group the options by pool, by these topology keys and, if a pod has claims, by what their `index` depends on."""
     if index is not None:
         keys |= index.topology_keys() - {HOSTNAME}
-    values = [
+    # Each option gets a signature, and the options with equal signatures form a domain. The signature has the pool,
+    # the attach limits and devices of the instance type (None without an index), and the value of each key.
+    signatures = [
         (pool, index and index.equipment(template.labels.get(INSTANCE_TYPE, "")), *map(template.labels.get, keys))
         for pool, template in zip(pools.tolist(), templates, strict=True)
     ]
-    distinct = list(dict.fromkeys(values))
+    distinct = list(dict.fromkeys(signatures))
     empty_nodes = []
     for domain in distinct:
-        members = [template for template, other in zip(templates, values, strict=True) if other == domain]
+        members = [template for template, other in zip(templates, signatures, strict=True) if other == domain]
         # The domain's empty node has only the labels that all options in the domain share.
         shared = set.intersection(*(set(template.labels.items()) for template in members))
         if index is not None:  # the instance type tells which attach limits and devices the members have
             shared |= {label for label in members[0].labels.items() if label[0] == INSTANCE_TYPE}
         empty_nodes.append(replace(members[0], labels=dict(sorted(shared))))
-    return ClaimDomains(np.array([distinct.index(domain) for domain in values], dtype=np.int64), empty_nodes)
+    return ClaimDomains(np.array([distinct.index(domain) for domain in signatures], dtype=np.int64), empty_nodes)
 
 
 @cached_by_identity

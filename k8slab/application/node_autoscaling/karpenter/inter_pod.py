@@ -1,7 +1,12 @@
-"""Karpenter's compiled simulations of pods with inter-pod constraints or preferences, on resident tables.
+"""Karpenter's compiled simulations of pods with inter-pod constraints or preferences.
 
-The tables follow the cluster state. For each simulation input, the marked nodes are removed from the tables, and the
-upcoming nodes and a few empty nodes are added. These changes are undone when the next input comes.
+The kernels work on tables of nodes and of pod counts, which `TableCache` keeps up to date with the cluster state. For
+each simulation input, the nodes that are marked for deletion are removed from the tables, and the upcoming nodes and a
+few empty nodes are added. These changes are undone when the next input comes.
+
+A host is a node row of the tables. A NodeClaim, which is a node to launch, has one empty host in each topology domain.
+"Claim" alone means a NodeClaim in `max_claims`, `claim_options` and `claims`, but a pod's volume claim or resource
+claim in `with_claims` and `_claim_filters`. A pod's relaxation steps are its versions with fewer and fewer preferences.
 """
 
 from __future__ import annotations
@@ -45,7 +50,7 @@ class _Encoding(NamedTuple):
 
     steps       : the relaxation steps of the pods
     hosts       : the rows in `tables` of the nodes and of the claims' hosts
-    tables      : the resident tables
+    tables      : the tables of the cluster, with the changes for this input
     possible    : `tables` with counts of its own, which are 0
     with_claims : bool[P]  the pods that have volumes or resource claims
     volumes     : the hosts that bound volumes allow; None if no pod has claims
@@ -79,7 +84,9 @@ class CompiledSimulator:
         self._relaxation = relaxation
         self._claim_filters = [item for item in policy.filters if type(item) in CLAIM_FILTERS]
         self._cache = TableCache(replace(policy, filters=(NodeResourcesFit(), *policy.filters)), state)
+        # The relaxation steps for the current tables. `_encode` replaces it when the cache has built new tables.
         self._steps: StepTable | None = None
+        # The pods of the last input, which identify that input, and its encoding. None declines the input.
         self._encoded_pods: ClaimPods | None = None
         self._encoding: _Encoding | None = None
         self._read_groups(provider.groups)
@@ -106,6 +113,7 @@ class CompiledSimulator:
         encoding = self._encoded(inputs, marked)
         while encoding is not None:
             result = self._schedule(encoding, inputs, queue, closed, strict=strict, max_claims=max_claims)
+            # The first item is the claim count or a failure code. If the claims ran out of hosts, retry with more.
             if result is None or result[0] != TOO_FEW_HOSTS:
                 return result
             encoding = self._encoding = self._encode(inputs, marked, HOST_GROWTH * len(encoding.hosts.new))
@@ -123,10 +131,12 @@ class CompiledSimulator:
     ) -> tuple[int, Ints, Mask] | None:
         from k8slab.kernels.node_autoscaling.node_claims_inter_pod import schedule_with_constraints
 
+        # The kernel supports only bound volumes, and only with at most one NodeClaim.
         with_claims = queue[encoding.with_claims[queue]]
         volumes = encoding.volumes if len(with_claims) else None
         if len(with_claims) and (volumes is None or max_claims > 1 or self._needs_ledger(inputs.rows[with_claims])):
             return None
+        # `by_volumes` is each pod's row in a table of allowed hosts, and that table. Row 0 allows every host.
         if volumes is None:
             by_volumes = np.zeros(len(inputs.rows), dtype=np.int64), np.ones_like(encoding.tables.present)[None]
         else:
@@ -150,8 +160,10 @@ class CompiledSimulator:
             claim_options,
         )
         if volumes is not None:
-            # Check each host that the claim may get. Without a claim, check the nodes once.
+            # The kernel does not count the volumes that it adds, so check the attach limits now: once for each host
+            # that the NodeClaim may get, or just once (-1) if there is no NodeClaim.
             for claim_host in {*hosts.new[0, hosts.domain[claim_options[0]]].tolist()} or {-1}:
+                # By target: the hosts of the nodes, then the NodeClaim's host, and last -1 for an unplaced pod.
                 host_of = np.append(hosts.of_node, [claim_host, -1])
                 if not volumes.stay_within_limits(with_claims, host_of[target[with_claims]]):
                     return None
@@ -168,9 +180,12 @@ class CompiledSimulator:
         encoding = self._encoded(inputs, marked)
         if encoding is None:
             return begin
+        # By pod: whether the kernel cannot handle it. If every simulation includes such a pod, nothing is searched.
         stops = skip | encoding.with_claims
         if stops[search.base].any():
             return begin
+        # `end` is the candidate that owns the first such pod from `begin` on. Candidate n owns the entries from
+        # `head[n]` up to `head[n + 1]` in `search.pods`.
         first = search.head[begin]
         (later,) = stops[search.pods[first:]].nonzero()
         end = search.head.searchsorted(first + later[0], side="right") - 1 if len(later) else len(search.nodes)
@@ -212,7 +227,7 @@ class CompiledSimulator:
         if self._groups is not self._provider.groups:  # A DaemonSet has changed.
             self._read_groups(self._provider.groups)
         if self._steps is not None:
-            self._steps.tables.undo(0)
+            self._steps.tables.undo(0)  # Undo all changes for the previous input.
         with self._cache.current(self._state.node_columns()) as tables:
             if tables is None:
                 return None
@@ -227,11 +242,15 @@ class CompiledSimulator:
     def _add_hosts(
         self, table: StepTable, steps: RelaxationSteps, inputs: SimulationInput, marked: Mask, claims: int
     ) -> _Encoding:
+        """Remove the marked nodes from the tables, add the upcoming nodes and empty hosts, and return the encoding."""
         tables = table.tables
         with_claims = table.with_claims[steps.kind]
         index = claim_ledger(tables.nodes).index if with_claims.any() else None
         keys = topology_keys(tables.nodes.bound_specs)
         domains = self._claim_domains(keys | table.topology_keys(steps), index)
+
+        # The new rows are the upcoming nodes, and then 1 + claims rounds of one empty host for each domain. `spare` has
+        # the rows of these hosts, by round and domain. Round 0 stays empty, and NodeClaims take the later rounds.
         added = [self._templates[option] for option in inputs.nodes.upcoming.tolist()]
         first = len(tables.nodes) + len(added)
         added += domains.templates * (1 + claims)

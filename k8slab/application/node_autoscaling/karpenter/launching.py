@@ -43,10 +43,12 @@ class Launcher:
         self._random = random
         self._zones = Codes.of(group.template.labels.get(ZONE, "") for group in provider.groups)
         self._registration_ns = registration_ns
+        # By option. The groups of drifted nodes are never available.
         self._unavailable_until_ns = np.where(offerings.drifted, NEVER, 0).astype(np.int64)
         limits = [NEVER] * len(offerings.kinds)
         for kind, group in zip(offerings.kind.tolist(), provider.groups, strict=True):
             limits[kind] = NEVER if group.limit is None else group.limit
+        # The most nodes of each instance type, with NEVER for no limit, and the most nodes of each option.
         self._limit = np.array(limits, dtype=np.int64)
         self._max_size = np.array([group.max_size for group in provider.groups], dtype=np.int64)
         self._min_limit = int(min(self._limit.min(), self._max_size.min()))
@@ -57,6 +59,7 @@ class Launcher:
 
     def _available(self, now_ns: int) -> Mask:
         """Return the options, bool[G], that were not recently rejected and are below their type and group limits."""
+        # While the whole cluster is smaller than every limit, the nodes need not be counted.
         if self._node_index.max_group_size() < self._min_limit:
             return self._unavailable_until_ns <= now_ns
         sizes = self._node_index.sizes()

@@ -31,12 +31,18 @@ class SortedNodeIndex:
         self._state = state
         self._provider = provider
         self._feasibility = feasibility
+        # The number of the state's node rows that `rows` has seen, and that the sorted order has seen.
         self._listed_count = self._sorted_count = 0
+        # The last result of `rows`.
         self._rows: Ints = np.zeros(0, dtype=np.int64)
+        # The cache of `sizes`: the array of rows that it last counted, and the number of these nodes in each group.
         self._counted_rows: Ints | None = None
         self._live_sizes: Ints = self._rows
+        # The sorted order: `_names` has the names, and `_by_name` the rows. `_start` has each pod class's search start.
         self._names: list[str] = []
         self._by_name = self.position = self._start = self._rows
+        # By node row: the free capacity, and whether the node accepted pods, at the last `claim_nodes`. The kernel
+        # compares with both to find the nodes that can lower a search start.
         self._free: Ints = np.zeros((0, len(state.schema)), dtype=np.int64)
         self._was_open: Mask = np.zeros(0, dtype=np.bool_)
 
@@ -106,6 +112,7 @@ class SortedNodeIndex:
             self._free,
             self._start,
         )
+        # `row` lists this many existing nodes, and then the upcoming nodes.
         ready = len(self._by_name)
         return ClaimNodes(row, ready, upcoming, is_open, self._free, on_node, feasibility.on_template, self._start)
 

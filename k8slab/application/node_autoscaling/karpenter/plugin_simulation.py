@@ -2,6 +2,11 @@
 
 It applies the rules of `kernels.node_claims` one pod at a time, using the filter plugins. A simulation with only
 built-in filters, no GPU devices and no claims other than bound volumes uses the `CompiledSimulator` instead.
+
+Each pod takes the first target that fits: an existing or upcoming node, a NodeClaim of this simulation, or a new
+NodeClaim. A NodeClaim ("claim") is a node to launch, with a set of launch options that its pods narrow. The filters
+know only concrete nodes, so a claim is represented by one empty node, a host, in each topology domain. In the array
+shapes, P counts pods, M the input's nodes, G launch options and D domains.
 """
 
 from __future__ import annotations
@@ -99,6 +104,8 @@ class RelationalSimulator:
         queue  : indices into the input's pods, in scheduling order
         marked : bool[N]  nodes that are treated as removed, with their pods
         closed : further removed nodes, as indices into the input's nodes
+        strict : fail if a pod that is not pending finds no target, or if a candidate's pod needs an upcoming node
+        max_claims : the simulation fails if it needs more claims
         """
         gpu = self._gpu_filters if self._needs_devices(inputs.rows[queue]).any() else []
         if not gpu:
@@ -147,7 +154,11 @@ class _FeasibleTargets(NamedTuple):
 
 
 class _SimulationState:
-    """The state of one simulation: existing nodes, upcoming nodes, claims and empty nodes in each domain."""
+    """The state of one simulation: existing nodes, upcoming nodes, claims and empty nodes in each domain.
+
+    Pods are numbered by their position in the queue. `target` has each pod's index in the input's nodes, or the number
+    of these nodes plus the index of its claim, or -1 while the pod is unplaced.
+    """
 
     def __init__(
         self,
@@ -162,6 +173,7 @@ class _SimulationState:
         gpu_filters: Sequence[Filter],
     ) -> None:
         self._policy = policy
+        # The filters for pods that have no volume claims or resource claims.
         self._without_claims = [item for item in policy.filters if type(item) not in CLAIM_FILTERS]
         self._nodes = nodes
         self._pods = pods
@@ -170,9 +182,11 @@ class _SimulationState:
         self._role = inputs.pods.role[queue]
         self._class = inputs.pods.pod_class[queue].tolist()
         self._request = inputs.pods.request
+        # By node of the input: its free capacity, and whether it accepts pods.
         self._free = inputs.nodes.free[inputs.nodes.row]
         self._open = inputs.nodes.is_open.copy()
         self._open[list(closed)] = False
+        # By pool: the unused part of its limits, int64[K, R].
         self._remaining = inputs.options.remaining.copy()
         upcoming = np.repeat(np.arange(len(provider.groups)), provider.upcoming()).tolist()
         self._upcoming = [
@@ -184,9 +198,11 @@ class _SimulationState:
         self._devices = SimulatedDevices(gpu_filters, nodes, self._upcoming, self._templates, pods.columns)
         keys = topology_keys(nodes.bound_specs) | topology_keys(pods.columns.specs.compact().values)
         index = claim_ledger(nodes).index if has_claims(pods.columns.specs).any() else None
+        # The domain of each launch option, and the template of each domain's empty host.
         self._domain, self._spare = claim_domains(templates, offerings.pool, keys, index)
         # The snapshot has rounds of one empty host per domain. The first round stays empty, and claims take the others.
         self._empty = len(nodes) + len(self._upcoming) + np.arange(len(self._spare))
+        # By domain: the number of rounds whose host a claim has taken.
         self._hosts_taken = np.zeros(len(self._spare), dtype=np.int64)
         # By claim: its host in each domain, int64[D], which is valid for the domains of its options.
         self._claim_hosts: list[Ints] = []
@@ -210,6 +226,7 @@ class _SimulationState:
         """Place all pods, and return the number of claims or a failure code."""
         required = (self._role != PENDING) & strict
         queue = deque(range(len(required)))
+        # The number of pods that were queued again since the last success. Once that is all of them, none can fit.
         failures = 0
         while failures < len(queue):
             pod = queue.popleft()
@@ -237,6 +254,8 @@ class _SimulationState:
         request = self._request[pod_class]
         if feasible is None:
             return UNSCHEDULABLE
+
+        # Take the first node that fits. The upcoming nodes come last, from the index `ready` on.
         fits = ((request <= 0) | (request <= self._free)).all(axis=1)
         fits &= self._devices.fit_nodes(pod)[inputs.nodes.row]
         nodes = np.flatnonzero(self._open & feasible.nodes & fits)
@@ -247,6 +266,8 @@ class _SimulationState:
             self._devices.add_to_node(pod, int(inputs.nodes.row[nodes[0]]))
             self._assume(pod, int(nodes[0]), inputs.nodes.row[nodes[:1]])
             return 0
+
+        # Otherwise join an existing claim, or else open a new claim.
         if self._try_claims(pod, feasible):
             return 0
         opened = self._new_claim_options(pod, feasible)
@@ -258,6 +279,7 @@ class _SimulationState:
         return 0
 
     def _feasible_targets(self, step: PodStep, c: int) -> _FeasibleTargets | None:
+        """Return the targets that pass the filters for a pod of class `c` at a step, or None if there can be none."""
         inputs = self._inputs
         nodes = inputs.allowed(c)
         options = inputs.options.on_option[c]
@@ -267,10 +289,12 @@ class _SimulationState:
         if not (nodes.any() or options.any()):
             return None
         filters = self._policy.filters if self._pods.columns.spec(step.rows[0]).claims else self._without_claims
+        # A step can consist of several versions of the pod (`step.rows`), and a node must pass for all of them.
         columns = reduce(and_, [passing_nodes(filters, Decision.on(self._snapshot, row)) for row in step.rows])
         return _FeasibleTargets(step, columns, nodes & columns[inputs.nodes.row], options)
 
     def _try_claims(self, pod: int, feasible: _FeasibleTargets) -> bool:
+        """Add a pod to the first existing claim that keeps enough options with it. Return whether there was one."""
         self._order.sort(key=lambda claim: self._count[claim])
         for claim in self._order:
             options = self.claim_options[claim] & self._fitting_options(pod, self._used[claim])
@@ -310,7 +334,9 @@ class _SimulationState:
     def _open_claim(self, pod: int, options: Mask) -> None:
         offerings = self._offerings
         claim = len(self.claim_options)
+        # All options are of one pool. Any of them may be launched, so the largest counts against the pool's limits.
         self._remaining[offerings.pool[options.argmax()]] -= offerings.capacity[options].max(axis=0)
+        # Take the next host in each domain of the options. If a domain has none left, build a larger snapshot.
         self._hosts_taken[np.unique(self._domain[options])] += 1
         if self._hosts_taken.max() > self._rounds:
             self._build_snapshot(HOST_GROWTH * self._rounds)

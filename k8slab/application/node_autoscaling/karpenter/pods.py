@@ -1,4 +1,8 @@
-"""Karpenter's view of bound pods: which pods block disruption, and what each eviction costs."""
+"""Karpenter's view of bound pods: which pods block disruption, and what each eviction costs.
+
+Each pod has a drain status from `running_pods`: it MOVES to another node, STAYS with its node, or blocks the drain
+(UNSAFE or BARE). A node-bound pod, such as a DaemonSet pod or a static pod, stays.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +59,8 @@ class DisruptionClassifier(DrainClassifier):
     stateful : maps pod rows to a mask of StatefulSet pods
     """
 
+    # These four arrays are indexed by pod row, and `_classify` extends them. The first two have the cost of the pod's
+    # eviction and the result of `is_exempt_from_drains`.
     _cost: npt.NDArray[np.float64] = np.zeros(0)
     _exempt: Mask = np.zeros(0, dtype=np.bool_)
     # Pods that are recreated only after they terminate, and node-bound pods that have do-not-disrupt.
@@ -73,9 +79,9 @@ class DisruptionClassifier(DrainClassifier):
         self._by_node = PodsByNode(state)
         self._index_version = state.version
         self._node_costs = NodeDisruptionCosts(np.zeros(0, dtype=np.int64), np.zeros(0), np.zeros(0, dtype=np.bool_))
-        # The state version for which the node costs were computed.
+        # The state version for which the node costs were computed, or None if all nodes must be computed again.
         self._costs_version: int | None = None
-        # The pods whose do-not-disrupt is a duration, with that duration and their status once it has passed.
+        # One column for each pod whose do-not-disrupt is a duration: its row, the duration, and its status afterwards.
         self._timed: Ints = np.zeros((3, 0), dtype=np.int64)
         # When the protection of a bound pod ends next, as of the last `end_protections`.
         self.next_protection_end_ns = NEVER
@@ -85,6 +91,7 @@ class DisruptionClassifier(DrainClassifier):
         statuses = self.all_statuses()
         if not self._timed.size:
             return
+        # Only bound pods have started.
         rows, duration_ns, later_status = self._timed[:, self._state.pod_node[self._timed[0]] >= 0]
         started_ns = self._state.pod_started[rows]
         # The minimum caps the sum at NEVER.
@@ -93,6 +100,7 @@ class DisruptionClassifier(DrainClassifier):
         stays = later_status == STAYS
         self.next_protection_end_ns = int(end_ns[is_protected].min(initial=NEVER))
         was_protected = (statuses[rows] == UNSAFE) | self._node_bound_blockers[rows]
+        # `statuses` is the classifier's own array, so this changes the stored statuses.
         if (is_protected != was_protected).any():
             statuses[rows] = np.where(is_protected & ~stays, UNSAFE, later_status)
             self._node_bound_blockers[rows] = is_protected & stays
@@ -126,6 +134,7 @@ class DisruptionClassifier(DrainClassifier):
             return self._node_costs
         self._follow_journal()
         count = state.node_count
+        # The kernel takes the pod and the node of each new event. To compute all nodes, name each without a pod (-1).
         if self._costs_version is None:
             pods = np.full(count, -1)
             nodes = np.arange(count)
@@ -163,6 +172,7 @@ class DisruptionClassifier(DrainClassifier):
         return self._exempt[rows]
 
     def _classify(self, rows: Ints) -> DrainStatuses:
+        """Return the statuses of new pods, and append their entries to the arrays by pod row."""
         pods = self._state.pod_columns(rows)
         self._cost = with_room(self._cost, self._state.pod_count)
         self._cost[rows] = np.maximum(self._eviction_costs(pods), 0.0)
@@ -193,6 +203,7 @@ class DisruptionClassifier(DrainClassifier):
         costs = [0] if column is None else [0, *map(_parse_deletion_cost, column.values)]
         # A pod without the label has the code -1, so adding 1 selects the cost 0.
         keys = np.column_stack([codes + 1, pods.priority])
+        # Compute the cost once for each distinct pair of deletion cost and priority.
         inverse, first = group_equal_rows(keys.astype(np.int64))
         unique_costs = [eviction_cost(costs[code], priority) for code, priority in keys[first].tolist()]
         return np.array(unique_costs, dtype=np.float64)[inverse]
@@ -202,6 +213,7 @@ def _tolerates_taint(pods: PodColumns) -> Mask:
     """Return which pods, bool[n], tolerate the taint of the nodes that Karpenter disrupts."""
     column = pods.tolerations.compact()
     tolerates = [any(toleration.tolerates(TAINT) for toleration in tolerations) for tolerations in column.values]
+    # A pod without tolerations has the code -1, which selects the last entry.
     return np.array([*tolerates, False], dtype=np.bool_)[column.codes]
 
 
@@ -210,6 +222,7 @@ def _protections_ns(pods: PodColumns) -> Ints:
     column = pods.labels.get(DO_NOT_DISRUPT)
     if column is None:
         return np.zeros(len(pods), dtype=np.int64)
+    # A pod without the label has the code -1, which selects the last entry.
     return np.array([*map(protection_ns, column.values), 0], dtype=np.int64)[column.codes]
 
 

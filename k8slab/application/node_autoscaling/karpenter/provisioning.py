@@ -49,7 +49,9 @@ class Provisioner:
         self._recorder = recorder
         self._offerings = offerings
         self._batch_max_ns = batch_max_ns
+        # The inputs of the last plan: the state version, the upcoming nodes and the usable options.
         self._last_key: tuple[int, bytes, bytes] = (-1, b"", b"")
+        # The existing nodes on which the last plan placed pods.
         self._nominated_nodes: Ints = np.zeros(0, dtype=np.int64)
 
     def provision(self, pending: Ints, draining: Ints, now_ns: int) -> None:
@@ -101,7 +103,8 @@ class Provisioner:
 
     def _rejection_reason(self, pod_class: int, usable: Mask) -> str:
         """Summarize why the launch options reject a pod class, as in "3 Insufficient cpu"."""
-        request, available = self._simulator.request[pod_class], self._offerings.available
+        request = self._simulator.request[pod_class]
+        available = self._offerings.available
         matches = self._simulator.on_option(pod_class)
         fitting = matches & usable & ((request <= 0) | (request <= available)).all(axis=1)
         pool_of = self._offerings.pool

@@ -13,7 +13,9 @@ class KeepReasons:
     def __init__(self) -> None:
         self._texts = [""]
         self._ids = {"": 0}
+        # The arguments of each `record` since `begin`. A later reason for a node replaces an earlier reason.
         self._recorded: list[tuple[Ints, str | Ints]] = []
+        # By node row: the ID of the last reported reason, or 0 for none.
         self._reported: Ints = np.zeros(0, dtype=np.int64)
 
     def intern(self, text: str) -> int:

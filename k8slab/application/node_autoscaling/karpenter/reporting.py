@@ -1,4 +1,7 @@
-"""Record Karpenter's scaling actions, disruption decisions and unschedulable pods."""
+"""Record Karpenter's scaling actions, disruption decisions and unschedulable pods.
+
+In the recorded rows, -1 stands for no node or no command. An option is the index of a node group of the provider.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +38,7 @@ class DecisionRecorder:
         self._provider = provider
         self._offerings = offerings
         self._reasons = reasons
+        # By pod row: the reason in the pod's latest FailedScheduling event.
         self._reported: dict[int, str] = {}
         self._loops = LoopDetector()
 

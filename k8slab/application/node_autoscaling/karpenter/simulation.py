@@ -1,4 +1,12 @@
-"""Karpenter's scheduling simulation, which places pods on existing nodes, upcoming nodes and new NodeClaims."""
+"""Karpenter's scheduling simulation, which places pods on existing nodes, upcoming nodes and new NodeClaims.
+
+An upcoming node has been launched but has not joined. A NodeClaim ("claim") is a node to launch, with the launch
+options that suit its pods. Each pod has a role: it is PENDING, DRAINING from a node that is marked for deletion, or
+MOVING from a candidate whose removal is simulated. Pods with inter-pod constraints or preferences are "relational", and
+go to `RelationalSimulator`. All other simulations run in `kernels.node_claims`.
+
+In the array shapes, P counts pods, C pod classes, M the input's nodes, G launch options, K pools and R resources.
+"""
 
 from __future__ import annotations
 
@@ -97,7 +105,7 @@ class SimulationResult(NamedTuple):
     """The result of a scheduling simulation. Most callers need only a part, so the properties are not stored.
 
     queue         : int64[n]    indices into the input's pods, in scheduling order
-    targets       : int64[n]    numbers of the existing nodes, the upcoming nodes and the claims, or UNPLACED
+    targets       : int64[n]    each pod's index in the list of existing nodes, upcoming nodes and claims, or UNPLACED
     claim_options : bool[., G]  the launch options of each claim
     """
 
@@ -168,12 +176,14 @@ class SchedulingSimulator:
         self._groups = provider.groups
         self._all_options = np.arange(len(self._groups))
         self._marked = marked
+        # The last call of `_run_relational`: the input's pods, a key of the other arguments, and the result.
         self._last_run: tuple[ClaimPods, object, tuple[int, Ints, Mask]] | None = None
         self._limits = np.stack([pool.limits for pool in pools])
         self._is_limited = bool((self._limits < UNLIMITED).any())
         # int64[G, R]: what a node of each option takes of its pool's finite limits.
         self._taken = offerings.capacity * (self._limits < UNLIMITED)[offerings.pool]
         self._sort_resources = [state.schema.index(name) for name in (CPU, MEMORY)]
+        # The cached result of `_class_keys`, which is computed again when there are new classes.
         self._class_key: Ints = np.zeros(0, dtype=np.int64)
 
     @property
@@ -219,6 +229,7 @@ class SchedulingSimulator:
         # Adding the pod's row breaks the ties between pods of equal rank.
         sort_key = self._class_keys(request).take(classes) + pods
         pod_arrays = ClaimPods(role, classes, request, sort_key)
+        # Move each class's search start past the nodes that it does not fit; see `SortedNodeIndex`.
         kernels.node_claims.advance_starts(tuple(pod_arrays), tuple(nodes))
         position = self._node_index.position
         relational = feasibility.any_relational(classes)
@@ -293,6 +304,11 @@ class SchedulingSimulator:
     def _run(
         self, inputs: SimulationInput, queue: Ints, closed: Ints, *, strict: bool, max_claims: int
     ) -> SimulationResult | None:
+        """Simulate scheduling the pods of `queue` without the `closed` nodes. Return None if the simulation fails.
+
+        closed : indices into the input's nodes
+        strict : fail if a pod that is not pending finds no target, or if a candidate's pod needs an upcoming node
+        """
         if inputs.relational and self._feasibility.any_relational(inputs.pods.pod_class[queue]):
             claims, target, claim_options = self._run_relational(
                 inputs, queue, closed, strict=strict, max_claims=max_claims
@@ -309,11 +325,13 @@ class SchedulingSimulator:
                 inputs.option_of,
                 self._taken,
             )
+        # `claims` is the number of claims, or a negative failure code.
         return None if claims < 0 else SimulationResult(inputs, queue, target[queue], claim_options[:claims])
 
     def _run_relational(
         self, inputs: SimulationInput, queue: Ints, closed: Ints, *, strict: bool, max_claims: int
     ) -> tuple[int, Ints, Mask]:
+        """Return the result of `RelationalSimulator.run`, with the closed nodes' part of the pools' limits freed."""
         # The candidate that a single-node search finds is simulated again for its command.
         key = (queue.tobytes(), closed.tobytes(), strict, max_claims, inputs.nodes.is_open.tobytes())
         if self._last_run is None or self._last_run[0] is not inputs.pods or self._last_run[1] != key:
@@ -366,6 +384,7 @@ class SchedulingSimulator:
             begin = self._relational.search(inputs, search, self._marked(), begin)
             if begin == count:
                 break
+            # The compiled search stops without an outcome at a candidate that it does not support.
             if search.outcome[begin] == UNTRIED:
                 search.outcome[begin] = self._outcome(inputs, search, begin)
             if search.outcome[begin] in (DELETE, REPLACE):

@@ -86,7 +86,9 @@ class NodeTerminator:
         self._pods = pods
         self._is_marked: npt.NDArray[np.bool_] = np.zeros(0, dtype=np.bool_)
         self._terminating: dict[int, _TerminatingNode] = {}
+        # The earliest `next_ns` of the terminating nodes.
         self._next_ns = NEVER
+        # The state version at which `next_ns` last checked the nodes whose polls are skipped.
         self._version = state.version
         self._pod_resource = state.schema.index(PODS)
 
@@ -219,6 +221,7 @@ class NodeTerminator:
         return NEVER
 
     def _evict(self, entry: _TerminatingNode, pods: _AwaitedPods, now_ns: int) -> None:
+        """Evict the pods whose turn has come: through a drain if these are all running pods, and else one by one."""
         # An operator who uncordons the node cancels the evictor's drain, which then starts again.
         if _CORDON_OWNER in self._evictor.cordon_of(entry.node).draining:
             return
