@@ -166,7 +166,7 @@ def _write(
 ) -> dict[str, Path]:
     """Write the tables and the report, and return the paths by file name. Ctrl-C still saves the tables.
 
-    recipe : how the inputs were loaded, for the report
+    recipe : Python code that loads the inputs, for the report
     """
     try:
         result.node_order_sensitivity(workers=workers)  # cached for the summary and the report

@@ -47,6 +47,7 @@ _KINDS: Final = {
     "podDisruptionBudgets": "PodDisruptionBudget",
 }
 _GROUPS: Final = {"ReplicaSet": "apps/v1", "StatefulSet": "apps/v1", "PodDisruptionBudget": "policy/v1"}
+# kube-scheduler's names for the rejection codes of an `Evaluation`.
 _CODES: Final = {1: "Unschedulable", 2: "UnschedulableAndUnresolvable"}
 # Reported but not compared: neither the node order nor the plugins skipped in PreFilter affect a decision.
 _NOT_COMPARED: Final = (("nodeOrder",), ("preFilter", "skipped"))
@@ -118,6 +119,7 @@ def run_scenario(scenario: Mapping[str, Any], choices: CompiledChoices | None = 
 
     If the result matches the recording, the compiled paths are checked too, and reported in `choices`.
     """
+    # Some of upstream's tests use objects that an API server would reject. For these, the readers skip validation.
     token = UNVALIDATED.set("unvalidated" in (scenario.get("tags") or ()))
     try:
         # Recorded cases contain finished pods and pods on missing nodes on purpose.
@@ -136,6 +138,7 @@ def _run_scenario(scenario: Mapping[str, Any], choices: CompiledChoices | None) 
     policy = policy_from_configuration(
         {"apiVersion": "kubescheduler.config.k8s.io/v1", "kind": "KubeSchedulerConfiguration", "profiles": [profile]}
     )
+    # A scenario has either a sequence of pods or a single pod.
     if "pending" in scenario:
         workload = _workload(scenario["pending"]["items"])
         result = _steps(cluster, workload, policy)
@@ -188,6 +191,7 @@ def _order(nodes: NodeColumns) -> list[str]:
 
 
 def _prefilter(evaluation: Evaluation) -> Json:
+    """Return the PreFilter result: a rejection of the pod, or the nodes that it leaves and the skipped plugins."""
     from k8slab.policies.profile import VOLUME_FILTERS
 
     prefilter = evaluation.prefilter
@@ -357,7 +361,10 @@ def _same(a: Any, b: Any) -> bool:
 
 
 def _difference(path: tuple[str, ...], expected: Any, got: Any) -> Difference:
-    """Describe the difference at a path. The names of a node and of a plugin move from the path to their own fields."""
+    """Describe the difference at a path. The names of a node and of a plugin move from the path to their own fields.
+
+    For example, ("scores", "node-1", "plugins", "ImageLocality", "raw") becomes "scores/raw" with that node and plugin.
+    """
     node = ""
     where = list(path)
     plugin = {"preemption": "DefaultPreemption", "preEnqueue": "SchedulingGates"}.get(path[0], "")
@@ -383,6 +390,7 @@ def _agreement(expected: Mapping[str, Any], got: Mapping[str, Any]) -> tuple[Cou
     compared: Counter[tuple[str, str]] = Counter()
     equal: Counter[tuple[str, str]] = Counter()
 
+    # Counts the value at a path of keys under a plugin's name and a kind of value.
     def count(name: str, kind: str, *path: Any) -> None:
         compared[name, kind] += 1
         equal[name, kind] += _same(_at(expected, path), _at(got, path))

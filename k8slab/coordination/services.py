@@ -1,6 +1,10 @@
 """The services and controllers of an orchestrator, wired to one pair of repositories.
 
 Optional features are imported on first use, so that they do not delay scheduling the first pod.
+
+With Raft peers, a change is a command: `intents` puts it in the replicated log, and every member applies it. A
+compaction drops deleted pods from the cluster state and renumbers the others, so each controller that holds pod rows
+registers with the `Compactor`.
 """
 
 from __future__ import annotations
@@ -108,6 +112,7 @@ class Services:
         self.health = options.health if options.health is not None else default_health
         self.scheduler = PodScheduler(self.pods, nodes, policy=options.policy)
         _compile_plugins(self.scheduler.policy, options.schema)
+        # With peers, the time comes from the replicated commands, so that all members record the same times.
         self._event_clock: TimePort = clock if intents is None else intents
         self.autoscaler = AutoScaler(self.pods, nodes, clock=self._event_clock)
         self.healer = SelfHealer(self.pods, nodes, clock=self._event_clock, budgets=options.budgets)
@@ -132,6 +137,7 @@ class Services:
             lock=self.state.lock if self.state is not None else None,
         )
         self.metrics = ReportedMetrics(self.state, clock) if self.state is not None else None
+        # These are created on demand, by `enable_healing`, `custom_controllers` and `live`.
         self.heartbeats: ReportedHeartbeats | None = None
         self.custom: LiveControllers | None = None
         self._live: LiveCluster | None = None
@@ -167,6 +173,7 @@ class Services:
 
     def leads(self) -> bool:
         """Return whether this member is the leader."""
+        # The first item of `standing` is the member's role.
         return self.consensus.standing[0] is ConsensusRole.LEADER
 
     @property
@@ -201,7 +208,7 @@ class Services:
         return AddedNodes(self.nodes, self.health, self._event_clock)
 
     def add_node(self, node: Node, others: Mapping[str, int], heartbeats: bool) -> Outcome:
-        """Add or update a node, on all members."""
+        """Add or update a node, on all members. `others` has its allocatable resources other than CPU and memory."""
         return self.replicated("nodes.add", self.added_nodes.add)(node, others, heartbeats)
 
     def remove_node(self, node_id: str) -> None:

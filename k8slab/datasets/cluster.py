@@ -114,9 +114,11 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
     notices: tuple[Notice, ...] = ()
     changes: tuple[str, ...] = ()
 
+    # `foreign` is the released name of the field, and both names work.
     unattributed = alias_of("foreign")
 
     def __post_init__(self) -> None:
+        # The dataclass is frozen, so the fields are replaced with read-only versions in this way.
         set_field = object.__setattr__
         set_field(self, "allocatable", _parts.read_only(self.allocatable, np.int64))
         set_field(self, "foreign", _parts.read_only(self.foreign, np.int64))
@@ -389,6 +391,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
         with advising_loader(source, Content.MANIFESTS):
             columns = cluster_columns(source)
         for key in ("bound", "nominated"):
+            # None, for no such pods, stays None.
             columns[key] = columns[key] and Workload.of(**columns[key])
         emit_warnings(columns["notices"])
         return Cluster.of(**columns)
@@ -405,6 +408,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
     def _repr_html_(self) -> str:
         rows = [("zones", ", ".join(self.zones[:8]) + (", ..." if len(self.zones) > 8 else "") or "none")]
         rows += [(name, f"{text} allocatable") for name, text in _parts.totals(self.schema, self.totals())]
+        # Nodes with equal allocatable have one shape. `codes` has each node's shape, and `sample` a node of each shape.
         codes, sample = _parts.request_classes(self.allocatable.T)
         counts = np.bincount(codes, minlength=len(sample))
         top = np.argsort(-counts, kind="stable")[:4]  # the four most frequent node shapes
@@ -599,6 +603,7 @@ class Cluster(SuggestsNames, metaclass=SuggestsConstructors):
                     f"pod {pods.names[row]!r}: label {INDEX_LABEL!r} is {text!r}; expected device indices from 0, "
                     f"separated by '-'. The device count of node {self.names[node]!r} is {device_count:,}"
                 )
+            # `allocation` is the pod's row in `devices`. Its request is divided equally among the named devices.
             allocation[numbers] = int(requests[row]) // len(numbers)
         return labeled, devices
 

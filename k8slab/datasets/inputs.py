@@ -1,4 +1,9 @@
-"""Read a cluster and a workload from any mix of tables, manifests and dumps."""
+"""Read a cluster and a workload from any mix of tables, manifests and dumps.
+
+Each input is classified as a table or as Kubernetes objects. Tables are read into clusters and workloads directly. The
+objects of all inputs go into one `Dump`, from which the pipeline in `datasets.kubernetes` creates and admits the pods.
+The results of both are then joined.
+"""
 
 from __future__ import annotations
 
@@ -168,6 +173,7 @@ def classify(source: Any) -> tuple[bool, Any]:
         return False, source
     is_file = is_path and os.path.isfile(source)
     name = name_of(source)
+    # Large JSON and archives are streamed. Anything else is read whole, and judged by its content.
     start, chunks = peek(read_chunks(source, "input"), STREAM_BYTES)
     if is_large_json(start) or is_tar(start):
         return False, source if is_file else ChunkStream(chunks, name)
@@ -190,6 +196,8 @@ class _Inputs:
         node_tables = [cluster] if isinstance(cluster, Cluster) else []
         cluster_sources = {} if isinstance(cluster, Cluster) else _distinct(cluster)
         workload_sources = {} if workload is None else _distinct(workload)
+
+        # Read the cluster's inputs. Objects that were also named as the workload serve as both, and are read only here.
         for key, entry in cluster_sources.items():
             is_table, source = classify(entry)
             if is_table:
@@ -202,6 +210,8 @@ class _Inputs:
         if not node_tables:
             pipeline.raise_no_nodes(self.dump)
         self._nodes = join_clusters(node_tables)
+
+        # Read the rest of the workload's inputs. `origin` is empty if no input had Kubernetes objects.
         if workload is None and not self.dump.origin:
             raise InputError(f"the cluster ({self._nodes.source}) has no pods; give --workload too")
         for is_table, source in map(classify, workload_sources.values()):
@@ -221,7 +231,11 @@ class _Inputs:
             return self._nodes, join_workloads(parts) if parts else None
         nodes = self._nodes.with_host_names()
         pods = pipeline.resolve_pods(dump, nodes)
+
+        # A saved cluster can bring its own pods. The Pod objects of the same names will replace them.
         listed = {pod.full_name for pod in pods if not pod.controller} if nodes.bound or nodes.nominated else set()
+
+        # Choose the pods to place: the pending pods, or else the movable running pods, which then leave the cluster.
         if chosen := selection.pending_pods(pods, schedulers, dump.report):
             source = f"{dump.origin}: {counted(pipeline.count_pods(chosen), 'pending pod')}"
             parts.insert(0, Workload.of(**pod_columns(chosen, PodReader(), source)))
@@ -256,6 +270,7 @@ class _Inputs:
         schema = columns["schema"] if self.dump.of("Node") else self._nodes.schema.union(columns["schema"])
         cluster = self._nodes.with_schema(schema)
         changes: dict[str, Any] = {"objects": join_objects(cluster.objects, columns["objects"])}
+        # For both kinds of pods, join the saved pods that remain with the new pods. `rows` has each saved pod's node.
         for key in ("bound", "nominated"):
             saved = getattr(cluster, key)
             rows = getattr(cluster, f"{key}_node")

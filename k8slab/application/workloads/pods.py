@@ -49,7 +49,7 @@ class WorkloadPods:
     _was_rejected = False
     # The pods with lower rows existed before time 0, so a pod among them that is ready at time 0 is also available.
     existing_pods = 0
-    # The attributes to which entries are only ever added.
+    # These dicts only get new entries at their ends, so a saved copy of the run records just their lengths.
     _append_only = ("_numbers",)
 
     def __init__(

@@ -1,4 +1,8 @@
-"""Adapters for pdb_cases: budget status, evictions, and integer-or-percentage values."""
+"""Adapters for pdb_cases: budget status, evictions, and integer-or-percentage values.
+
+Each adapter turns a recorded case into a call of the domain code, and returns the result in the recorded form. The
+current time of a case is 0.
+"""
 
 from __future__ import annotations
 

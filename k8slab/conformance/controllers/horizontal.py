@@ -1,4 +1,9 @@
-"""Adapters for hpa_cases and hpa_extra_cases: HorizontalPodAutoscaler v2."""
+"""Adapters for hpa_cases and hpa_extra_cases: HorizontalPodAutoscaler v2.
+
+Each adapter turns a recorded case into a call of the domain code, and returns the result in the recorded form. `KINDS`
+has the adapter for each kind of case. The times in a case are in seconds, relative to a current time of 0. That is the
+0 which the adapters pass as `now_ns`.
+"""
 
 from __future__ import annotations
 
@@ -285,6 +290,7 @@ def _store_event(case: Json) -> Json:
 
 
 def _reconcile(case: Json) -> Json:
+    """Run one whole sync of an autoscaler. `faults` lists the API calls that fail in the case."""
     min_replicas = 1 if case["min"] is None else case["min"]
     spec = tuple(_metric_spec(spec) for spec in case["metrics"])
     hpa = HorizontalPodAutoscaler(case["max"], min_replicas, spec, _hpa_behavior(case))
@@ -295,13 +301,15 @@ def _reconcile(case: Json) -> Json:
     target = ScaleTarget(case["spec_replicas"], case["status_replicas"], _pods(case), _selector_fault(faults))
     readings = [_reading(metric, case) for metric in metrics]
     decision = decide(hpa, None if "scale_get_error" in faults else target, readings, memory, _config(case), 0)
-    settled = record_write(hpa, decision, target.spec_replicas, 0, written="scale_update_error" not in faults)
+    after_write = record_write(hpa, decision, target.spec_replicas, 0, written="scale_update_error" not in faults)
     return {
         # If the scale cannot be read, the replica count is unchanged.
-        "desired_replicas": target.spec_replicas if "scale_get_error" in faults else settled.desired_replicas,
-        "rescaled": settled.rescale,
-        "conditions": {kind: [condition.status, condition.reason] for kind, condition in settled.conditions.items()},
-        "cpu_utilization_percent": _cpu_utilization(metrics, settled),
+        "desired_replicas": target.spec_replicas if "scale_get_error" in faults else after_write.desired_replicas,
+        "rescaled": after_write.rescale,
+        "conditions": {
+            kind: [condition.status, condition.reason] for kind, condition in after_write.conditions.items()
+        },
+        "cpu_utilization_percent": _cpu_utilization(metrics, after_write),
     }
 
 

@@ -1,4 +1,7 @@
-"""Adapters for backoff_cases: backoff, restart policies and probes."""
+"""Adapters for backoff_cases: backoff, restart policies and probes.
+
+Each adapter turns a recorded case into calls of the domain code, and returns the result in the recorded form.
+"""
 
 from __future__ import annotations
 
@@ -70,6 +73,7 @@ def _backoff_ticks(case: Json) -> Json:
 
 
 def _restart(case: Json) -> Json:
+    # An exited container is written with its exit code, as in "exited_0".
     state, _, exit_code = case["container"].partition("_")
     if state == "exited":
         return {"restart": should_restart(case["restart_policy"], ContainerState.EXITED, int(exit_code != "0"))}
@@ -100,6 +104,7 @@ def _observation(probe: Probe, record: Json, **fields: Any) -> ProbeObservation:
 def _probe(case: Json) -> Json:
     probe = _probe_of(case)
     worker = ProbeWorker()
+    # Whether the next step is the first sight of the container.
     first = True
     result: Json = {"states": [], "on_hold": [], "run_length": []}
     for record in case["steps"]:

@@ -1,4 +1,8 @@
-"""Adapters for nodelifecycle_cases: zones, heartbeats, taints, taint-based eviction and the rate-limited queue."""
+"""Adapters for nodelifecycle_cases: zones, heartbeats, taints, taint-based eviction and the rate-limited queue.
+
+Each adapter turns a recorded case into calls of the domain code, and returns the result in the recorded form. `KINDS`
+has the adapter for each kind of case.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +58,7 @@ def _zone_disruption(case: Json) -> Json:
 
 def _counts(nodes: list[Json]) -> dict[str, tuple[int, int]]:
     """Return zone -> (ready, not ready). Excluded nodes do not count."""
+    # The number of nodes by zone and readiness.
     counted: Counter[tuple[str, bool]] = Counter()
     for node in nodes:
         counted[node["zone"], node["ready"] == "True"] += not node.get("excluded", False)
@@ -62,7 +67,7 @@ def _counts(nodes: list[Json]) -> dict[str, tuple[int, int]]:
 
 def _evicts(case: Json, rates: dict[str, float], after: ZoneDisruption) -> bool:
     """Return whether a node that was down in both passes is in a queue with a nonzero rate."""
-    if after.step is DisruptionStep.ENTERED:
+    if after.step is DisruptionStep.ENTERED:  # All zones are now down, which stops all evictions.
         return False
     down = {node["name"] for node in case["nodes_before"] if node["ready"] != "True"}
     still_down = [node for node in case["nodes_after"] if node["name"] in down and node["ready"] != "True"]
@@ -81,6 +86,7 @@ def _zone_rate(case: Json) -> Json:
 
 
 def _node_status(case: Json) -> Json:
+    """Observe a node at time 0, and again after `then_advance_s` if the case has it. Return the change."""
     monitor = NodeMonitor(ns(case["grace_s"]), ns(case["startup_grace_s"]))
     health, change = _observe(monitor, case, case["heartbeat"], case["lease_renewed"], None, 0)
     if case["then_advance_s"]:
@@ -145,11 +151,13 @@ class _TaintedCluster:
 
     def __init__(self) -> None:
         self.deleted_at: dict[str, float | None] = {}
+        # The taints by node, the node and the tolerations by pod, and the eviction timer by pod.
         self._taints: dict[str, list[Taint]] = {}
         self._pods: dict[str, tuple[str | None, list[TimedToleration]]] = {}
         self._timers: dict[str, EvictionTimer | None] = {}
 
     def apply(self, event: Json) -> None:
+        """Apply an event that sets the taints of a node, or that adds or changes a pod."""
         now_ns = ns(event["t"])
         if event["event"] == "node_taints":
             self._taints[event["node"]] = [_numbered_taint(number) for number in event["no_execute"]]
@@ -166,6 +174,7 @@ class _TaintedCluster:
         self.fire(now_ns)
 
     def fire(self, now_ns: int) -> None:
+        """Record the deletion of each pod whose timer has expired."""
         for pod, timer in self._timers.items():
             if timer is not None and timer.fires_ns <= now_ns and self.deleted_at[pod] is None:
                 self.deleted_at[pod] = seconds(timer.fires_ns)

@@ -43,7 +43,8 @@ def _confidence(case: Json) -> Json:
 
 
 def _amounts(case: Json, prefix: str) -> Amounts:
-    cpu, memory = case.get(f"{prefix}_cpu_cores", 0.0), case.get(f"{prefix}_memory_bytes", 0.0)
+    cpu = case.get(f"{prefix}_cpu_cores", 0.0)
+    memory = case.get(f"{prefix}_memory_bytes", 0.0)
     return Amounts(amount_of(cpu * 1000), amount_of(memory))
 
 

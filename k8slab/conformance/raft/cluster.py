@@ -1,4 +1,13 @@
-"""Conformance checks of whole clusters, with stores and state machines: script.json and schedule.json."""
+"""Conformance checks of whole clusters, with stores and state machines: script.json and schedule.json.
+
+Both files hold steps that were recorded from etcd-raft, with the state after each. A script makes every delivery and
+every write to storage a step of its own. A schedule has larger steps, such as a crash or a partition, and runs the
+cluster after each until it is quiescent, which means that no member has work left and no message is in flight.
+
+A `Ready` is the batch of work that a member hands to its host: state and entries to store, messages to send and entries
+to apply. The cases number the members from 1; `name` and `number` convert to and from the core's member IDs. The string
+in each `CaseResult`, such as "B", is the tier that says what must match; see `suite`.
+"""
 
 from __future__ import annotations
 
@@ -85,6 +94,7 @@ class Node:
         self.config = config
         self.store = store
         self.up = False
+        # With asynchronous storage: the batches that still have to be stored, and that still have to be applied.
         self.to_store: deque[Ready] = deque()
         self.to_apply: deque[Ready] = deque()
         self.start()
@@ -96,8 +106,10 @@ class Node:
         )
         self.app = RecordingStateMachine(self.store.snapshot)
         self.raft = Raft(name(self.member), self.app.membership, config=self.config, log=log, hard_state=hard_state)
+        # The index of each answered read, by its context.
         self.reads: Json = {}
         self.up = True
+        # The member's role and leader as of its last `Ready`.
         self._known_roles = self._roles
         self._offer_snapshot()
 
@@ -167,6 +179,7 @@ class ScriptRunner:
             self.nodes[member] = Node(member, config, MemoryLogStore(_boot_snapshot(step)), installs=False)
 
     def process_ready(self, member: int) -> None:
+        """Take a member's `Ready` and send its messages. Store and apply it now, or queue it if storage is async."""
         node = self.nodes[member]
         ready = node.take_ready()
         self.queue += ready.messages
@@ -214,6 +227,7 @@ class ScriptRunner:
             node.raft.applied(item.ready)
 
     def stabilize(self, members: Iterable[int]) -> None:
+        """Process, deliver, store and apply for these members until none of them has work left."""
         busy = True
         while busy:
             busy = False
@@ -375,6 +389,8 @@ def check_script(case: Case) -> CaseResult:
             observed["error"] = error
         before = current
         actual.append(observed)
+
+        # `core` has the differences that fail the case. States are binding only when the cluster is quiescent.
         destination = core if step["expect"]["quiet"] else informational
         destination += differences(f"{where}.expect", step["expect"], observed["expect"])
         core += differences(f"{where}.error", step.get("error"), error)
@@ -404,6 +420,7 @@ class ScheduleRunner:
     def __init__(self, case: Case) -> None:
         self.queue: deque[Message] = deque()
         self.lost: list[LostSnapshot] = []
+        # The pairs of sender and receiver between which a partition drops messages.
         self.blocked: set[tuple[int, int]] = set()
         config = replace(
             decode_config(
@@ -415,6 +432,7 @@ class ScheduleRunner:
         self.nodes = {m: self._node(case, config, m) for m in range(1, case["nodes"] + 1)}
 
     def _node(self, case: Case, config: RaftConfig, member: int) -> Node:
+        # The first members start as voters. The others start empty, and can be added later.
         if member > case["boot_voters"]:
             return Node(member, config, MemoryLogStore())
         voters = Membership.of(map(name, range(1, case["boot_voters"] + 1)))
@@ -427,6 +445,7 @@ class ScheduleRunner:
         return _SCHEDULE_STEPS[step["op"]](self, step) or {}
 
     def settle(self) -> None:
+        """Process every `Ready` and deliver every message, until the cluster is quiescent."""
         while True:
             for node in self.nodes.values():
                 while node.up and node.has_output:

@@ -1,4 +1,9 @@
-"""Conformance checks of individual components: quorum.json, confchange.json, log.json and progress.json."""
+"""Conformance checks of individual components: quorum.json, confchange.json, log.json and progress.json.
+
+Each case names an operation of one component of the Raft core, with its input and the result that etcd-raft gave. All
+are in tier "A", in which everything must match. The cases number the members; `name` and `number` convert to and from
+the core's member IDs. Where etcd-raft panics, the core raises LogConflict.
+"""
 
 from __future__ import annotations
 
@@ -143,6 +148,7 @@ def check_log(case: Case) -> CaseResult:
 
 
 def _log(case: Case, entries: str = "log") -> Log:
+    """Build a log whose entries, from the case's field `entries`, are all stored."""
     index, term = case.get("log_base", [0, 0])
     log = Log.starting_at(Snapshot(index, term, Membership()))
     log.append(decode_entries(case[entries]))
@@ -269,6 +275,7 @@ def _inflights_full(case: Case) -> Json:
 def _fill(inflights: Inflights, added: int) -> int:
     """Add appends until the window is full, and return the total number added."""
     while not inflights.full:
+        # As in etcd-raft's test, append number i has the index i and a size of 100 + i bytes.
         inflights.add(added, 100 + added)
         added += 1
     return added

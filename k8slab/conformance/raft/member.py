@@ -1,4 +1,11 @@
-"""Step-by-step conformance checks of one or more members: transition.json, node.json and network.json."""
+"""Step-by-step conformance checks of one or more members: transition.json, node.json and network.json.
+
+The cases were recorded from etcd-raft. A transition delivers one message to one member, a node case applies a series of
+steps to one member, and a network case lets several members exchange messages. After each step, a case lists only the
+fields that changed (`expect`), the messages that may be sent at once (`out`), and the replies that must wait until the
+state is stored (`out_persist`). A step's `force` overwrites fields before the step runs. The string in each
+`CaseResult`, such as "C", is the tier that says what must match; see `suite`.
+"""
 
 from __future__ import annotations
 
@@ -240,10 +247,12 @@ class FifoNetwork:
             for member, state in case["init"].items()
             if state != "blackhole"
         }
+        # The rules: the pairs of sender and receiver, and the message types, whose messages are dropped.
         self.cut: set[tuple[int, int]] = set()
         self.ignored: set[str] = set()
 
     def send(self, values: list[Json]) -> None:
+        """Deliver these messages, and all messages that they cause, in order."""
         queue = deque(values)
         while queue:
             value = queue.popleft()
@@ -260,6 +269,7 @@ class FifoNetwork:
         if op == "cut":
             self.cut |= {(arg[0], arg[1]), (arg[1], arg[0])}
         elif op == "isolate":
+            # Cut the member off from all others in both directions. No case has more than 9 members.
             self.cut |= {pair for other in range(1, 10) for pair in ((arg, other), (other, arg)) if other != arg}
         elif op == "drop" and arg["p"] >= 1:  # `p` is the probability of a drop. Only a certain drop is applied.
             self.cut.add((arg["from"], arg["to"]))

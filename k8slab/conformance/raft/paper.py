@@ -2,6 +2,9 @@
 
 A case gives a member or a cluster, a stimulus (a message, votes, acknowledgments or actions) and the expected
 values, which are looked up by name.
+
+The member under test is member 1. The cases number the members; `name` and `number` convert to and from the core's
+member IDs. All cases are in tier "A", in which everything must match.
 """
 
 from __future__ import annotations
@@ -96,6 +99,7 @@ def _one_message(case: Case) -> Json:
         handle(raft, message)
     else:
         raft.step(message)
+    # A request without a sender gets no addressed response, so the replies are read where they are queued.
     responses = drain_messages(raft) if message.source else raft.replies
     return {fact: _FACTS[fact](raft, responses) for fact in case["expect"]}
 
@@ -109,6 +113,7 @@ def _to_apply(raft: Raft, responses: list[Message]) -> Any:
     return encode_entries(raft.log.to_apply(unstable=True))
 
 
+# How to read each value that a case can expect, from the member and its responses.
 _FACTS: Final[dict[str, Callable[[Raft, list[Message]], Any]]] = {
     "granted": lambda raft, answers: any(not answer.reject for answer in answers),
     "success": lambda raft, answers: any(not answer.reject for answer in answers),

@@ -1,4 +1,8 @@
-"""Conformance checks of randomized behavior, within tolerances: statistical.json."""
+"""Conformance checks of randomized behavior, within tolerances: statistical.json.
+
+Some cases draw election timeouts from the Raft core. The others simulate many elections, and compare the share of split
+votes or the election time with published figures.
+"""
 
 from __future__ import annotations
 
@@ -113,6 +117,7 @@ def _conflicts(case: Case) -> CaseResult:
     voters = _voters(case)
     ticks = case.get("election_tick", 10)
     rounds = int(case.get("rounds") or case.get("trials") or _DEFAULT_ROUNDS)
+    # By member and round. A round has a conflict if its two lowest timeouts are equal.
     draws = [_draw_timeouts(case["role"], ticks, voters, rounds, member) for member in range(voters)]
     conflicts = sum(sorted(timeouts)[0] == sorted(timeouts)[1] for timeouts in zip(*draws, strict=True))
     return _compare("share of conflicts", case, conflicts / rounds)
@@ -171,12 +176,14 @@ def _paper(case: Case) -> CaseResult:
         label, _, short = key.partition("_")  # such as "tolerance_p99"
         if label not in ("tolerance", "range"):
             continue
+        # Any other name, such as "p95", becomes "p0.95".
         quantile = _QUANTILES.get(short, short.replace("p", "p0.", 1))
         observed = _quantile(elections, quantile)
         if label == "range":
             mismatches += _within(short, tuple(limit), observed)
         else:
             expected = case["expect"][quantile]
+            # This tolerance is relative.
             mismatches += _near(short, expected, observed, limit * expected)
     return _outcome({key: value if isfinite(value) else None for key, value in actual.items()}, mismatches)
 

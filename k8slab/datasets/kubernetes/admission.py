@@ -2,6 +2,9 @@
 
 The defaults that need no other object (requests from limits, rounding, hostNetwork ports) are
 applied where the field is read, in `requests` and `pods`.
+
+A pod that has a uid has been stored by an API server, and so has passed admission already. Each plugin's method returns
+the fields of the pod's spec that the plugin would set.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from k8slab.domain.admission.scopes import SYSTEM_CLASSES
 from k8slab.domain.resources import CPU, MEMORY
 
 _DEFAULT_PRIORITY: Final = {"priority": 0, "preemptionPolicy": "PreemptLowerPriority"}
+# The results of `limits_of` and of the LimitRanges, shared by all pods with equal resource fields.
 _LIMITS: Final[ResultsByContent[tuple[tuple[str, int], ...]]] = ResultsByContent()
 _DEFAULTED: Final[ResultsByContent[_Defaulted]] = ResultsByContent()
 
@@ -215,6 +219,7 @@ def _as_field(resources: ContainerResources) -> dict[str, Any]:
 
 def _as_written(amounts: Mapping[str, Amount]) -> dict[str, str | Amount]:
     """Return whole thousandths as text, which is faster to fingerprint and to read than a fraction."""
+    # An amount with a remainder is not a whole number of thousandths, and stays a fraction.
     return {name: value if value * 1000 % 1 else f"{value * 1000}m" for name, value in amounts.items()}
 
 
@@ -262,6 +267,7 @@ def _priority_classes(dump: Dump) -> dict[str, dict[str, Any]]:
         if entry.root.get("globalDefault"):
             defaults.append(classes[entry.name])
     if defaults:
+        # As in Kubernetes, the lowest of several global defaults applies.
         classes[""] = min(defaults, key=lambda fields: fields["priority"])
     return classes
 

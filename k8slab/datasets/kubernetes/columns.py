@@ -1,4 +1,8 @@
-"""Build the columns of clusters and workloads from Node and Pod objects."""
+"""Build the columns of clusters and workloads from Node and Pod objects.
+
+One pod object can stand for several identical replicas (`ApiObject.replica_names`). Values are read once for each
+object, and then repeated with `_replica_rows`.
+"""
 
 from __future__ import annotations
 
@@ -114,6 +118,7 @@ class AssignedPods:
         self._schema = _schema([dict.fromkeys(schema.names, 1)], [*bound_parsed, *nominated_parsed])
         self._bound = _pod_columns(bound, bound_parsed, self._schema, "") if bound else None
         self._nominated = _pod_columns(nominated, nominated_parsed, self._schema, "") if nominated else None
+        # The names of the pods' nodes, and the pods whose gpu-index `columns_on` must check against their node.
         self._bound_nodes = Codes.of(map(node_of, bound)).take(_replica_rows(bound))
         self._nominated_nodes = list(map(nominated_node, nominated))
         has_indices = self._bound is not None and INDEX_LABEL in self._bound["labels"]
@@ -124,6 +129,7 @@ class AssignedPods:
         device_counts = (device_capacity(nodes.schema.names, nodes.allocatable) > 0).sum(axis=1).tolist()
         for pod in self._with_gpu_index:
             check_gpu_index(pod, node_of(pod), device_counts[nodes.names.row(node_of(pod))])
+        # Look up each distinct node name once.
         rows = np.array(list(map(nodes.names.row, self._bound_nodes.values)), dtype=np.int64)
         return {
             "schema": self._schema,
@@ -164,6 +170,7 @@ def _node_state(node: ApiObject, taints: Taints) -> int:
     if node.spec.flag("unschedulable"):
         return _STATE[NodeState.CORDONED]
     conditions = node.status.items("conditions")
+    # The status of the first Ready condition, if there is one, is paired with each taint to find it in _UNREADY.
     ready = [condition.text("status") for condition in conditions if condition.text("type") == "Ready"][:1]
     pairs = {(status, taint.key) for status in ready for taint in taints}
     return _STATE[next((_UNREADY[pair] for pair in pairs if pair in _UNREADY), NodeState.READY)]
@@ -220,6 +227,7 @@ def ordered_request(pod: ParsedPod) -> Amounts:
 
 
 def _labels(objects: list[ApiObject]) -> dict[str, Codes[str]]:
+    """Return one column for each label key. By key, `values` numbers the distinct values, and `codes` has the rows."""
     codes: dict[str, Ints] = {}
     values: dict[str, dict[str, int]] = {}
     for row, obj in enumerate(objects):

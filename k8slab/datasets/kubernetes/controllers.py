@@ -2,6 +2,10 @@
 
 A controller's existing pods count toward its replicas. Pods are deleted only on behalf of a
 manifest, never of a live controller, so a dump taken during a rollout is read as it is.
+
+A live object was read from a cluster, and a manifest is yet to be applied; `previous` is the live object that a
+manifest replaces. The expansion first plans, for each controller, how many pods it should have and which it keeps, and
+then creates the missing pods from the template.
 """
 
 from __future__ import annotations
@@ -68,10 +72,13 @@ class _Expansion:
         self._nodes = nodes
         self._report = dump.report
         self._simulated = simulated
+        # The existing pods that the plans have deleted.
         self._deleted: set[ApiObject] = set()
+        # By namespace: the names of the existing and the new pods. `_names_in` fills it on demand.
         self._used_names: dict[str, set[str]] = {}
         self._pods = [self._applied_pod(pod) for pod in dump.of("Pod")]
         self._index = dump.reused(PodIndex, self._pods)
+        # The HorizontalPodAutoscalers by the kind, namespace and name of their target.
         self._autoscalers = {}
         for autoscaler in dump.of("HorizontalPodAutoscaler"):
             target = autoscaler.spec.inside("scaleTargetRef")
@@ -186,6 +193,7 @@ class _Expansion:
             self._report.add("not-rolled-out", f"{controller.title} ({reason})", len(pods))
 
     def _scale_down(self, controller: ApiObject, pods: list[ApiObject], replicas: int) -> list[ApiObject]:
+        """Delete the pods beyond the replica count, and return the remaining pods."""
         if controller.kind in ("DaemonSet", "Job"):
             return pods
         if controller.kind == "StatefulSet":
@@ -214,6 +222,7 @@ class _Expansion:
         return [pod for pod in pods if pod not in self._deleted]
 
     def _create(self, plan: _ControllerPlan) -> Iterator[ApiObject]:
+        """Yield the pods that a plan lacks. Identical pods are yielded as one object with several `replica_names`."""
         kind = plan.controller.kind
         missing = plan.replicas - len(plan.kept)
         if kind == "DaemonSet":
@@ -254,6 +263,7 @@ class _Expansion:
         if not _has_distinct_pods(job):
             yield replace(pod, replica_names=names)
             return
+        # Each pod of an indexed Job gets the lowest completion index that no kept pod has.
         active = {kept_pod.labels.get(_JOB_INDEX) for kept_pod in plan.kept}
         indexes = (index for index in map(str, count()) if index not in active)
         yield from (with_metadata(pod, {_JOB_INDEX: next(indexes)}, name=name) for name in names)

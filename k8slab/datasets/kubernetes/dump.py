@@ -1,4 +1,10 @@
-"""Merge the objects of all inputs into one set."""
+"""Merge the objects of all inputs into one set.
+
+An object is live if it was read from a cluster, and a manifest otherwise. A manifest of the same name as a live object
+is applied over it, and remembers the live object as `previous`. Objects are never modified: an edit replaces the
+object, so caches can compare objects by identity. A kind is "read" if it is in `API_VERSIONS`. An object of any other
+kind is expanded into controllers if it is a known custom workload, and is otherwise counted and reported.
+"""
 
 from __future__ import annotations
 
@@ -135,6 +141,8 @@ class OtherName(NamedTuple):
 
 
 class _Result(NamedTuple):
+    """A cached result of `Dump.reused`, with the arguments that gave it."""
+
     inputs: tuple[object, ...]
     value: Any
 
@@ -166,17 +174,23 @@ class Dump:
         self.report = Report()
         self.server_version = ""
         self.descheduler_policy: ApiObject | None = None
+        # By kind and full name.
         self._objects: dict[str, dict[str, ApiObject]] = {kind: {} for kind in API_VERSIONS}
         # By kind, the results of `summary`. Copies share the inner dicts until they change an object of that kind.
         self._summaries: dict[str, dict[str, Any]] = {kind: {} for kind in API_VERSIONS}
-        # By function, the first result of `reused`. All copies share this dict.
+        # By function, the first and the latest result of `reused`. All copies share this dict.
         self._reusable: dict[str, list[_Result]] = {}
+        # Kueue's objects by kind and full name, and the ConfigMaps by full name.
         self._kueue: dict[tuple[str, str], ApiObject] = {}
         self._config_maps: dict[str, ApiObject] = {}
+        # The names of the inputs.
         self._names: list[str] = []
+        # Gives each object its position in the input.
         self._numbers = count()
         self._snapshot_ns: int | None = None
+        # By KIND.GROUP: how to expand a custom workload. WorkloadKind objects add entries.
         self._custom_kinds = WORKLOAD_KINDS
+        # The kinds of the manifests that were skipped as unknown. Defining such a kind afterwards is an error.
         self._unknown_kinds: frozenset[str] = frozenset()
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -195,14 +209,18 @@ class Dump:
     def copy(self) -> Dump:
         """Return a dump with the same objects and report, which can be changed without changing this one."""
         other = Dump()
-        other.others, other.report = self.others.copy(), deepcopy(self.report)
+        other.others = self.others.copy()
+        other.report = deepcopy(self.report)
         other._objects |= {kind: dict(objects) for kind, objects in self._objects.items()}
         other._summaries = dict(self._summaries)
         other._reusable = self._reusable
-        other._names, other._numbers = list(self._names), count(next(self._numbers))
-        other._snapshot_ns, other._kueue = self._snapshot_ns, dict(self._kueue)
+        other._names = list(self._names)
+        other._numbers = count(next(self._numbers))
+        other._snapshot_ns = self._snapshot_ns
+        other._kueue = dict(self._kueue)
         other._config_maps = dict(self._config_maps)
-        other._custom_kinds, other._unknown_kinds = self._custom_kinds, self._unknown_kinds
+        other._custom_kinds = self._custom_kinds
+        other._unknown_kinds = self._unknown_kinds
         other.server_version = self.server_version
         other.descheduler_policy = self.descheduler_policy
         other.scaled_objects = self.scaled_objects
@@ -225,7 +243,8 @@ class Dump:
         self, origin: str, items: Iterable[Item], *, in_cluster: bool = True, in_workload: bool = True
     ) -> None:
         """Add the objects of one file."""
-        first, file_name = None, "" if origin == UNNAMED else origin
+        first = None  # the number of the file's first object, which identifies the file
+        file_name = "" if origin == UNNAMED else origin
         others = []
         for item in items:
             number = next(self._numbers)
@@ -242,6 +261,7 @@ class Dump:
                 others.append((obj, item.api_version))
             elif in_cluster or obj.kind != "Node":
                 self._add(_named(obj))
+            # Nodes come only from the cluster's inputs. A node that only the workload has is reported.
             elif (name := _named(obj).name) not in self._objects["Node"]:
                 self.report.add("workload-node", name)
         by_name = {OtherName.of(Item(obj.kind, version, obj.content)): obj for obj, version in others}
@@ -305,10 +325,11 @@ class Dump:
         return known[key]
 
     def reused(self, convert: Callable[..., T], *inputs: object) -> T:
-        """Return the result of a module's function, which must read only its inputs. It must not be modified.
+        """Return `convert(*inputs)`, from a cache if possible. The result must not be modified.
 
-        A dump and its copies keep the first result, which serves each edit that leaves the inputs equal, and the
-        latest. Objects are compared by identity.
+        `convert` must be a module-level function or class that reads only its inputs. A dump and its copies share two
+        results for each: the first, which serves every edit that leaves the inputs equal, and the latest. Objects are
+        compared by identity.
         """
         key = f"{convert.__module__}.{convert.__qualname__}"
         kept = self._reusable.get(key, [])
@@ -321,6 +342,7 @@ class Dump:
 
     def edited_since(self, earlier: Dump) -> set[ApiObject]:
         """Return the objects that only one of two versions of a dump has. An edit replaces an object."""
+        # Copies share the summaries of a kind until one of them changes an object of that kind.
         edited = [kind for kind in API_VERSIONS if self._summaries[kind] is not earlier._summaries[kind]]
         return {obj for kind in edited for obj in set(self.of(kind)).symmetric_difference(earlier.of(kind))}
 
@@ -340,6 +362,8 @@ class Dump:
         if _is_read(manifest):
             placed = ApiObject(given.kind, {"metadata": {"name": given.name, "namespace": namespace}})
             return self.get(given.kind, placed.full_name)
+
+        # An object of another kind that has no namespace is stored under "default".
         name = OtherName.of(manifest, namespace)
         if name in self._other_objects:
             return self._other_objects[name]
@@ -388,9 +412,15 @@ class Dump:
             raise InputError(f"{definition} comes after a manifest of that kind. Give it in an earlier input")
 
     def _add_other(self, obj: ApiObject, api_version: str) -> None:
-        """Expand the manifest of a custom workload kind. Count and report any other object."""
+        """Handle an object whose kind is not read.
+
+        First it is noted if it is a ConfigMap or a ScaledObject. Then the first case that fits applies: it is Kueue's,
+        it configures a component, it has no simulated effect, or it is the manifest of a custom workload. Only in the
+        last case is it expanded into controllers. Every object that is not expanded counts among `others`.
+        """
         qualified = f"{obj.kind}.{api_version.partition('/')[0]}"
         entry = self._custom_kinds.get(qualified)
+        # The name under which the object is counted. It has the version if a kind of the same name is read.
         name = f"{api_version} {obj.kind}" if obj.kind in API_VERSIONS else obj.kind
         is_named_config_map = obj.kind == "ConfigMap" and _has_name(obj)
         if is_named_config_map:
@@ -437,6 +467,7 @@ class Dump:
     def _add_kueue_object(self, obj: ApiObject) -> None:
         old = self._kueue.get((obj.kind, obj.full_name))
         self._kueue[obj.kind, obj.full_name] = replace(obj, previous=old and (old.previous or old))
+        # The last arguments are counts: False reports nothing.
         self.report.add("kueue-object", obj.kind, old is None)
         self.report.add("replaced", obj.title, old is not None and old.content != obj.content)
 
@@ -451,16 +482,24 @@ class Dump:
         for content in controllers:
             new = replace(obj, kind=content["kind"], content=content)
             old = self.get(new.kind, new.full_name)
+            # An ordinary controller already has this name, so the generated controller gets a suffix.
             if old is not None and not old.metadata.inside("annotations").get(EXPANDED_FROM):
                 content["metadata"]["name"] += f".{obj.kind.lower()}"
-            self._add(replace(new))
+            self._add(replace(new))  # A copy, because `new` has cached its old name.
         return bool(controllers)
 
     def _merge(self, new: ApiObject) -> None:
+        """Add an object, or combine it with the object of the same name.
+
+        A Node or Pod that is repeated in one file is an error, and an identical object changes nothing. Otherwise a
+        manifest is applied over a live object, and of two live objects or two manifests the later one wins.
+        """
         objects = self._to_change(new.kind)
         old = objects.setdefault(new.full_name, new)
         if old is new:
             return
+
+        # A repetition within one file, without a uid, suggests an entry that was copied by hand and not renamed.
         copied = old.file_start == new.file_start and not new.has_uid and old.is_live == new.is_live
         if copied and new.kind in ("Node", "Pod"):
             raise InputError(f"{new} appears twice. Give each {new.kind} its own name.")
@@ -468,9 +507,12 @@ class Dump:
         if old.content == new.content and not copied:
             objects[new.full_name] = replace(old, in_workload=in_workload)
             return
+
+        # A manifest is applied over a live object that comes later too, unless only that object is in the workload.
         if new.is_live and not old.is_live and old.in_workload >= new.in_workload:
             old, new = new, old
-        content, previous = new.content, old.previous or (old if old.is_live else None)
+        content = new.content
+        previous = old.previous or (old if old.is_live else None)
         if not (previous and "template" in new.spec.content):  # Expansion reports what happens to a live controller.
             self.report.add("replaced", new.title)
         if previous and not new.is_live:

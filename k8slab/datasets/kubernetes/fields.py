@@ -1,4 +1,9 @@
-"""Kubernetes objects whose fields are checked when they are read."""
+"""Kubernetes objects whose fields are checked when they are read.
+
+`ApiObject` wraps one parsed object, and `Fields` wraps a mapping inside it together with its path. No schema is
+validated in advance: each accessor checks the one field that it reads, and names the object and the path in its error.
+While `UNVALIDATED` is set, as for upstream's test cases, required and enumerated strings are not enforced.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +29,11 @@ _CLUSTER_SCOPED: Final = (
     "CSINode", "VolumeAttachment", "DeviceClass", "ResourceSlice", "DeviceTaintRule", "ResourceFlavor", "Cohort",
     "ClusterQueue", "WorkloadPriorityClass", "Configuration", "Topology", "NodeClaim",
 )  # fmt: skip
+# A quantity with a binary suffix, such as 16Gi.
 _BINARY: Final = re.compile(r"\+?([0-9]+\.?[0-9]*|\.[0-9]+)[KMGTPE]i")
+# Text that looks like a number with a unit, and so is safe to quote in an error.
 _NUMBER_AND_UNIT: Final = re.compile(r" ?[0-9.,]+ ?[A-Za-z]{0,10} ?")
+# RFC 3339. The groups are the date and time, the digits of the fraction of a second, and the zone.
 _TIMESTAMP: Final = re.compile(
     r"([0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9]{2}:[0-9]{2}:[0-9]{2})(?:\.([0-9]+))?([Zz]|[+-][0-9]{2}:[0-9]{2})"
 )
@@ -338,6 +346,7 @@ class Fields:
             # The parser quotes the value, which may be a secret. Keep its message only for a harmless value.
             if describe(value) != repr(value) and not _NUMBER_AND_UNIT.fullmatch(str(value)):
                 raise QuantityError(f'{where} is {describe(value)}; expected a quantity such as "500m"') from None
+            # A well-formed binary quantity can fail only because it is too large.
             if not isinstance(value, str) or not _BINARY.fullmatch(value):
                 raise
             exact = Fraction(MAX_INT64)
@@ -394,4 +403,5 @@ def _parse_timestamp(value: str) -> int | None:
         seconds = datetime.fromisoformat((match[1] + match[3]).upper())
     except ValueError:
         return None
+    # The fraction is cut or padded to nine digits, which are nanoseconds.
     return int(seconds.timestamp()) * SECOND_NS + (int(match[2][:9].ljust(9, "0")) if match[2] else 0)

@@ -120,6 +120,7 @@ def _sync_failure(budget: ApiObject, pods: list[_OwnedPod]) -> str:
     # The status describes the live budget. It says nothing about a manifest that selects other pods.
     status_applies = _needs_scale(live) and _selector(live) == selector
     synced = status_applies and not failed and any(map(budget.status.get, ("expectedPods", "disruptionsAllowed")))
+    # A custom kind counts as scalable only if the status shows that the controller has computed this budget.
     for kind, name in sorted(owners):
         if kind in _WITHOUT_SCALE or failed:
             return f"{kind} {name} has no scale subresource"

@@ -29,11 +29,13 @@ def pods_by_controller(dump: Dump, pods: list[ApiObject]) -> dict[ApiObject, lis
     }
     if not owned:
         return owned
+    # By namespace: the controllers that can adopt a pod without an owner, with their selectors.
     adopters: defaultdict[str, list[tuple[ApiObject, Selector]]] = defaultdict(list)
     for obj in owned:
         if selector := _adoption_selector(obj):
             adopters[obj.namespace].append((obj, selector))
     index = dump.reused(PodIndex, pods)
+    # Pairs of a controller, or None, and some of its pods. Pods with the same owner are looked up together.
     groups = [(_controller_of(dump, key, group[0], deployments), group) for key, group in index.by_owner.items()]
     groups += [(_adopter(pod, adopters[pod.namespace]), [pod]) for pod in index.ownerless]
     merged = set()  # the controllers with pods from several groups, which must be put back into input order

@@ -1,4 +1,8 @@
-"""Run the stages of the input pipeline, and return the columns of a cluster or a workload."""
+"""Run the stages of the input pipeline, and return the columns of a cluster or a workload.
+
+The stages are: read the inputs into a `Dump`, expand the controllers into pods, apply admission, choose the pods, and
+convert nodes and pods to columns. The columns are the keyword arguments of `Cluster.of` or `Workload.of`.
+"""
 
 from __future__ import annotations
 
@@ -41,6 +45,7 @@ from k8slab.units import counted
 
 Which = Literal["pending", "all", "given"]
 
+# What messages call the pods of each selection. "given" is like "all", but keeps the input order and each nodeName.
 _WHICH: Final = {"pending": "pending pod", "all": "unfinished pod", "given": "unfinished pod"}
 
 
@@ -123,6 +128,8 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     # The nodes are read only for DaemonSets, which create one pod for each node.
     nodes = node_table(dump.of("Node") if dump.of("DaemonSet") else [])
     all_pods = resolve_pods(dump, nodes)
+
+    # Choose the pods. `names` has the schedulers whose pods are wanted; if it is empty, all are.
     candidates = [pod for pod in all_pods if (is_pending(pod) if which == "pending" else not is_finished(pod))]
     names = {scheduler} if scheduler and isinstance(scheduler, str) else set(scheduler or ())
     if which == "pending":
@@ -131,6 +138,8 @@ def workload_columns(source: Source, which: Which, scheduler: str | Collection[s
     else:
         pods = [pod for pod in candidates if not names or is_scheduled_by(pod, names, dump.report)]
         pods = pods if which == "given" else in_arrival_order(pods)
+
+    # Say which schedulers' pods were left out, in the error or in the description.
     used = names.union(map(scheduler_of, pods))
     other_schedulers = ", ".join(sorted({scheduler_of(pod) for pod in candidates} - used)) if names else ""
     if not pods and other_schedulers:

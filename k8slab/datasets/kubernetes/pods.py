@@ -1,4 +1,8 @@
-"""Read the requests and scheduling constraints of Pod objects."""
+"""Read the requests and scheduling constraints of Pod objects.
+
+Parsing is slow and a dump has many similar pods, so the results are cached. Each cache key holds exactly the raw fields
+that its result depends on: a field that is newly parsed must be added to the key too.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +50,7 @@ from k8slab.limits import MAX_INT32
 K = TypeVar("K")
 T = TypeVar("T")
 
+# The fields of a pod spec that `template_spec` accepts.
 TEMPLATE_KEYS: Final = ("affinity", "nodeSelector", "preemptionPolicy", "topologySpreadConstraints")
 
 DEFAULT_SCHEDULER: Final = "default-scheduler"
@@ -134,6 +139,7 @@ class PodReader:
     def __init__(self, *, bound: bool = False, keep_node: bool = False) -> None:
         self._bound = bound
         self._keep_node = keep_node
+        # The caches, by fingerprint: of requests with their adjustments, of tolerations, and of whole running pods.
         self._requests: dict[bytes, tuple[Amounts, tuple[Adjustment, ...]]] = {}
         self._tolerations: dict[bytes, Tolerations] = {}
         self._running: dict[bytes, ParsedPod] = {}

@@ -2,6 +2,10 @@
 
 The rules are functions from a JSON value to a smaller one. They never modify their argument, and they pass on a value
 of an unexpected type, so that the reader can report it.
+
+A pruned pod template must still show whether a manifest changes it. So it gets the annotation TEMPLATE_DIGESTS, of the
+form SPEC-ANNOTATIONS: a digest of the whole spec, and a digest of the annotations that a snapshot drops. Each part is
+empty if nothing of that kind is dropped.
 """
 
 from __future__ import annotations
@@ -184,17 +188,19 @@ _POD_STATUS: Final = _without(
 def template_identity(template: Mapping[str, Any]) -> tuple[Any, dict[str, str], str]:
     """Return what tells pod templates apart, besides their labels, whether or not they have been pruned.
 
-    That is the spec and the annotations that a snapshot keeps, and the digests of the rest.
+    The result has three parts: the canonical form of the pruned spec, the annotations that a snapshot keeps, and the
+    value of TEMPLATE_DIGESTS. A template that is already pruned supplies the digests that it has stored.
     """
-    metadata, spec = template.get("metadata"), template.get("spec") or {}
+    metadata = template.get("metadata")
+    spec = template.get("spec") or {}
     given = metadata.get("annotations") if isinstance(metadata, Mapping) else None
     annotations = canonical(given, "annotations") if isinstance(given, Mapping) else {}
-    stored_spec, _, stored_annotations = annotations.pop(TEMPLATE_DIGESTS, "").partition("-")
+    stored_spec_digest, _, stored_annotations_digest = annotations.pop(TEMPLATE_DIGESTS, "").partition("-")
     kept = {name: text for name, text in annotations.items() if name.startswith(_SCHEDULING_ANNOTATIONS)}
-    pruned, of_whole = _SPEC_FORMS.get(spec, lambda: _spec_forms(spec))
-    of_spec = of_whole or stored_spec
+    pruned, new_spec_digest = _SPEC_FORMS.get(spec, lambda: _spec_forms(spec))
+    spec_digest = new_spec_digest or stored_spec_digest
     hidden = {name: text for name, text in annotations.items() if name not in kept}
-    return pruned, kept, f"{of_spec}-{digest(hidden) if hidden else stored_annotations}"
+    return pruned, kept, f"{spec_digest}-{digest(hidden) if hidden else stored_annotations_digest}"
 
 
 def _spec_forms(spec: Any) -> tuple[Any, str]:
@@ -207,7 +213,9 @@ def _spec_forms(spec: Any) -> tuple[Any, str]:
 def _template(template: dict[str, Any]) -> dict[str, Any]:
     """Prune a pod template, and record digests by which a change to the dropped parts can be detected."""
     pruned: dict[str, Any] = _without(metadata=_METADATA, spec=_POD_SPEC)(template)
-    metadata, digests = pruned.get("metadata") or {}, template_identity(template)[2]
+    metadata = pruned.get("metadata") or {}
+    digests = template_identity(template)[2]
+    # With "-", both digests are empty, so there is nothing to record. Malformed metadata is left for the reader.
     if digests == "-" or type(metadata) is not dict or type(metadata.get("annotations") or {}) is not dict:
         return pruned
     annotations = {**(metadata.get("annotations") or {}), TEMPLATE_DIGESTS: digests}
@@ -315,6 +323,7 @@ class ObjectShrinker:
 
     def __init__(self, *, whole_templates: bool = False) -> None:
         self._whole_templates = whole_templates
+        # The one shared copy of each list or dict, by its serialized form, and of each string.
         self._shared: dict[bytes, Any] = {}
         self._texts: dict[str, str] = {}  # Interned strings are never freed in Python 3.12.
 
@@ -344,6 +353,7 @@ class ObjectShrinker:
         return shared
 
     def _share(self, value: Any) -> Any:
+        """Return the shared copy of a value. The first of several equal values becomes that copy."""
         if type(value) is str:
             return self._texts.setdefault(value, value)
         if type(value) is not dict and type(value) is not list:

@@ -40,6 +40,7 @@ def _reason_without_pods(controller: ApiObject) -> str:
 
 
 def _refusal_or_end(controller: ApiObject) -> str:
+    """Return why a controller is inactive because its pods are refused or its Job is over or suspended, or ""."""
     if controller.previous is None and reports_replica_failure(controller):
         return REPLICA_FAILURE
     if controller.kind != "Job":

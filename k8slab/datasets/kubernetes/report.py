@@ -52,6 +52,7 @@ class Report:
 
 def _notice(code: str, counts: Counter[str]) -> Notice:
     kind = NOTICE_KINDS[code]
+    # Counts are shown only if there are several details, and some detail occurs more than once.
     with_counts = 1 < len(counts) < counts.total()
     shown = counts.most_common(kind.max_details)
     details = ", ".join(f"{detail} ({count:,})" if with_counts else detail for detail, count in shown)

@@ -34,7 +34,12 @@ def pod_request(pod: ApiObject, *, bound: bool) -> Amounts:
 
 
 def pod_adjustments(pod: ApiObject, request: Amounts) -> tuple[Adjustment, ...]:
-    """Return the offsets from `request` that apply in node accounting and scoring."""
+    """Return, by resource, how kube-scheduler's other request vectors of a pod differ from `request`.
+
+    held    : what the pod occupies on its node, including the resources that the kubelet reports
+    nonzero : the same with default CPU and memory requests, which is how scores count a bound pod
+    scored  : the spec with these defaults, which is how scores count the pod that is being placed
+    """
     held = pod_total(pod, reported=True)
     # A quirk of v1.34: this one vector ignores pod-level resources.
     scored = _rounded(pod, pod_total(pod, defaults=_DEFAULT_REQUESTS, pod_level=False))
@@ -184,7 +189,11 @@ def as_stored(pod: ApiObject, amounts: ExactAmounts) -> ExactAmounts:
 
 
 def _pod_level(pod: ApiObject, containers: Container[str] = ()) -> ExactAmounts:
-    """Return the pod-level requests. The pod's limit is no default for cpu or memory that `containers` lists."""
+    """Return the pod-level requests.
+
+    containers : the resources that the containers request. For CPU and memory among them, a missing pod-level request
+                 does not default to the pod's limit
+    """
     requests = effective_requests(pod.spec.inside("resources"), {name for name in (CPU, MEMORY) if name in containers})
     return _for_pod_level(requests)
 

@@ -21,7 +21,8 @@ from k8slab.limits import MAX_INT64
 
 def device_slice(name: str, spec: Fields) -> DeviceSlice:
     """Parse the spec of a ResourceSlice."""
-    driver, pool = spec.required_text("driver"), spec.inside("pool")
+    driver = spec.required_text("driver")
+    pool = spec.inside("pool")
     per_device = spec.flag("perDeviceNodeSelection")
     return DeviceSlice(
         driver,
@@ -46,6 +47,7 @@ def taint_rule(spec: Fields) -> DeviceTaintRule | None:
 
 def allocation(fields: Fields) -> Allocation:
     """Parse status.allocation of a ResourceClaim."""
+    # Admin access takes nothing from a device. A result with a shareID takes a share, and any other the whole device.
     results = [item for item in fields.inside("devices").items("results") if not item.flag("adminAccess")]
     return Allocation(
         tuple(allocated_device(item) for item in results if not item.get("shareID")),
@@ -64,7 +66,11 @@ def allocated_device(result: Fields) -> str:
 
 
 def _selected_nodes(fields: Fields) -> NodeTerms | None:
-    """Return the node selector of a slice or a device. One that names no nodes in any way is usable nowhere."""
+    """Return the node selector of a slice or a device.
+
+    None means that no selector restricts the nodes. An empty selector, which matches no node, is the result if neither
+    nodeSelector, nodeName nor allNodes is set.
+    """
     nodes = parse_node_terms(fields.get("nodeSelector"), fields.where("nodeSelector"))
     return nodes if nodes is not None or fields.text("nodeName") or fields.flag("allNodes") else ()
 
@@ -74,7 +80,8 @@ def _device(driver: str, device: Fields, selects_nodes: bool) -> Device:
         return name if "/" in name else f"{driver}/{name}"
 
     details = device.child("basic") or device  # `basic` is the field of v1beta1
-    attributes, capacity = details.inside("attributes"), details.inside("capacity")
+    attributes = details.inside("attributes")
+    capacity = details.inside("capacity")
     values = [_attribute(qualified(str(name)), attributes.inside(name)) for name in attributes.content]
     for name in capacity.content:
         entry = capacity.inside(name)
@@ -116,10 +123,13 @@ def _counters(sets: list[Fields], name_key: str) -> DeviceAmounts:
 
 
 def _capacity(name: str, capacity: Fields) -> Capacity:
-    policy, total = capacity.inside("requestPolicy"), milli_amount(capacity, "value")
-    bounds, listed = policy.inside("validRange"), policy.get("validValues") or []
+    policy = capacity.inside("requestPolicy")
+    total = milli_amount(capacity, "value")
+    bounds = policy.inside("validRange")
+    listed = policy.get("validValues") or []
     if not isinstance(listed, list):
         policy.fail("validValues", listed, "a list")
+    # The items are wrapped as fields, so that the error for an invalid item names its position.
     values = Fields(policy.owner, {f"validValues[{k}]": value for k, value in enumerate(listed)}, policy.path)
     return Capacity(
         name,

@@ -21,6 +21,7 @@ from k8slab.domain.claims.subjects import NodeFacts
 # A CEL expression that holds only for the devices of one driver: `device.driver == "NAME"`, alone or before `&&`.
 _REQUIRES_DRIVER: Final = re.compile(r"""\s*device\.driver\s*==\s*['"]([\w.-]+)['"]\s*(?:&&[^|?]*)?""")
 _CONTAINERS: Final = ("initContainers", "containers")
+# The most requests that one shared device is counted for.
 _MAX_SHARES: Final = 256
 
 
@@ -44,6 +45,7 @@ class ExtendedResources:
         for resource, device_class in named.items():
             if by_node := self._amounts(resource, device_class):
                 self.amounts[resource] = by_node
+        # By resource name: its DeviceClass. Every class can also be requested by its name with the prefix.
         self._classes = {CLASS_PREFIX + item.name: item.name for item in classes}
         self._classes |= {resource: named[resource].name for resource in self.amounts}
 

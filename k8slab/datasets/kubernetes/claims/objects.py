@@ -155,6 +155,7 @@ def _volume(obj: ApiObject, claims: dict[str, ApiObject], is_bound: bool) -> Vol
     spec = obj.spec
     reference = obj.spec.inside("claimRef")
     reserved_for = f"{reference.text('namespace') or 'default'}/{reference.text('name')}" if reference.content else ""
+    # A volume is available if a claim can still bind it. A reserved one is, unless its claim has been recreated.
     if is_bound or obj.status.get("phase") == "Released" or obj.metadata.get("deletionTimestamp"):
         available = False
     elif reserved_for:

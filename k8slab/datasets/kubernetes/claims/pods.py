@@ -1,4 +1,8 @@
-"""Read the volumes and resource claims of a pod, and the requests that claims make."""
+"""Read the volumes and resource claims of a pod, and the requests that claims make.
+
+The replicas of a controller share one parsed template, so a claim whose name depends on its pod has the placeholder
+POD_NAME in that name.
+"""
 
 from __future__ import annotations
 
@@ -130,6 +134,7 @@ def device_uses(pod: ApiObject) -> Iterator[DeviceUse]:
             yield DeviceUse(name, source.required_text("resourceClaimName"))
         elif generated.get(name) != "":  # a status without a claim means that the pod needs none
             yield DeviceUse(name, generated.get(name, ""), template)
+    # All extended resources that DRA backs become one more claim, with one request for each resource.
     if classes := pod.spec.get(EXTENDED_CLASSES):
         counts = {resource: math.ceil(count) for resource, count in pod_total(pod).items() if resource in classes}
         requests = [DeviceRequest(name, classes[name], count=n, resource=name) for name, n in counts.items() if n]

@@ -30,6 +30,7 @@ FORBIDDEN_CONFIG_MAPS: Final = "k8slab.io/forbidden-config-maps"
 _OBJECT: Final = (dict, Mapping)
 _SHELLS: Final = ("sh", "bash", "ash")
 _ARCHITECTURES: Final = ("", "-amd64", "-arm64", "-s390x")
+# A reference to a variable: $NAME, $(NAME) or ${NAME}.
 _VARIABLE: Final = re.compile(r"\$[({]?(\w+)[)}]?")
 
 
@@ -95,6 +96,8 @@ def _arguments(container: Body, program: str) -> list[str]:
     command = _list(container.get("command"))
     args = _list(container.get("args"))
     words = [str(word) for word in (*command, *args)]
+    # A shell has its script as the last word. Any other command is cut after the program, or else after its first word.
+    # Without a command, the image starts the program, and all words are its arguments.
     if command and words[0].rpartition("/")[2] in _SHELLS:
         words = _program_in_script(words[-1], program)
     elif command:

@@ -2,6 +2,11 @@
 
 Users extend the table with WorkloadKind objects, whose spec has the form of an entry. docs/reference/manifests.md
 describes it.
+
+An entry describes one kind. Each item of its `pods` gives the paths to a pod template and to its replica count. With
+`each`, the item applies to every element of a list or mapping, and its paths start at that element. Each set of pods
+that is found in this way is a role, and becomes one controller. A path has dots between its keys, and "|" separates
+alternatives; the last alternative of a count may be a number, which is the default.
 """
 
 from __future__ import annotations
@@ -37,7 +42,12 @@ _RAY_SUBMITTER: Final = {
 
 
 class _Role(NamedTuple):
-    """The pods of one template: the item of `pods` that describes them, and the object in which its paths begin."""
+    """The pods of one template, such as the workers of a training job.
+
+    rule  : the item of the entry's `pods` that describes the role
+    name  : the name of the role, or ""
+    scope : the object at which the rule's paths start
+    """
 
     rule: Fields
     name: str
@@ -56,6 +66,7 @@ class _Found(NamedTuple):
 
 
 def _ray(cluster: str, *others: Entry) -> Entry:
+    """Return the entry of a Ray kind whose cluster spec is at the path `cluster`. `others` are further roles."""
     workers = {
         "each": f"{cluster}.workerGroupSpecs",
         "name": "groupName",
@@ -76,6 +87,7 @@ def _ray(cluster: str, *others: Entry) -> Entry:
 
 
 def _kubeflow(roles: str) -> Entry:
+    """Return the entry of a Kubeflow job whose spec lists the roles in the field `roles`."""
     return {
         "controller": "Job",
         "nameLabel": "training.kubeflow.org/job-name",
@@ -162,7 +174,7 @@ WORKLOAD_KINDS: Final[Mapping[str, Entry]] = {
         ],
     },
 }
-# KIND.GROUP -> the integration through which Kueue manages the kind.
+# KIND.GROUP -> the integration through which Kueue manages the kind, such as "ray.io/rayjob" for RayJob.ray.io.
 KUEUE_INTEGRATIONS: Final = {
     name: "{1}/{0}".format(*name.lower().split(".", 1))
     for name in WORKLOAD_KINDS
@@ -180,6 +192,7 @@ def resumed(content: Mapping[str, Any], entry: Entry) -> dict[str, Any]:
     """Return a manifest that is not suspended."""
     if "suspend" not in entry:
         return dict(content)
+    # Turn a path such as "spec.suspend" into the patch {"spec": {"suspend": False}}.
     patch: Any = False
     for key in reversed(entry["suspend"].split(".")):
         patch = {key: patch}
@@ -210,6 +223,7 @@ def _check_keys(fields: Fields, known: tuple[str, ...]) -> None:
 
 def expand(obj: ApiObject, entry: Entry, report: Report) -> list[dict[str, Any]]:
     """Return a Deployment or Job manifest for each pod template of an object."""
+    # The entry is wrapped as fields, so that an invalid value in it gives a proper error.
     rules = Fields(ApiObject(WORKLOAD_KIND, {"metadata": {"name": obj.kind}}), entry, "spec")
     roles = [role for pods in rules.items("pods") for role in _roles(obj, pods)]
     _report_unmodeled(obj, rules.texts("notModeled"), roles, report)
@@ -229,6 +243,7 @@ def expand(obj: ApiObject, entry: Entry, report: Report) -> list[dict[str, Any]]
         report.add("expanded", obj.title)
     else:
         report.add("unexpanded", f"{obj.title} (no pod template)")
+    # Controllers without pods are left out.
     return [item for item in controllers.values() if item["spec"].get("replicas") or item["spec"].get("parallelism")]
 
 
@@ -271,6 +286,7 @@ def _find(scope: Fields, paths: str) -> _Found | None:
     """Return the first of some paths, joined by "|", that has a value. Keys may have dots."""
     for path in paths.split("|"):
         parent: Fields | None = scope
+        # Descend one key at a time, until the rest of the path is itself a key.
         while parent is not None and path not in parent.content and "." in path:
             key, _, path = path.partition(".")
             parent = parent.child(key)
@@ -297,6 +313,8 @@ def _with_sidecar(template: Fields, sidecar: Fields, scope: Fields) -> Mapping[s
 
 
 def _count(scope: Fields, pods: Fields) -> int:
+    """Return the number of pods of a role: `replicas` within `atLeast` and `atMost`, less `minus`, times `times`."""
+
     def number(key: str, default: int) -> int:
         paths = str(pods.get(key))
         if found := _find(scope, paths):

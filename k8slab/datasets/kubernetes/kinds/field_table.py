@@ -42,7 +42,12 @@ def classify(
     reported: str = "",
     **nested: Schema | None,
 ) -> Schema:
-    """Classify fields. `not_modeled` may map names to their defaults, and `nested` holds modeled objects."""
+    """Return the schema of an object. Each string lists field names, separated by spaces.
+
+    not_modeled : may instead map each name to its default, a value that needs no notice
+    nested      : the modeled fields that are objects or lists of objects, each with its schema, or None to leave its
+                  content unchecked
+    """
     defaults = dict.fromkeys(not_modeled.split()) if isinstance(not_modeled, str) else not_modeled
     return {
         **dict.fromkeys(modeled.split(), Field(Use.MODELED)),

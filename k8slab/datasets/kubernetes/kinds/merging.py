@@ -36,9 +36,11 @@ _MERGE_KEYS: Final = {
 _UNIONS: Final = ("strategy", "volumes", "resourceClaims")
 # Kinds of which the control plane writes a large part.
 _SHARED_KINDS: Final = ("Node", "Namespace", "PersistentVolume", "PersistentVolumeClaim", "ResourceClaim")
+# The fields of a pod spec whose removal is reported if the last applied manifest is unknown.
 _CONSTRAINTS: Final = (
     "nodeSelector", "affinity", "tolerations", "topologySpreadConstraints", "priorityClassName", "runtimeClassName",
 )  # fmt: skip
+# The metadata that marks an object as stored by an API server.
 _IDENTITY: Final = ("uid", "resourceVersion", "creationTimestamp")
 
 
@@ -58,6 +60,7 @@ def merge_manifest(live: ApiObject, manifest: ApiObject, report: Report) -> Mapp
 
 
 def _merged_spec(live: ApiObject, manifest: ApiObject, last: Mapping[str, Any], report: Report) -> Mapping[str, Any]:
+    """Return the three-way merge of the specs, given the last applied manifest."""
     spec: dict[str, Any] = merged(live.spec.content, manifest.spec.content, last.get("spec"))
     if manifest.spec.get("template") and live.spec.inside("template", "metadata", "annotations").content:
         # The digests of a pruned live template do not describe the new template.
@@ -79,6 +82,8 @@ def merged(live: Any, manifest: Any, last: Any = None, field: str = "") -> Any:
     """
     if is_object(live) and is_object(manifest):
         return _merged_object(live, manifest, last if is_object(last) else {}, field)
+
+    # A list with a merge key is merged item by item. For any other value, the manifest wins.
     old = _by_merge_key(live, field)
     new = _by_merge_key(manifest, field)
     if old is None or new is None:
@@ -92,6 +97,7 @@ def merged(live: Any, manifest: Any, last: Any = None, field: str = "") -> Any:
 def _merged_object(
     live: Mapping[str, Any], manifest: Mapping[str, Any], last: Mapping[str, Any], field: str
 ) -> dict[str, Any]:
+    # If a manifest switches a union to another member, only the manifest's keys remain.
     names_other_member = field in _UNIONS and bool(manifest.keys() - live.keys())
     # The API server refuses the strategy Recreate together with the limits of a rolling update.
     is_recreate = field == "strategy" and manifest.get("type") == "Recreate"

@@ -41,8 +41,11 @@ def reapplied(live: ApiObject, manifest: ApiObject) -> dict[str, Any]:
     is assumed to have set every field that is not usually left to others.
     """
     last = last_applied(live) or _managed_part(live, manifest) or _without(live.content, _is_left_to_others)
+    # An injected field survives: it is in neither the previous manifest nor, if it is empty, the new one.
     last = _without(last, lambda key, value: key == _INJECTED)
     given = _without(_body(manifest.content), lambda key, value: key == _INJECTED and not value)
+
+    # Merge the metadata separately. The records of tools are never removed, and finalizers and owners are only added.
     last_metadata = ApiObject(live.kind, last).metadata
     metadata = dict(live.metadata.content)
     for key in ("labels", "annotations"):
@@ -86,7 +89,10 @@ def _managed_part(live: ApiObject, manifest: ApiObject) -> Body | None:
 
 
 def _owned(value: Any, fields: Body) -> Any:
-    """Return the part of a value that a set of managed fields covers. An empty set covers all of it."""
+    """Return the part of a value that a set of managed fields covers. An empty set covers all of it.
+
+    In the format FieldsV1, the key "f:NAME" selects a field, and "k:JSON" the list items that have these values.
+    """
     if not fields:
         return value
     if is_object(value):
@@ -103,6 +109,7 @@ def _owned(value: Any, fields: Body) -> Any:
 
 
 def _paths(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
+    """Yield the keys that lead to each scalar in a value. List positions are left out."""
     if isinstance(value, list):
         for item in value:
             yield from _paths(item, path)
