@@ -239,7 +239,7 @@ class JobScheduler(SchedulingController):
         """Apply the net effect that a fast-forward interval had on `set_held`. Call it after `record_fast_forward`.
 
         held     : the jobs that are now kept out of the queue
-        released : the jobs that have entered the queue. The jobs that still wait come last, in their order of waiting
+        released : the jobs that have entered the queue. Those that still wait come last, in their order of entry
         """
         self._tracker.set_held(held, is_held=True)
         self._apply_interval()

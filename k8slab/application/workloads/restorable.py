@@ -1,4 +1,8 @@
-"""A workload controller whose Deployments can be saved and restored."""
+"""A workload controller whose Deployments can be saved and restored.
+
+A Deployment is known by its index, `owner`. The attributes are those of `WorkloadPods`, where `_members` is a pair of
+arrays: the rows of all tracked pods, and the owner of each.
+"""
 
 from __future__ import annotations
 
@@ -95,6 +99,7 @@ class RestorableWorkloads(WorkloadController):
     def has_template(self, owner: int, spec: WorkloadSpec) -> bool:
         """Return whether `update` would change nothing."""
         current = self._with_defaults(self._specs[owner])
+        # As in `update`, the WORKLOAD label of the current template is kept.
         labels = {**spec.labels, **{key: value for key, value in current.labels.items() if key == WORKLOAD}}
         same = same_template(current, self._with_defaults(replace(spec, labels=labels)))
         return same and (current.namespace, current.strategy) == (spec.namespace, spec.strategy)
@@ -171,6 +176,7 @@ class RestorableWorkloads(WorkloadController):
         """Take note of pods that were added and removed without this controller. `added` is ascending."""
         owner_of = self._state.pod_owner
         rows, owners = self.members()
+        # After a `restore`, a removed pod can belong to a Deployment that no longer has an index.
         gone = np.isin(rows, removed)
         for owner in np.unique(owners[gone & (owners < len(self._pods))]).tolist():
             self._pods[owner] = np.setdiff1d(self.pods(owner), removed).tolist()

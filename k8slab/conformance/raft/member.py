@@ -269,7 +269,7 @@ class FifoNetwork:
         if op == "cut":
             self.cut |= {(arg[0], arg[1]), (arg[1], arg[0])}
         elif op == "isolate":
-            # Cut the member off from all others in both directions. No case has more than 9 members.
+            # Cut the member off from all others in both directions. The recorded cases have at most 5 members.
             self.cut |= {pair for other in range(1, 10) for pair in ((arg, other), (other, arg)) if other != arg}
         elif op == "drop" and arg["p"] >= 1:  # `p` is the probability of a drop. Only a certain drop is applied.
             self.cut.add((arg["from"], arg["to"]))

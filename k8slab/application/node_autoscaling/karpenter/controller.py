@@ -292,7 +292,7 @@ class Karpenter:
             self._next_retry_ns() if self._has_draining_pods else NEVER,
         )
         next_ns = NEVER if due_ns is None else due_ns
-        # Karpenter has no periodic scans to skip, so the schedule has no period and no utilization thresholds.
+        # None of Karpenter's scans can be skipped, so the schedule has the period 0 and no utilization thresholds.
         return ScanSchedule(next_ns, 0, min(ends), NO_SCANS.threshold, NO_SCANS.resources, self._batches)
 
     def skip_scans(self, before_ns: int) -> None:

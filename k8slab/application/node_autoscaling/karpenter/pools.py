@@ -1,4 +1,8 @@
-"""Node pools and their launch options, in the form that the Karpenter controller uses."""
+"""Node pools and their launch options, in the form that the Karpenter controller uses.
+
+A launch option is an instance type in one zone, with one capacity type, in one pool. In the array shapes, G counts
+launch options, K pools and R resources.
+"""
 
 from __future__ import annotations
 
@@ -114,6 +118,7 @@ class Offerings:
         """Return whether these options of one pool suffice for a claim: there is one, and they meet `minValues`."""
         if not options.any():
             return False
+        # The first option tells the pool. Each label must keep enough distinct values among the options.
         pool = self.pool[options.argmax()]
         return all(
             len(np.unique(codes[options & (codes >= 0)])) >= self.min_values[pool, number]
