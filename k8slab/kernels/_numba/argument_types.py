@@ -33,7 +33,9 @@ class CallbackType:
     arguments: tuple[type, ...]
 
 
+# The only ArrayType object for each dtype, ndim, layout and writability.
 _BY_FIELDS: Final[dict[tuple[Any, ...], ArrayType]] = {}
+# The same objects by dtype, ndim and NumPy's bit mask of flags. `describe` looks here first, and `_array_type` fills it.
 _BY_FLAGS: Final[dict[tuple[Any, ...], ArrayType]] = {}
 
 
@@ -63,6 +65,7 @@ def sample(description: Any) -> Any:
         return description()
     array = np.zeros((4,) * description.ndim, description.dtype, order="F" if description.layout == "F" else "C")
     if description.layout == "A":
+        # A view of every second element is not contiguous.
         array = array[..., ::2]
     array.flags.writeable = description.is_writable
     return array
@@ -70,6 +73,7 @@ def sample(description: Any) -> Any:
 
 @cache
 def _other_type(kind: Any) -> Any:
+    """Describe the class of a value that is neither an array nor a tuple. A ctypes function has `_argtypes_`."""
     is_callback = hasattr(kind, "_argtypes_")
     return CallbackType(kind._restype_, kind._argtypes_) if is_callback else kind
 

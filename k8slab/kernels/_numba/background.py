@@ -17,7 +17,10 @@ from typing import Any, Final
 from k8slab.kernels._numba.tiers import without_interpreting
 
 _LOG: Final = logging.getLogger("k8slab")
+# The state of each thread. `defers` is True inside `without_compiling`. `depth` is the number of nested compilations in
+# progress: a kernel compiles the kernels that it calls, and only the outermost compilation is moved to the background.
 _ACTIVE: Final = threading.local()
+# The kernels that a background thread is compiling now, and the kernels for which such a compilation raised an error.
 _COMPILING: Final[set[Any]] = set()
 _FAILED: Final[set[Any]] = set()
 
@@ -57,7 +60,9 @@ def _listen() -> None:
 
 
 def _defer(kernel: Any, types: Any) -> None:
-    # The NumPy path needs a user's plugin too. A kernel that has failed is compiled again, to raise its error.
+    """Start compiling a kernel in a thread and raise KernelNotReady, or return to let the caller compile it."""
+    # The caller compiles a user's plugin, because the NumPy fallback needs the plugin too. The caller also compiles a
+    # kernel that has failed in the background, so that the caller gets the error.
     if kernel in _FAILED or not (kernel.py_func.__module__ or "").startswith("k8slab.kernels."):
         return
     _COMPILING.add(kernel)

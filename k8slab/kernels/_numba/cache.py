@@ -119,7 +119,7 @@ class _Locator(InTreeCacheLocator):
     """Accepts a folder that cannot be written, which Numba's own locators reject."""
 
     def ensure_cache_path(self) -> None:
-        """Leave that to `_Folders`."""
+        """Do nothing. `_Folders.save` creates the folder when it writes an entry."""
 
 
 class _Serializer(CompileResultCacheImpl):

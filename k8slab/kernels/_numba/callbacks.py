@@ -18,7 +18,8 @@ from numba.extending import intrinsic
 from k8slab.kernels._numba import versions
 from k8slab.kernels._numba.deferred import register_kernel_type
 
-_FLOATS, _INT = types.CPointer(types.float64), types.int64
+_FLOATS = types.CPointer(types.float64)
+_INT = types.int64
 # nodes, gpus, pods, rows, parameters and out, followed by the three strides, node, pod and count.
 _ARGUMENTS: Final = (_FLOATS, _FLOATS, _FLOATS, types.CPointer(_INT), _FLOATS, _FLOATS, *[_INT] * 6)
 
@@ -57,14 +58,22 @@ def result_type(compiled: Any, samples: tuple[Any, ...]) -> str:
     number = types.Integer, types.Float
     if isinstance(result, types.BaseTuple) and [isinstance(part, number) for part in result] == [True, True]:
         return "pair"
-    return "bool" if isinstance(result, types.Boolean) else "number" if isinstance(result, number) else str(result)
+    if isinstance(result, types.Boolean):
+        return "bool"
+    return "number" if isinstance(result, number) else str(result)
 
 
 def _compile_error(error: Exception) -> CompileError:
+    """Extract the cause and the source locations from Numba's long error message."""
+    # Remove the terminal's color codes.
     text = re.sub(r"\x1b\[[0-9;]*m", "", str(error))
     lines = [line.strip() for line in text.splitlines() if line.strip() and not line.startswith("Failed in ")]
-    # A line that ends in a colon introduces the signature on the next one.
-    cause = " ".join(lines[: 2 if lines[0].endswith(":") else 1]).replace(">>> ", "") if lines else type(error).__name__
+    if lines:
+        # The cause is the first line. If that line ends in a colon, it introduces the signature on the second line.
+        line_count = 2 if lines[0].endswith(":") else 1
+        cause = " ".join(lines[:line_count]).replace(">>> ", "")
+    else:
+        cause = type(error).__name__
     found = re.findall(r'File "([^"]+)", line (\d+)', text) + re.findall(r"Raised from (.+) \((\d+)\)", text)
     return CompileError(cause, [(name, int(line)) for name, line in found])
 
@@ -93,11 +102,15 @@ def array_at(typing: Any, pointer: Any, offset: Any, shape: Any) -> Any:
     kind = types.Array(types.float64, len(shape), "C", readonly=True)
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
-        sizes, itemsize = cgutils.unpack_tuple(builder, args[2]), context.get_constant(types.intp, 8)
+        # `args` holds the LLVM values of `pointer`, `offset` and `shape`.
+        sizes = cgutils.unpack_tuple(builder, args[2])
+        itemsize = context.get_constant(types.intp, 8)
+        # From the last axis to the first, each stride in bytes is the next axis's stride times that axis's size.
         strides = [itemsize]
         for size in sizes[:0:-1]:
             strides.insert(0, builder.mul(strides[0], size))
-        array, data = context.make_array(kind)(context, builder), builder.gep(args[0], [args[1]])
+        array = context.make_array(kind)(context, builder)
+        data = builder.gep(args[0], [args[1]])  # the address of pointer[offset]
         context.populate_array(array, data=data, shape=sizes, strides=strides, itemsize=itemsize, meminfo=None)
         return array._getvalue()
 

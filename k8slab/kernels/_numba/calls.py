@@ -38,11 +38,14 @@ def call_plugin(
 ) -> Any:
     """Call a callback on C-contiguous arrays. See `kernels.scheduling.node_plugins.NodePlugins` for their shapes.
 
-    If `node` or `pod` is -1, the callback writes its result for the first `count` of those to `out`. Otherwise the pod
-    was bound to the node, and the callback writes the GPU that it chooses, or -1.
+    If `node` is -1, the callback writes its results for `pod` on the first `count` nodes to `out`. If `pod` is -1, it
+    writes its results for the first `count` pods on `node`. If neither is -1, the pod was bound to the node, and the
+    callback writes the GPU that it chooses, or -1.
     """
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
+        # `args` holds the address, the six arrays from `nodes` to `out`, and the three integers. The C function takes a
+        # pointer to each array, the row lengths of `nodes`, `gpus` and `pods`, and the three integers.
         arrays = [context.make_array(signature.args[i])(context, builder, args[i]) for i in range(1, 7)]
         strides = [builder.extract_value(array.shape, 1) for array in arrays[:3]]
         values = [*(array.data for array in arrays), *strides, *args[7:]]

@@ -9,6 +9,7 @@ from typing import Final
 
 MESSAGE: Final = "compiling kernels for the first time (5 to 40 s, once)"
 _listeners: list[Callable[[], None]] = []
+# Whether `notify` has been called in this process. Only its first call may print MESSAGE.
 _notified = False
 # Each receives the number of finished kernels and their total, in a thread that waits for them.
 progress_listeners: list[Callable[[int, int], None]] = []

@@ -33,6 +33,7 @@ class DeferredKernel:
         self.py_func = function
         self._create = create
         self._dispatcher: Any = None
+        # `use_dispatcher` replaces this method with the dispatcher, at the first call that needs machine code.
         self.__call__ = self._call_uncompiled
 
     def __getattr__(self, name: str) -> Any:

@@ -53,8 +53,11 @@ class BackgroundCompiler:
     def __init__(self, pending: Callable[[], list[Specialization]]) -> None:
         self._pending = pending
         self._processes: list[CompilerProcess] = []
+        # The work that `_distribute` last sent to the children.
         self._sent: list[Specialization] = []
+        # Every specialization that `_distribute` has seen. These start no further child, so a failure is not repeated.
         self._attempted: set[Specialization] = set()
+        # `start` sets the thread, and the thread resets this attribute when it runs out of work.
         self._thread: threading.Thread | None = None
         self._stop = threading.Event()
         # The thread holds this lock during each step, so that no fork or exit finds it inside Numba.
@@ -73,6 +76,7 @@ class BackgroundCompiler:
     def start(self) -> None:
         """Start the thread, unless it is running or has nothing new to compile."""
         # An import takes seconds in the thread, which waits for the GIL after each of its file operations.
+        # So the calling thread fills the cache of `idle_core_count`, whose first call imports loky.
         if "numba" in sys.modules:
             idle_core_count()
         with self._start_lock:
@@ -107,14 +111,17 @@ class BackgroundCompiler:
         # A busy process that has not needed Numba so far is probably about to exit.
         if "numba" not in sys.modules and not is_idle:
             return True
+        # `check_saved` updates `is_saved`, which the second list reads. Compiling a saved specialization only loads it.
         saved = [each for each in pending if each.check_saved()]
         missing = [each for each in pending if not each.is_saved]
         if saved and is_idle:
             saved[0].compile()
         if not _may_start_processes():
             return bool(pending)
+        # The first child starts only if it would not compete with this process for a core.
         if self._processes or is_idle or idle_core_count() > 0:
             self._distribute(missing)
+        # Go on while there is machine code to load, a child to watch, or work that was not handed out yet.
         return bool(saved or self._processes) or not self._attempted.issuperset(missing)
 
     def _distribute(self, missing: list[Specialization]) -> None:
@@ -157,6 +164,8 @@ class _Activity:
     """Tells whether the other threads of this process use the CPU. Only the compiler's thread calls it."""
 
     def __init__(self) -> None:
+        # The start of the current quiet period, and the CPU time of the other threads at that moment. `is_idle` starts a
+        # new period whenever those threads have used more CPU time than an idle period allows.
         self._since_s = time.monotonic()
         self._cpu_s = _cpu_of_other_threads_s()
 

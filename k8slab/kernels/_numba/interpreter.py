@@ -30,6 +30,7 @@ INTERPRETED: Final = (
 _WRAPPING: Final = ("choice", "plans.packing.uniform", "runtime.keyed_random")
 # The limit on the arrays of a call, which are copied before it.
 _MAX_BYTES: Final = 2**24
+# The caller's `check` runs once for this many calls from one kernel to another.
 _CALLS_PER_CHECK: Final = 256
 Function = Callable[..., Any]
 
@@ -104,6 +105,7 @@ def _in_python(function: Function) -> Function:
         raise NeedsCompiling
     if function.__name__ in _EQUIVALENTS:
         return _EQUIVALENTS[function.__name__]
+    # The copy gets its own globals, in which each kernel and intrinsic that it calls is replaced. Kernels have `py_func`.
     names = dict(function.__globals__)
     if (in_numpy := names.get(f"{function.__name__}_in_numpy")) is not None:
         return cast(Function, in_numpy)
@@ -124,6 +126,10 @@ def _call_kernel(function: Function, *args: Any) -> Any:
 
 
 def _group_rows(rows: np.ndarray, group: np.ndarray, first: np.ndarray) -> int:
+    """Number the distinct rows in order of appearance, and return how many there are.
+
+    The outputs are `group`, the number of each row, and `first`, the index of the first row with each number.
+    """
     numbers: dict[bytes, int] = {}
     group[:] = [numbers.setdefault(row.tobytes(), len(numbers)) for row in rows]
     first[: len(numbers)] = np.unique(group, return_index=True)[1]
@@ -141,12 +147,23 @@ def _recompute_parent(
     old_best: None,
     old_counts: None,
 ) -> bool:
+    """Update a parent of a max-tree from its eight children, like the intrinsic `lanes.recompute_parent`.
+
+    Returns whether the parent changed.
+
+    rows         : the maxima. The children are the eight rows from `child` on, and the parent is `rows[row]`
+    child_counts : the children's numbers of tied nodes, from row `below` on. None if each child counts as one
+    counts       : `counts[above]` is the parent's number of tied nodes. None if ties are not counted
+    old_best, old_counts : outputs of the intrinsic that this version does not write
+    """
     siblings = rows[child : child + 8]
     best = siblings.max(axis=0)
-    changed, rows[row] = (best != rows[row]).any(), best
+    changed = (best != rows[row]).any()
+    rows[row] = best
     if counts is not None:
         ties = ((siblings == best) * (1 if child_counts is None else child_counts[below : below + 8])).sum(axis=0)
-        changed, counts[above] = changed or (ties != counts[above]).any(), ties
+        changed = changed or (ties != counts[above]).any()
+        counts[above] = ties
     return bool(changed)
 
 

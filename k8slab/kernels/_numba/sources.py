@@ -39,9 +39,12 @@ def dependencies(file: Path, root: Path = _KERNELS) -> set[Path]:
 
 @cache
 def _imported_by(file: Path, root: Path) -> frozenset[Path]:
+    """Return the files of the kernel modules that a file imports directly."""
     code = re.sub(r"#.*", "", file.read_text(encoding="utf-8"))
     modules = set()
+    # `from a import b` may import the module a or the module a.b, so both are candidates. A plain import has no parent.
     for parent, names in _IMPORT.findall(code):
+        # A parent that consists only of dots, as in a relative import, needs no further dot.
         prefix = f"{parent}." if parent.strip(".") else parent
         modules |= {parent, *(prefix + name for name in re.findall(r"[\w.]+", names))}
     return frozenset(path for module in modules - {*_IGNORED} if (path := _module_file(module, file, root)))
@@ -50,6 +53,7 @@ def _imported_by(file: Path, root: Path) -> frozenset[Path]:
 def _module_file(module: str, importer: Path, root: Path) -> Path | None:
     """Return the file of a kernel module or subpackage, or None for any other name."""
     name = module.lstrip(".")
+    # The level of a relative import is its number of leading dots.
     if level := len(module) - len(name):
         base = importer.parents[level - 1].joinpath(*name.split("."))
     elif name.startswith(f"{_PACKAGE}."):

@@ -78,6 +78,7 @@ class Specialization:
 
     @contextmanager
     def _claim(self) -> Iterator[bool]:
+        """Hold the lock of the cache entry during the block. Yield False if another process holds the lock."""
         from filelock import FileLock, Timeout
 
         with ExitStack() as held:

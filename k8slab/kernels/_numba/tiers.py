@@ -54,7 +54,8 @@ _thread = _ThreadState()
 @contextmanager
 def without_interpreting() -> Iterator[None]:
     """Compile every kernel that this thread calls in the block."""
-    previous, _thread.is_suspended = _thread.is_suspended, True
+    previous = _thread.is_suspended
+    _thread.is_suspended = True
     try:
         yield
     finally:
@@ -87,12 +88,23 @@ def _interpret_without_limit(specialization: Specialization, outputs: list[np.nd
 
 
 class Tiers:
-    """The specializations that a process has called, and the time that they have taken. All threads share it."""
+    """The specializations that a process has called, and the time that they have taken. All threads share it.
+
+    A specialization is a kernel with the types of its arguments. Two of its flags record its progress: `is_saved` means
+    that its machine code was seen in the disk cache, and `is_compiled` means that its calls now go to Numba. Its method
+    `compile` loads saved machine code, or else compiles it. The background thread can set both flags at any time.
+
+    For each call, `interpreted_version` gets the `specialization`, asks `may_interpret`, and then runs `interpret`.
+    """
 
     def __init__(self) -> None:
         self._known: dict[tuple[DeferredKernel, tuple[Any, ...]], Specialization] = {}
+        # The specializations that `interpret` has run at least once.
         self._interpreted: set[Specialization] = set()
+        # The specializations that `may_interpret` has looked up in the disk cache, which it does once for each. Only
+        # their interpreted time is written to the disk cache, because finding their entries has imported Numba already.
         self._looked_up: set[Specialization] = set()
+        # Whether the interpreted time has ever reached OUTGROWN_S, which marks a large run. `_compile_pending` sets it.
         self._has_outgrown = False
 
     def specialization(self, kernel: DeferredKernel, argument_types: tuple[Any, ...]) -> Specialization:
@@ -113,6 +125,7 @@ class Tiers:
         if specialization not in self._looked_up:
             self._looked_up.add(specialization)
             self._look_up(specialization)
+        # Load machine code that exists. Without any, go on interpreting until the process has used up OUTGROWN_S.
         if specialization.is_saved:
             specialization.compile()
         elif spent_s >= OUTGROWN_S:
@@ -133,6 +146,7 @@ class Tiers:
             return spent_s
 
         def check() -> None:
+            # Stop the call if its time is up, or if machine code has become available meanwhile.
             if count_time() >= limit_s or specialization.is_saved or specialization.is_compiled:
                 raise Stopped
 
@@ -152,7 +166,17 @@ class Tiers:
         return sum(each.interpreted_s for each in self._interpreted.copy() if not (each.is_saved or each.is_compiled))
 
     def _look_up(self, specialization: Specialization) -> None:
-        """Read the disk cache at the first call, and compile the specialization if a large run needs it."""
+        """Read the disk cache at the first call, and compile the specialization if a large run needs it.
+
+        The cases, in order:
+
+        1. The machine code is saved. The caller loads it.
+        2. Earlier processes have interpreted the specialization for OUTGROWN_S. It is compiled now.
+        3. This is a large run, and a core is idle. The run goes on interpreting while that core compiles.
+        4. This is a large run, and no core is idle. The specialization is compiled now.
+
+        In any other case, the specialization is interpreted.
+        """
         if specialization.check_saved():
             return
         if specialization.saved_time.earlier_s >= OUTGROWN_S:
@@ -163,6 +187,7 @@ class Tiers:
             self._compile([specialization])
 
     def _compile_pending(self) -> None:
+        """Mark the run as large, and wait until all specializations that it has interpreted are compiled."""
         self._has_outgrown = True
         pending = self.pending()
         for specialization in pending:
@@ -190,6 +215,7 @@ def _is_before_loading(spent_s: float) -> bool:
 
 def _require_in_later_processes(specialization: Specialization) -> None:
     """Make later processes compile the specialization at its first call, in case this process ends too early."""
+    # Any recorded time of at least OUTGROWN_S has this effect; see `Tiers._look_up`.
     specialization.saved_time.add(2 * OUTGROWN_S)
 
 

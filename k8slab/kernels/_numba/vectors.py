@@ -40,14 +40,16 @@ class Vector:
 
     def maximum(self, other: float) -> Vector:
         """Return the elementwise maximum with `other`."""
-        lower_bound, builder = self._operand(other), self.builder
+        lower_bound = self._operand(other)
+        builder = self.builder
         return Vector(
             builder, builder.select(builder.fcmp_ordered(">", self.value, lower_bound), self.value, lower_bound)
         )
 
     def absolute(self) -> Vector:
         """Return the absolute values."""
-        zero, builder = self._operand(0), self.builder
+        zero = self._operand(0)
+        builder = self.builder
         negative = builder.icmp_signed("<", self.value, zero)
         return Vector(builder, builder.select(negative, builder.sub(zero, self.value), self.value))
 
@@ -75,6 +77,7 @@ class Vector:
         return int(self.value.type.count)
 
     def _arithmetic(self, operation: str, other: Any) -> Vector:
+        # LLVM's floating-point instructions have the prefix "f": fadd, fsub and fmul.
         kind = "f" if self.value.type.element == ir.DoubleType() else ""
         return Vector(self.builder, getattr(self.builder, kind + operation)(self.value, self._operand(other)))
 
@@ -90,6 +93,7 @@ class Vector:
 def splat(builder: Any, number: Any, count: int) -> Vector:
     """Broadcast a scalar to a vector of `count` elements."""
     kind = ir.VectorType(number.type, count)
+    # Put the number in element 0, and shuffle with indices that are all 0. A constant of None is a vector of zeros.
     first = builder.insert_element(ir.Constant(kind, ir.Undefined), number, ir.Constant(ir.IntType(32), 0))
     return Vector(
         builder, builder.shuffle_vector(first, first, ir.Constant(ir.VectorType(ir.IntType(32), count), None))

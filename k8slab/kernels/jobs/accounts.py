@@ -1,4 +1,9 @@
-"""Evaluate a recorded order or timer on the current progress of jobs. `QueuedJob` is the equivalent in NumPy."""
+"""Evaluate a recorded order or timer on the current progress of jobs. `QueuedJob` is the equivalent in NumPy.
+
+A preemptive queue has two functions of its jobs: the order returns their sort keys, and the timer returns the delay
+until the next scheduling pass. Both are recorded as an `expressions.Program`. This module computes the program's inputs
+for the current time, and then evaluates the program. J is the number of jobs.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,16 @@ IS_RUNNING, WAIT_S, ATTAINED_S, ATTAINED_GPU_S, POSITION, LAST_KEY, DONE_S, REMA
 
 
 class Accounts(NamedTuple):
-    """The columns of `JobProgress` and `JobTable` from which the INPUTS are computed. Each has shape [J]."""
+    """The columns of `JobProgress` and `JobTable` from which the INPUTS are computed. Each has shape [J].
+
+    done_ns, attained_ns, attained_gpu_s : the work done, the time on nodes and the GPU time, all up to `since_ns`
+    since_ns    : the time from which a running job's progress is not yet in these columns. NEVER if it does not run
+    resume_ns   : the time at which a running job has paid its start cost and begins to make progress
+    speed       : the work done per unit of time
+    position    : the job's position in the queue after the last pass, or NEVER if it had none
+    last_key    : the job's first sort key in the last pass
+    duration_ns : the total work, or NEVER if the job does not end
+    """
 
     done_ns: Ints
     attained_ns: Ints
@@ -44,6 +58,7 @@ def _read(accounts: Accounts, number: int, job: int, now_ns: int) -> float:
         return float(accounts.position[job]) if accounts.position[job] < NEVER else np.inf
     if number == LAST_KEY:
         return float(accounts.last_key[job])
+    # The attained service includes the start cost, whereas the work done counts only the time after `resume_ns`.
     held_ns = now_ns - accounts.since_ns[job] if is_running else 0
     if number == ATTAINED_S:
         return float((accounts.attained_ns[job] + held_ns) / 1e9)
@@ -59,6 +74,7 @@ def _read(accounts: Accounts, number: int, job: int, now_ns: int) -> float:
 
 @inlined_kernel
 def _load_inputs(program: Program, accounts: Accounts, jobs: Ints, now_ns: int) -> None:
+    """Fill the register of each INPUT instruction. Its first operand is the number of the input."""
     for at in range(program.code.shape[0]):
         if program.code[at, 0] == INPUT:
             number = program.code[at, 1]

@@ -53,6 +53,7 @@ def sort_aging(order: AgingOrder, queue: Ints, copy: Ints, now_ns: int) -> bool:
                 program.registers[at, i] = (now_ns - order.submit_ns[queue[i]]) / 1e9
     if not evaluate(program, queue):
         return False  # Python reports the NaN.
+    # The keys are stored by position in `queue`, so the insertion sort orders these positions and leaves `queue` alone.
     moves = 0
     for position in range(count):
         target = position

@@ -145,6 +145,7 @@ def _is_identical(needs: PodNeeds, pod: int, other: int) -> bool:
 @no_refcount_kernel
 def _pack(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: Ints) -> tuple[int, int]:
     """Charge up to `needed` of the pods first fit on these nodes. Return how many were placed, and how many tried."""
+    # `position` indexes `nodes`. The loop ends when enough pods are placed, or when too few untried pods remain.
     placed = tried = position = 0
     while placed < needed <= placed + pods.shape[0] - tried:
         pod = pods[tried]
@@ -164,6 +165,7 @@ def _pack(free: FreeCapacity, needs: PodNeeds, pods: Ints, needed: int, nodes: I
 
 @inlined_kernel
 def _unpack(free: FreeCapacity, needs: PodNeeds, tried: Ints) -> None:
+    """Undo `_pack` for the pods that it tried. It has recorded their nodes (-1 for none) and devices in `needs`."""
     for i in range(tried.shape[0]):
         if needs.trial_node[i] >= 0:
             add_pod(free, needs, tried[i], needs.trial_node[i], needs.trial_units[i], 1)
@@ -252,11 +254,13 @@ def spare_nodes(
 ) -> tuple[int, bool]:
     """Find the nodes on which a pod fits now, and also beside the head job at its shadow time.
 
-    The head's pods are packed into their `domain`, starting with the nodes that are of no use to the pod. Returns the
+    The head is the first waiting job. It must fit `needed` of its pods, `head`, into the free capacity `future`.
+    The head's pods are packed into their `domain`, starting with the nodes that do not fit the pod now. Returns the
     number of nodes, and whether the pod fits any other node now.
 
     out : int64[N]  output: the nodes, ascending
     """
+    # Order the domain's nodes in `out`: those that do not fit the pod from the front, and the others from the back.
     front = 0
     back = domain.shape[0]
     for node in domain:
@@ -267,10 +271,12 @@ def spare_nodes(
             out[front] = node
             front += 1
     _, tried = _pack(future, needs, head, needed, out[: domain.shape[0]])
+    # With the head charged in `future`, keep the nodes that fit the pod both now and then. They overwrite `out`.
     count = 0
     fits_others = False
     has_all_nodes = domain.shape[0] == out.shape[0]
-    # If the domain has all nodes, then those that fit the pod are known already, in descending order.
+    # If the domain has all nodes, then `out[back:]` already lists the nodes that fit the pod now, in descending order.
+    # The first loop reverses that list, and the second visits only that list. Otherwise, the second visits all nodes.
     for i in range((out.shape[0] - back) // 2 if has_all_nodes else 0):
         out[back + i], out[-1 - i] = out[-1 - i], out[back + i]
     for i in range(back if has_all_nodes else 0, out.shape[0]):

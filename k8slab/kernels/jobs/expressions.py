@@ -20,7 +20,8 @@ OPERATIONS = (
     "floor", "absolute", "sqrt",
 )  # fmt: skip
 _UFUNCS = {operation: getattr(np, name) for operation, name in enumerate(OPERATIONS, start=ADD)}
-# Whether a job's results stay the same while it waits. With BY_POSITION they do, except that the last is its position.
+# How a job's results behave while the job waits. CHANGING: they may change. CONSTANT_RESULTS: they stay the same.
+# BY_POSITION: they stay the same, except for the last result, which is the job's position in the queue.
 CHANGING, CONSTANT_RESULTS, BY_POSITION = range(3)
 
 
@@ -44,7 +45,9 @@ class Program(NamedTuple):
 
 @inlined_kernel
 def _rare(operation: int, a: float, b: float) -> float:
+    """Apply one of the operations for which `_apply` has no loop of its own. Unary operations ignore `b`."""
     if operation in (MINIMUM, MAXIMUM):
+        # As in NumPy, the result is NaN if either operand is. `a != a` tests for NaN.
         return a if a != a or (a < b if operation == MINIMUM else a > b) else b
     if operation == FLOOR_DIVIDE:
         return float(np.floor_divide(a, b))
@@ -59,7 +62,7 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
             chosen = b[i]
             other = c[i]
             out[i] = chosen if a[i] != 0 else other
-    elif operation <= SUBTRACT:
+    elif operation <= SUBTRACT:  # ADD or SUBTRACT
         sign = 1.0 if operation == ADD else -1.0
         for i in range(out.shape[0]):
             out[i] = a[i] + sign * b[i]
@@ -70,6 +73,7 @@ def _apply(operation: int, a: Floats, b: Floats, c: Floats, out: Floats) -> None
         for i in range(out.shape[0]):
             out[i] = a[i] / b[i]
     elif LESS <= operation <= EQUAL:
+        # One loop serves all three comparisons. These are the results for a < b and for a == b.
         if_less = 0.0 if operation == EQUAL else 1.0
         if_equal = 0.0 if operation == LESS else 1.0
         for i in range(out.shape[0]):
@@ -92,7 +96,7 @@ def evaluate(program: Program, jobs: Ints) -> bool:
         if operation == COLUMN:
             for i in range(count):
                 out[i] = program.columns[first, jobs[i]]
-        elif operation > COLUMN:
+        elif operation > COLUMN:  # The registers of INPUT and CONSTANT are filled already.
             _apply(operation, registers[first], registers[code[at, 2]], registers[code[at, 3]], out[:count])
     invalid = 0
     for at in program.results:
@@ -109,7 +113,7 @@ def evaluate_in_numpy(program: Program, jobs: Ints) -> bool:
             registers[at] = program.columns[first, jobs]
         elif operation == WHERE:
             registers[at] = np.where(registers[first], registers[second], registers[third])
-        elif operation >= FLOOR:
+        elif operation >= FLOOR:  # the operations with one operand
             registers[at] = _UFUNCS[operation](registers[first])
         elif operation >= ADD:
             registers[at] = _UFUNCS[operation](registers[first], registers[second])

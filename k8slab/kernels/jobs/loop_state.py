@@ -1,6 +1,15 @@
 """The data of the compiled queue loop, and the steps that place, start and end jobs.
 
-J jobs, P pods, T tenants, S shapes, N nodes. Nodes are numbered by their rows in the state.
+`queue_loop` and `preemptive_loop` are built from these parts. They use the following terms:
+
+- A pass visits the waiting jobs in order and starts those that may start. Each time step makes one pass.
+- A shape is a group of jobs with the same needs, so that one capacity test answers for all of them.
+- The head is the first waiting job that does not fit. Its shadow time is the time at which it is expected to fit.
+- The gate is an optional Python callback that admits pods to the queue and withdraws jobs from it.
+- A row is the number of a pod or node in the cluster state. An index node is a node's number in the score index.
+- To charge a pod is to subtract its requests from the free capacity of its node.
+
+J jobs, P pods, T tenants, S shapes, N nodes, R resources. Pods and nodes are numbered by their rows in the state.
 """
 
 from __future__ import annotations
@@ -33,8 +42,12 @@ from k8slab.kernels.runtime.timers import pop, sift_up
 from k8slab.kernels.scheduling.gpu_fit import charge_gpus
 from k8slab.kernels.scheduling.score_index import ScoreIndex, best_node, charge, draw_for, rescore_one
 
-# What a pass does at a job that does not fit. BY_SHARE skips it too, and orders the jobs by tenant share.
-# HOLD is BLOCK, and the job also keeps its turn.
+# The values of `LoopJobs.mode`, which says what a pass does at a job that does not fit:
+#   BLOCK     the pass ends
+#   SKIP      the pass goes on with the next job
+#   BACKFILL  the pass goes on, but starts only jobs that do not delay the head
+#   BY_SHARE  like SKIP, with the jobs of the tenant with the lowest share first
+#   HOLD      like BLOCK, and the job must start next even if the order changes
 BLOCK, SKIP, BACKFILL, BY_SHARE, HOLD = range(5)
 # Indices into LoopState.counts.
 EVENTS = 0  # the entries of `Loop.events`
@@ -59,7 +72,7 @@ TURN = 18  # under HOLD: 1 + the blocked job that must start next, or 0
 COUNTERS = 19
 # The event type after those of `fast_forward_columns` that the job loops emit.
 UNBOUND = 3
-# The rarer shapes share this bit of the waiting tree.
+# The waiting tree marks sets of shapes with the bits of an int64. The shapes without a bit of their own share this one.
 SHARED_BIT = 1 << 62
 
 
@@ -232,6 +245,7 @@ def member_span(jobs: LoopJobs, job: int) -> slice:
 
 @inlined_kernel
 def add_time(now_ns: int, duration_ns: int) -> int:
+    """Return the sum, but at most NEVER, so that it cannot overflow."""
     return now_ns + min(duration_ns, NEVER - now_ns)
 
 
@@ -256,6 +270,7 @@ def record_delay(state: LoopState, pod: int, now_ns: int) -> None:
 
 @inlined_kernel
 def push(heap: Ints, counts: Ints, counter: int, key: int, value: int) -> None:
+    """Add an entry to a heap, int64[2, .], whose size is `counts[counter]`."""
     heap[0, counts[counter]] = key
     heap[1, counts[counter]] = value
     sift_up(heap, counts[counter])
@@ -290,6 +305,8 @@ def fits_now(loop: Loop, job: int) -> bool:
     shape = loop.jobs.shape[job]
     if not covers(loop.free.total, jobs.total[job]):
         return False
+    # `seen` is the number of completions at the shape's last failure, or -1. Only the nodes of later completions,
+    # `released[seen:count]`, have gained capacity. Look at them first, unless they outnumber the cluster's nodes.
     seen = state.failed_at[shape] - 1
     count = state.counts[RELEASED]
     if seen >= 0 and count - seen < loop.nodes.shape[0]:
@@ -307,6 +324,7 @@ def fits_now(loop: Loop, job: int) -> bool:
 
 @no_refcount_kernel
 def _charge_index(loop: Loop, placing: Placing, pod: int, sign: float) -> None:
+    """Add a pod to its node in the score index (sign 1), or remove it (sign -1)."""
     node = placing.position[loop.running.node[pod]]
     column = placing.column[pod]
     charge(placing.scores, node, column, sign)
@@ -330,6 +348,7 @@ def _choose_node(placing: Placing, pod: int, nodes: Ints) -> int:
     draw = draw_for(pod, (placing.random_ties, placing.seed))
     if placing.chooser.address:
         return int(ask(placing.chooser, index, placing.position, nodes, pod, column, draw))
+    # The tree of the index gives the best of all nodes, so a subset of the nodes must be scanned.
     if placing.scans or nodes.shape[0] < placing.position.shape[0]:
         node = scan_best_node(
             index, placing.single, placing.single_scratch, placing.tied, placing.position, nodes, column, draw
@@ -341,7 +360,10 @@ def _choose_node(placing: Placing, pod: int, nodes: Ints) -> int:
 
 @no_refcount_kernel
 def _take_chosen_device(loop: Loop, placing: Placing, pod: int, event: int) -> None:
-    """Give a charged pod the device that the chooser has named. event : the position that its binding would get"""
+    """Give a charged pod the GPU device that the chooser has named, if any.
+
+    event : the position that the pod's binding will have in the event buffer if its job starts
+    """
     device = placing.chooser.message[DEVICE]
     placing.chooser.devices[event] = device
     if device >= 0:
@@ -353,6 +375,7 @@ def _take_chosen_device(loop: Loop, placing: Placing, pod: int, event: int) -> N
 
 @no_refcount_kernel
 def _place_pods(loop: Loop, placing: Placing, pods: Ints, nodes: Ints) -> bool:
+    """Choose one of `nodes` for each pod, and charge the pod. If one pod fails, release the others and return False."""
     loop.state.counts[ATTEMPTS] += pods.shape[0]
     for i in range(pods.shape[0]):
         pod = pods[i]
@@ -405,6 +428,8 @@ def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
     if loop.jobs.topology[job] < 0:
         return bool(_place_pods(loop, placing, pods, nodes))
     _mark_fitting_domains(loop, job, placing.domain_of)
+    # Splitting off the mark -1 leaves the nodes of the fitting domains in `outside[:left]`. Each round then moves the
+    # nodes of one domain from there to `inside`, and tries the job on them.
     _, left = _split_nodes(placing, nodes, -1)
     while left > 0:
         preferred = _choose_node(placing, pods[0], placing.outside[:left])
@@ -417,6 +442,7 @@ def place_job(loop: Loop, placing: Placing, job: int, nodes: Ints) -> bool:
 
 @no_refcount_kernel
 def _add_usage(loop: Loop, pod: int, sign: int) -> None:
+    """Add a pod's requests to its tenant's usage, or subtract them, and update the tenant's weighted dominant share."""
     state = loop.state
     capacity = loop.conditions.capacity
     share = 0.0
@@ -445,6 +471,7 @@ def _position(running: RunningPods, count: int, end_ns: int, pod: int) -> int:
 def _insert(column: Ints, value: int) -> None:
     """Move the entries back by one, dropping the last, and put `value` first."""
     for i in range(column.shape[0] - 1, 0, -1):
+        # Unsigned indices spare Numba's check for negative ones.
         column[np.uint64(i)] = column[np.uint64(i - 1)]
     column[0] = value
 
@@ -473,6 +500,7 @@ def start_job(loop: Loop, job: int, now_ns: int) -> None:
         counts[STOPPED] |= loop.conditions.stop_pods[pod] | loop.conditions.stop_nodes[running.node[pod]]
         push(state.timers, counts, TIMERS, add_time(now_ns, jobs.lifetime_ns[pod]), pod)
         if jobs.mode == BACKFILL:
+            # Keep the running pods sorted by their expected ends, as `shadow_time` needs them.
             state.expected_ns[pod] = expected_ns
             position = _position(running, counts[RUNNING], expected_ns, pod)
             _insert(running.end_ns[position : counts[RUNNING] + 1], expected_ns)
@@ -502,6 +530,7 @@ def stop_pod(loop: Loop, placing: Placing, pod: int, event_type: int, now_ns: in
 
 @no_refcount_kernel
 def complete_due(loop: Loop, placing: Placing, now_ns: int) -> None:
+    """End the pods whose timers are due. Column 0 of the heap holds the earliest completion time and its pod."""
     state = loop.state
     counts = loop.state.counts
     while counts[TIMERS] > 0 and state.timers[0, 0] == now_ns:

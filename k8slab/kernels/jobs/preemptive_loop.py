@@ -3,6 +3,13 @@
 It makes the decisions of `application.jobs.preemptive_pass`, which explains them, and keeps the accounts of
 `application.jobs.progress`. Each pass evaluates the order for the running jobs, and for the waiting jobs that are not
 in the `backlog`. It then visits the queue from the first waiting job on.
+
+The queue is stored in two sorted parts. The backlog holds the "steady" waiting jobs, whose sort keys do not change, so
+that a pass need not evaluate them. `LoopState.queue` holds all other jobs. In the code, `index` is a position in the
+backlog, and `at` is a position among the other jobs. `backlog.before[at]` is the number of backlog jobs that precede
+the job at `at`. `next_open` skips the backlog jobs whose shape has failed in the current visit.
+
+`loop_state` defines the terms pass, shape and row, and the letters of the array sizes.
 """
 
 from __future__ import annotations
@@ -128,6 +135,7 @@ def _is_running(work: Work, job: int) -> bool:
 
 @no_refcount_kernel
 def _sort(order: Program, backlog: Backlog, work: Work, jobs: Ints) -> None:
+    """Sort `jobs` by the keys that the order has just computed, and record which of the jobs are steady."""
     for k in range(order.results.shape[0]):
         values = order.registers[order.results[k]]
         for slot in range(jobs.shape[0]):
@@ -146,6 +154,7 @@ def _work_in(work: Work, job: int, span_ns: int) -> int:
     """Return the work that a job does in some time, but at most what it has left."""
     speed = work.speed[job]
     if speed != 1:
+        # The limit keeps the product within int64.
         span_ns = int(np.rint(span_ns * speed)) if span_ns * speed < 2.0**62 else NEVER // 2
     return int(min(span_ns, work.duration_ns[job] - work.done_ns[job]))
 
@@ -168,7 +177,9 @@ def _stop(work: Work, job: int, now_ns: int) -> None:
     resume_ns = work.resume_ns[job]
     work.attained_ns[job] += now_ns - since_ns
     work.attained_gpu_s[job] += (now_ns - since_ns) / 1e9 * work.gpus[job]
+    # The job pays its start cost during the `cost_ns` before `resume_ns`. Count the part of that interval that it ran.
     work.overhead_ns[job] += max(min(now_ns, resume_ns) - max(since_ns, resume_ns - work.cost_ns[job]), 0)
+    # The job makes progress from `resume_ns` on, and saves its work every `interval_ns` after that time.
     begin_ns = max(since_ns, resume_ns)
     if now_ns > begin_ns:
         checkpoint_ns = now_ns - (now_ns - resume_ns) % max(work.interval_ns, 1)
@@ -197,6 +208,7 @@ def _preempt(loop: Loop, placing: Placing, work: Work, job: int, now_ns: int) ->
 
 @no_refcount_kernel
 def _start(loop: Loop, placing: Placing, work: Work, set_speed: SetSpeed, job: int, now_ns: int) -> bool:
+    """Place and bind the pods of a job, and set its speed and its end. Return False if a pod finds no node."""
     if not place_job(loop, placing, job, loop.nodes):
         return False
     for pod in loop.jobs.members[member_span(loop.jobs, job)]:
@@ -286,6 +298,7 @@ def _add_total(amounts: Ints, total: Ints, job: int, sign: int) -> None:
 
 @inlined_kernel
 def _fill(loop: Loop, queue: Queue, job: int) -> None:
+    """Take a job's total request from the pooled capacity `queue.left` if it fits, and record whether it does."""
     queue.within_capacity[job] = 1 if covers(queue.left, loop.jobs.total[job]) else 0
     if queue.within_capacity[job]:
         _add_total(queue.left, loop.jobs.total, job, -1)
@@ -315,6 +328,7 @@ def _mark_within_capacity(loop: Loop, queue: Queue, work: Work, jobs: Ints, safe
     for r in range(reachable.shape[0]):
         queue.left[r] = reachable[r]
     begin_visit(backlog)
+    # Visit the whole queue in order: before each of `jobs` come the backlog jobs that precede it.
     index = 0
     for at in range(safe, jobs.shape[0]):
         index = next_open(backlog, index, at)
@@ -347,10 +361,12 @@ def _start_in_order(
         if not _is_running(work, job) and not has_failed(backlog, shape) and covers(queue.reachable, total[job]):
             fits = _make_room(loop, placing, queue, work, job, jobs[at : counts[QUEUED]], now_ns)
             is_started = fits and _start(loop, placing, work, set_speed, job, now_ns)
+            # A job that starts moves from the backlog to position `at` of the other jobs.
             if is_started and in_backlog:
                 counts[QUEUED] += 1
                 take_out(backlog, index, jobs[: counts[QUEUED]], at)
                 in_backlog = False
+        # Later jobs cannot preempt a running job. A waiting job blocks them under BLOCK, unless it can never run.
         if _is_running(work, job):
             _add_total(queue.reachable, total, job, -1)
         elif loop.jobs.mode == BLOCK and job_fits(loop, loop.drained, job):
@@ -380,6 +396,7 @@ def _end_pass(loop: Loop, queue: Queue, work: Work) -> float:
             delay_s = min(delay_s, timer.registers[result, at])
         least_s = min(least_s, delay_s)
         is_steady = backlog.steady[job] != CHANGING and timer.registers[timer.steady, at] == CONSTANT_RESULTS
+        # The backlog stores one timer value for all its jobs, so a job joins only if it has that value or is the first.
         if is_steady and not _is_running(work, job) and (delay_s == backlog.delay_s[0] or not backlog.counts[SIZE]):
             backlog.delay_s[0] = delay_s
             add(backlog, index, job, loop.jobs.shape[job])
@@ -421,6 +438,7 @@ def _finish_due(loop: Loop, placing: Placing, queue: Queue, work: Work, now_ns: 
             continue
         _stop(work, job, now_ns)
         for pod in loop.jobs.members[member_span(loop.jobs, job)]:
+            # Insert the pod into `pods[:count]`, which stays sorted.
             at = count
             while at > 0 and pods[at - 1] > pod:
                 pods[at] = pods[at - 1]
@@ -461,6 +479,7 @@ def _step(loop: Loop, placing: Placing, queue: Queue, work: Work, set_speed: Set
             record_delay(state, pod, now_ns)
     is_valid = run_program(queue.timer, queue.accounts, state.queue[: counts[QUEUED]], now_ns)
     delay_s = _end_pass(loop, queue, work)
+    # An infinite delay means no timer. A delay that is not positive is invalid.
     if 0 < delay_s < NEVER / 1e9:
         delay_ns = max(int(np.rint(delay_s * 1e9)), 1)
         counts[TIMER_NS] = add_time(now_ns, delay_ns)

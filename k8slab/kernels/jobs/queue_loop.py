@@ -7,6 +7,10 @@ or gets its turn. An optional gate, in Python, decides when jobs enter the queue
 
 A time step with any other effect, such as a preemption, sets STOPPED. Its events are discarded, and the loop's state is
 then invalid.
+
+The waiting jobs are in two structures. The heap `heads` gives the next job in order, for the modes in which a job can
+block others. The tree `waiting` finds the next job that may fit, for the modes that look past a job that does not fit.
+`loop_state` describes the modes and the data, and defines the terms pass, shape, head, shadow time and gate.
 """
 
 from __future__ import annotations
@@ -83,11 +87,13 @@ Gate = Callable[[], None]
 
 @inlined_kernel
 def _can_block(loop: Loop, job: int) -> bool:
+    """Return whether a job that does not fit holds up later jobs. A job too large for the empty cluster never does."""
     return bool(loop.jobs.mode in (BLOCK, BACKFILL, HOLD) and loop.state.fits_drained[loop.jobs.shape[job]] > 0)
 
 
 @no_refcount_kernel
 def _add_to_tree(loop: Loop, job: int) -> None:
+    """Add a waiting job to the tree, unless the mode does not use the tree or the job can never fit."""
     jobs = loop.jobs
     if jobs.mode not in (BLOCK, HOLD) and loop.state.fits_drained[jobs.shape[job]] > 0:
         bit = jobs.shape_bit[jobs.shape[job]]
@@ -101,6 +107,7 @@ def _enqueue(loop: Loop, job: int) -> None:
     state = loop.state
     counts = loop.state.counts
     shape = loop.jobs.shape[job]
+    # Test once for each shape whether it fits the empty cluster: 0 is unknown, 1 is yes, and -1 is no.
     if state.fits_drained[shape] == 0:
         state.fits_drained[shape] = 1 if job_fits(loop, loop.drained, job) else -1
     # An autoscaler may add nodes for a job that is too large for the empty cluster, so Python must run the step.
@@ -143,6 +150,7 @@ def _discard(heap: Ints, counts: Ints, counter: int, value: int) -> bool:
     """Remove a value from a heap whose keys are not negative. Return whether it was there."""
     for position in range(counts[counter]):
         if heap[1, position] == value:
+            # The lowest key moves the entry to the top, from where it can be popped.
             heap[0, position] = -1
             sift_up(heap, position)
             counts[counter] -= 1
@@ -153,7 +161,10 @@ def _discard(heap: Ints, counts: Ints, counter: int, value: int) -> bool:
 
 @no_refcount_kernel
 def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
-    """Take a job whose pods all wait or all run out of the queue and off its nodes. It then counts as started."""
+    """Remove a job from the queue, and unbind its pods if they run. Its pods either all wait or all run.
+
+    The job is then marked as started, so that passes ignore it until it enters the queue again.
+    """
     jobs = loop.jobs
     state = loop.state
     counts = loop.state.counts
@@ -172,6 +183,7 @@ def _withdraw(loop: Loop, placing: Placing, job: int, now_ns: int) -> None:
         state.waiting_count[jobs.shape[job]] -= 1
     state.started[job] = True
     state.arrived[job] = 0
+    # The freed nodes are not in `released`, so forget which shapes are known not to fit.
     for shape in range(state.failed_at.shape[0]):
         state.failed_at[shape] = 0
 
@@ -184,6 +196,7 @@ def _reorder(loop: Loop, sort: Sort) -> None:
     counts = loop.state.counts
     count = 0
     any_fits = False
+    # Empty the tree, and drop the jobs that have started from the queue.
     for position in range(counts[QUEUED]):
         job = state.queue[position]
         remove(state.waiting, position)
@@ -197,6 +210,7 @@ def _reorder(loop: Loop, sort: Sort) -> None:
     # Under HOLD, the order decides which job gets the turn even if none fits.
     if not any_fits and jobs.mode != HOLD:
         return
+    # Try the compiled sort first, and call Python only if that sort does not apply.
     if count > 1:
         counts[SORTED] = sort_aging(loop.aging, state.queue[:count], jobs.scan_order[:count], counts[NOW])
     if not counts[SORTED]:
@@ -239,6 +253,7 @@ def _start_heads(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
 def _start_in_order(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> int:
     """Start the job that keeps its turn, and then the others in order. Return the first that does not fit, or -1."""
     counts = loop.state.counts
+    # TURN holds 1 + the job, so `head` is -1 if no job keeps its turn.
     head = counts[TURN] - 1
     if head >= 0 and _can_block(loop, head) and not _try_start(loop, placing, head, now_ns):
         return int(head)
@@ -252,6 +267,7 @@ def _start_in_order(loop: Loop, placing: Placing, sort: Sort, now_ns: int) -> in
 
 @no_refcount_kernel
 def _reset_future(loop: Loop) -> None:
+    """Set `loop.future` to the current free capacity."""
     free = loop.free
     future = loop.future
     _copy(free.total, future.total)
@@ -280,6 +296,7 @@ def _reserve(loop: Loop, head: int, now_ns: int) -> int:
 
 @inlined_kernel
 def _update_spare(loop: Loop, head: int) -> None:
+    """Set `spare` to the total capacity that remains at the shadow time once the head has started."""
     for r in range(loop.state.spare.shape[0]):
         loop.state.spare[r] = loop.future.total[r] - loop.jobs.total[head, r]
 
@@ -308,6 +325,7 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
     pods = jobs.members[member_span(jobs, job)]
     head_pods = jobs.members[member_span(jobs, head)]
     bounds = loop.domains.bounds[bounds_span(loop, head)]
+    # Reserve the first domain that fits the head at its shadow time. Two bounds describe a single domain.
     domain = max(fitting_domain(loop, loop.future, head, 0), 0) if bounds.shape[0] > 2 else 0
     count, is_restricted = spare_nodes(
         loop.free,
@@ -334,6 +352,7 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
 
 @inlined_kernel
 def _without_shape(shapes: int, loop: Loop, job: int) -> int:
+    """Clear the bit of a job's shape in a set of shapes. SHARED_BIT stays set, because it stands for other shapes too."""
     return int(shapes & ~loop.jobs.shape_bit[loop.jobs.shape[job]] | SHARED_BIT)
 
 
@@ -342,12 +361,15 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
     """Start every waiting job that fits and does not delay `head`, which is -1 if there is no reservation."""
     jobs = loop.jobs
     state = loop.state
-    # The reservation is costly, so it is -1 until a job fits.
+    # Finding the head's shadow time is costly, so `shadow_ns` is -1 until some job fits.
     shadow_ns = NEVER if head < 0 else -1
     position = -1
     shapes = ALL_SHAPES
     spare_shapes = ALL_SHAPES
     while True:
+        # The tree returns a job that fits the total free capacity, and that either ends within the window before the
+        # shadow time or fits the spare capacity. It skips the shapes that have failed in this pass: those missing from
+        # `shapes` do not fit now, and those missing from `spare_shapes` do not fit the spare nodes.
         window_ns = NEVER if shadow_ns in (-1, NEVER) else shadow_ns - now_ns
         position = next_waiting(
             state.waiting, position + 1, loop.free.total, state.spare, window_ns, shapes, spare_shapes
@@ -364,6 +386,7 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
             # A later shadow time depends on an interrupted job, whose expected end only Python can update.
             state.counts[STOPPED] |= shadow_ns > loop.conditions.last_shadow_ns
             _update_spare(loop, head)
+        # A job that ends by the shadow time may use any node. A longer job may use only what the head does not need.
         if add_time(now_ns, jobs.estimate_ns[job]) <= shadow_ns:
             _try_start(loop, placing, job, now_ns)
         elif covers(state.spare, jobs.total[job]) and not _start_on_spare(loop, placing, head, job, now_ns):
@@ -371,6 +394,7 @@ def _scan(loop: Loop, placing: Placing, sort: Sort, head: int, now_ns: int) -> N
         if state.counts[CHANGES] != changes:
             # The head's pods avoid the nodes that fit a job, so a start can change which nodes are spare.
             spare_shapes = ALL_SHAPES
+            # The start has changed a tenant's share, on which the order depends. Sort again, and begin from the front.
             if head < 0 and state.counts[READS_SHARE]:
                 _reorder(loop, sort)
                 position = -1
@@ -383,6 +407,8 @@ def _start_by_share(loop: Loop, placing: Placing, now_ns: int) -> None:
     state = loop.state
     free = loop.free.total
     shapes = ALL_SHAPES
+    # Each round visits the first fitting job of every tenant. `best` is the job with the `lowest` key so far, where a
+    # key is the tenant's share and then the job's rank. At the end of the tree, that job starts and a new round begins.
     best = -1
     lowest = (np.inf, 0)
     position = 0
@@ -404,6 +430,7 @@ def _start_by_share(loop: Loop, placing: Placing, now_ns: int) -> None:
         if key < lowest:
             best = job
             lowest = key
+        # The tenant's later jobs cannot have a lower key, so go on with the next tenant.
         position = jobs.tenant_end[jobs.tenant[job]]
 
 
@@ -414,10 +441,13 @@ def _may_preempt(loop: Loop, head: int) -> bool:
     state = loop.state
     running = loop.running
     priority = loop.conditions.priority
+    # The running pods with a priority below this value are released in `loop.future`; -NEVER means that `loop.future`
+    # is not set up yet. The preemptors come in ascending priority, so each only has to release further pods.
     released_below = -NEVER
     for preemptor in loop.conditions.preemptors:
         job = jobs.job_of[preemptor]
         shape = jobs.shape[job]
+        # Skip a shape if none of its jobs waits, or if they wait behind a head of another shape.
         if state.waiting_count[shape] == 0 or (head >= 0 and _can_block(loop, job) and shape != jobs.shape[head]):
             continue
         if released_below == -NEVER:
@@ -449,10 +479,12 @@ def _step(loop: Loop, placing: Placing, sort: Sort, gate: Gate, now_ns: int) -> 
         gate()
         for job in state.gated[: counts[WITHDRAWN]]:
             _withdraw(loop, placing, job, now_ns)
+        # A step in which only the gate was due, and in which it changed nothing, needs no pass.
         if counts[EVENTS] == first_event and counts[ENTERING] == 0:
             return
         if counts[WITHDRAWN] > 0 and jobs.reorders:
             _reorder(loop, sort)
+        # With a gate, the pods that enter the queue are those that it admits, and not those that have just arrived.
         arrived = state.gated[counts[WITHDRAWN] : counts[ENTERING]]
     if not counts[STOPPED]:
         _enter(loop, arrived)

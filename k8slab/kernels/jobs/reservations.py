@@ -1,4 +1,4 @@
-"""The room that the reservations of jobs leave on each node over time.
+"""The free capacity ("room") that the reservations of jobs leave on each node over time.
 
 A table of events, int64[E, UNITS + D], lists when each pod takes its resources and when it returns them. It is sorted
 by time, and returns come before takes of the same time. `capacity` is what the nodes have free before the first event.
@@ -78,7 +78,9 @@ def _gather(events: Ints, dropped_job: int, spans: Ints, pods: Ints, nodes: Ints
             count += 1
     i = 0
     for span in range(spans.shape[0]):
-        job, start_ns, end_ns = spans[span, 0], spans[span, 1], spans[span, 2]
+        job = spans[span, 0]
+        start_ns = spans[span, 1]
+        end_ns = spans[span, 2]
         for _ in range(spans[span, 3]):
             _write(out[i], end_ns, 1, job, pods[i], nodes[i], units[i])
             _write(out[count + i], start_ns, -1, job, pods[i], nodes[i], units[i])
@@ -188,6 +190,7 @@ def earliest_start(
     event = 0
     start_ns = now_ns
     may_fit = True
+    # The candidate starts are `now_ns` and the time of each later event. `free` is the free capacity at the candidate.
     while start_ns < before_ns:
         while event < events.shape[0] and events[event, TIME] <= start_ns:
             if events[event, JOB] != job:
@@ -196,6 +199,7 @@ def earliest_start(
                 _apply(free, needs, events, event)
                 may_fit = may_fit or fits_any(free, needs, pods, events[event, NODE])
             event += 1
+        # Test the candidate time alone first, and then the lowest free capacity during the job's whole length.
         if may_fit and covers(free.total, least):
             may_fit = first_domain(free, needs, pods, count, domains, 0) >= 0
             if may_fit:

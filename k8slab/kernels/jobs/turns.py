@@ -1,7 +1,10 @@
 """Skip the waiting jobs of a pass that surely cannot start, with one test for each shape.
 
 The test is that of `capacity`, for a job's identical pods on all nodes. It ignores topology domains, so a job that
-passes it may still not fit. J jobs, S shapes.
+passes it may still not fit.
+
+A pass is one visit of the queue. A shape is a group of jobs with the same needs, and a job "has room" if it passes the
+test. J jobs, S shapes, N nodes, R resources, D GPU devices per node.
 """
 
 from __future__ import annotations
@@ -94,7 +97,8 @@ def first_within_reach(
     places       : int64[k]  the places in `queue` of some waiting jobs, ascending
     out_of_reach : bool[S]   the shapes whose test has failed at an earlier place. New failures are added
     """
-    # The pods from this one on are released.
+    # The running pods from this index on are released in `free`. For each job, the two inner loops move this boundary
+    # until exactly the pods of the later jobs are released.
     released = running.place.shape[0]
     for turn in range(places.shape[0]):
         job = queue[places[turn]]

@@ -3,7 +3,8 @@
 Shapes: N nodes, P pods, E journal events, K pools. These kernels run thousands of times on a few values, so they take
 single arrays, which are passed faster than tuples. Several share these arguments:
 
-first, after    : int64[>= N], int64[>= P]  the pods of each node, as in `PodsByNodeIndex`
+first, after    : int64[>= N], int64[>= P]  a linked list of each node's pods, as in `PodsByNodeIndex`: the first pod
+                  of each node, and the next pod after each pod. -1 ends a list
 status          : int8[P]   drain status, ignoring termination
 terminating     : int8[P]   nonzero for a terminating pod
 recreated_later : bool[P]   whether the pod is replaced only after it has terminated
@@ -23,7 +24,8 @@ Codes8 = npt.NDArray[np.int8]
 Codes32 = npt.NDArray[np.int32]
 NEVER = 2**63 - 1
 # Drain statuses, as in application.node_autoscaling.running_pods. Larger values block the drain.
-MOVES, STAYS = 0, 1
+MOVES = 0  # The pod needs another node if its node is removed.
+STAYS = 1  # The pod ends with its node, as a DaemonSet pod does.
 
 
 @no_refcount_kernel
@@ -49,13 +51,15 @@ def reschedulable_pods(
         while pod >= 0:
             count += 1
             pod = after[pod]
-    rows, node_index = np.empty(count, dtype=np.int64), np.empty(count, dtype=np.int64)
+    rows = np.empty(count, dtype=np.int64)
+    node_index = np.empty(count, dtype=np.int64)
     count = 0
     for index in range(nodes.shape[0]):
         pod = first[nodes[index]]
         while pod >= 0:
             if _is_reschedulable(pod, status, terminating, recreated_later):
-                rows[count], node_index[count] = pod, index
+                rows[count] = pod
+                node_index[count] = index
                 count += 1
             pod = after[pod]
     return rows[:count], node_index[:count]
@@ -90,7 +94,9 @@ def update_node_costs(
         if node < 0 or is_done[node]:
             continue
         is_done[node] = True
-        pod_counts[node], cost[node], is_blocked[node] = 0, 0.0, False
+        pod_counts[node] = 0
+        cost[node] = 0.0
+        is_blocked[node] = False
         pod = first[node]
         while pod >= 0:
             if _is_reschedulable(pod, status, terminating, recreated_later):
@@ -144,10 +150,12 @@ def settled_nodes(
     last_event_ns, nominated_until_ns : int64[>= N]
     """
     due = np.empty(nodes.shape[0], dtype=np.int64)
-    count, next_ns = 0, NEVER
+    count = 0
+    next_ns = NEVER
     for node in nodes:
         if not alive[node] or excluded[node] or pool[node] < 0:
             continue
+        # Such a delay never ends, and the sum below would overflow.
         if delay_ns[pool[node]] >= NEVER - max(last_event_ns[node], 0):
             continue
         not_before_ns = max(last_event_ns[node] + delay_ns[pool[node]], nominated_until_ns[node])

@@ -5,6 +5,10 @@ cost of O(G * R). Each pod class has a search start before which no schedulable 
 pass over each node at most once per class. Free capacity is changed in place and restored before a public kernel
 returns.
 
+A pod class `c` is a group of pods with equal requests and node constraints. A launch option `g` is an instance type in
+a node pool. An upcoming node has been launched but is not ready yet. In consolidation, a candidate is a node that may
+be removed, its pods are the "movers", and the "base" pods are the pods that need a node whichever candidate is removed.
+
 The arrays are described in `node_claims_columns`. Amounts are exact int64. The two most frequent calls pass its bundles
 as plain tuples, whose types Numba finds five times as fast. Their loops stay in other kernels, because a loop over a
 named tuple that its own kernel has built is about 50% slower.
@@ -49,16 +53,19 @@ Fields = tuple[Any, ...]
 @inlined_kernel
 def fits_node(c, node, pods, nodes):
     """Return whether a pod of class c fits. The node may be overcommitted on resources not requested."""
-    row, fits = nodes.row[node], nodes.is_open[node]
+    row = nodes.row[node]
+    fits = nodes.is_open[node]
     for r in range(pods.request.shape[1]):
         fits = fits and (pods.request[c, r] <= 0 or pods.request[c, r] <= nodes.free[row, r])
     if not fits:
         return False
+    # The static filters are stored by row for an existing node, and by launch option for an upcoming node.
     return nodes.on_node[c, row] if node < nodes.ready else nodes.on_new[c, nodes.upcoming[node - nodes.ready]]
 
 
 @inlined_kernel
 def charge(c, node, pods, nodes, sign):
+    """Take the requests of a pod of class c from a node's free capacity (sign 1), or return them (sign -1)."""
     for r in range(pods.request.shape[1]):
         nodes.free[nodes.row[node], r] -= sign * pods.request[c, r]
 
@@ -107,6 +114,7 @@ def _advance_starts(pods: ClaimPods, nodes: ClaimNodes) -> None:
 @no_refcount_kernel
 def _count_values(kept: Mask, codes: Ints, most: int) -> int:
     """Return the number of distinct codes of the kept options, up to `most`. The code -1 does not count."""
+    # Each round finds the smallest code above `last`, so the count needs no memory for a set.
     last = -1
     for count in range(most):
         following = last
@@ -251,7 +259,8 @@ def _run(
     claims = 0
     for i in range(length):
         pod = queue[i]
-        c, target[pod] = pods.pod_class[pod], -1
+        c = pods.pod_class[pod]
+        target[pod] = -1
         node = start[c]
         while node < nodes.row.shape[0] and not fits_node(c, node, pods, nodes):
             node += 1
@@ -277,7 +286,7 @@ def _run(
 def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_options, used, count):
     """Place each pod on the first node that fits, else on the emptiest claim that fits, else on a new claim.
 
-    Returns the number of claims, or STUCK, MANY or UPCOMING.
+    Returns the number of claims, or one of the failure codes UNSCHEDULABLE, CLAIM_LIMIT and UPCOMING.
 
     queue         : int64[n]  pods in scheduling order
     strict        : fail if a pod that must be placed has no acceptable node; otherwise skip that pod
@@ -288,7 +297,8 @@ def schedule(queue, strict, pods, nodes, options, max_claims, target, claim_opti
     count         : int64[max_claims + 1]     output: pod count of each claim
     """
     order = np.zeros(max_claims + 1, dtype=np.int64)
-    start, remaining = nodes.start.copy(), options.remaining.copy()
+    start = nodes.start.copy()
+    remaining = options.remaining.copy()
     claims = _run(
         queue,
         queue.shape[0],
@@ -340,7 +350,8 @@ def schedule_without(
 
     The nodes do not count against their pools' limits either; see `released_limits`.
     """
-    pods, nodes = ClaimPods(*pod_fields), ClaimNodes(*node_fields)
+    pods = ClaimPods(*pod_fields)
+    nodes = ClaimNodes(*node_fields)
     on_option, available, capacity, pool, price, remaining, label, min_values = option_fields
     remaining = released_limits(remaining, closed, nodes.row, option_of, pool, taken)
     options = LaunchOptions(on_option, available, capacity, pool, price, remaining, label, min_values)
@@ -364,7 +375,8 @@ def schedule_without(
 def sort_pods(pod_ids, low, high, sort_key):
     """Sort pod_ids[low:high] by `sort_key`. The slices are short, so this is an insertion sort."""
     for i in range(low + 1, high):
-        pod, slot = pod_ids[i], i
+        pod = pod_ids[i]
+        slot = i
         while slot > low and sort_key[pod_ids[slot - 1]] > sort_key[pod]:
             pod_ids[slot] = pod_ids[slot - 1]
             slot -= 1
@@ -374,7 +386,9 @@ def sort_pods(pod_ids, low, high, sort_key):
 @no_refcount_kernel
 def merge_pods(first, second, low, high, sort_key, out):
     """Merge the sorted lists `first` and second[low:high] into `out`, and return the merged length."""
-    i, j, length = 0, low, 0
+    i = 0
+    j = low
+    length = 0
     while i < first.shape[0] or j < high:
         if j == high or (i < first.shape[0] and sort_key[first[i]] < sort_key[second[j]]):
             out[length] = first[i]
@@ -402,6 +416,7 @@ def _summarize_base(base, pods, nodes, target, fits_until, taken):
         for node in range(nodes.ready, nodes.row.shape[0]):
             if fits_until[c] < 0 and fits_node(c, node, pods, nodes):
                 fits_until[c] = tried
+    # Release the base pods, last first. Once pod i is released, the capacity is that after the first i base pods.
     for i in range(tried - 1, -1, -1):
         node = target[base[i]]
         if 0 <= node < nodes.row.shape[0]:
@@ -418,14 +433,23 @@ def _quick_outcome(movers, low, high, base, tried, failed, pods, nodes, start, f
     """Return a candidate's outcome if it is known without placing `base` again, and UNTRIED otherwise.
 
     Moving pods take capacity only on existing nodes. If no base pod uses those nodes, the base placement is unchanged,
-    and the moving pods see the capacity that it leaves on upcoming nodes.
+    and the moving pods see the capacity that it leaves on upcoming nodes. The result is never a success, because
+    a success needs the full simulation for its targets.
+
+    movers, low, high : the candidate's pods are movers[low:high], in scheduling order
+    failed            : the outcome of the base pods alone if their placement failed, and otherwise UNTRIED
+    start             : a copy of `nodes.start`, which this function advances
+    tried, fits_until, taken : the results of `_summarize_base`
     """
-    outcome, placed = failed, low
+    outcome = failed
+    placed = low
     for i in range(low, high):
         c = pods.pod_class[movers[i]]
         while start[c] < nodes.ready and not fits_node(c, start[c], pods, nodes):
             start[c] += 1
         if start[c] == nodes.ready:
+            # No existing node fits this pod. Count the base pods that are scheduled before it, to learn whether an
+            # upcoming node still fits it. If none does, the pod needs a claim, and only the full simulation can tell.
             before = 0
             while before < base.shape[0] and pods.sort_key[base[before]] < pods.sort_key[movers[i]]:
                 before += 1
@@ -433,6 +457,7 @@ def _quick_outcome(movers, low, high, base, tried, failed, pods, nodes, start, f
             if failed == UNTRIED or before < tried:
                 outcome = NEEDS_UPCOMING if before <= fits_until[c] else UNTRIED
             break
+        # The pod would compete with a base pod for this node.
         if taken[start[c]]:
             outcome = UNTRIED
             break
@@ -513,11 +538,16 @@ def find_consolidatable(
     """
     queue = np.empty(base.shape[0] + movers.shape[0], dtype=np.int64)
     used = np.zeros((2, options.available.shape[1]), dtype=np.int64)
-    count, order = np.zeros(2, dtype=np.int64), np.zeros(2, dtype=np.int64)
-    starts, remaining = nodes.start.copy(), options.remaining.copy()
-    fits_until, taken = np.full(nodes.start.shape[0], -1), np.zeros(nodes.row.shape[0], dtype=np.bool_)
+    count = np.zeros(2, dtype=np.int64)
+    order = np.zeros(2, dtype=np.int64)
+    starts = nodes.start.copy()
+    remaining = options.remaining.copy()
+    fits_until = np.full(nodes.start.shape[0], -1)
+    taken = np.zeros(nodes.row.shape[0], dtype=np.bool_)
     tight = np.zeros(remaining.shape[0], dtype=np.bool_)
     _find_pools_near_limit(options, tight)
+
+    # Place the base pods alone, once. The summary of that placement rules out many candidates without a simulation.
     for i in range(base.shape[0]):
         target[base[i]] = NEVER_TRIED
     claims = _run(
@@ -527,11 +557,16 @@ def find_consolidatable(
     tried = _summarize_base(base, pods, nodes, target, fits_until, taken)
     for c in range(starts.shape[0]):
         starts[c] = nodes.start[c]
+
     for n in range(begin, candidates.shape[0]):
-        node, low, high, pool = candidates[n], head[n], head[n + 1], options.pool[option[n]]
+        node = candidates[n]
+        low = head[n]
+        high = head[n + 1]
+        pool = options.pool[option[n]]
         sort_pods(movers, low, high, pods.sort_key)
         was_open = nodes.is_open[node]
         nodes.is_open[node] = False
+        # The summary still holds without this node if no base pod uses the node and its pool's limits do not matter.
         if not taken[node] and not tight[pool]:
             outcome[n] = _quick_outcome(
                 movers, low, high, base, tried, failed, pods, nodes, starts, fits_until, taken, target
@@ -541,6 +576,9 @@ def find_consolidatable(
             if outcome[n] != UNTRIED:
                 nodes.is_open[node] = was_open
                 continue
+
+        # Simulate the base pods together with the candidate's pods, strictly and with at most one claim. Then restore
+        # the node, the free capacity and the search starts for the next candidate.
         length = merge_pods(base, movers, low, high, pods.sort_key, queue)
         for i in range(length):
             target[queue[i]] = -1

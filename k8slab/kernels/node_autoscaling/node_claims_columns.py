@@ -1,4 +1,11 @@
-"""Constants and array bundles for Karpenter's scheduling simulation. This module does not import numba."""
+"""Constants and array bundles for Karpenter's scheduling simulation. This module does not import numba.
+
+A claim (NodeClaim) is a node that the simulation proposes to launch. An upcoming node has been launched but is not
+ready yet. A class is a group of pods with equal requests and node constraints. R is the number of resources.
+
+The resident tables are `kernels.trials.tables.Tables`, which count pods for affinity and topology spread. A host is a
+node of these tables, and a layout maps each host to its value of a topology key.
+"""
 
 from __future__ import annotations
 

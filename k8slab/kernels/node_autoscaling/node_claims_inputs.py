@@ -44,6 +44,7 @@ def list_nodes(
     is_open = np.empty(rows.shape[0], dtype=np.bool_)
     for index in range(count):
         node = rows[index] = existing[index]
+        # A node that has become schedulable or has gained capacity may fit pod classes whose search starts after it.
         has_gained = not was_open[node]
         is_open[index] = was_open[node] = alive[node] and node_state[node] == ready and not marked[node]
         if not is_open[index]:

@@ -4,8 +4,12 @@ The resident tables count the pods on H hosts: the existing nodes, the upcoming 
 domain (zone, rack, ...) that a claim can be in. A claim has a host in each domain that its pods still allow, and a pod
 keeps only the options of the domains whose hosts pass its filters. Resources are checked as in `node_claims`.
 
-All changes are undone on return, and the caller makes room for them in the log. Each pod and relaxation step costs at
-most one pass over the nodes and the hosts of the claims.
+The resident tables are `kernels.trials.tables.Tables`. Each of their counters counts the pods that match a selector,
+with one slot for each value of a topology key. The counter's layout gives each host's slot, or 0 if the host has none.
+The arrays and the letters of their sizes are described in `node_claims_columns`.
+
+All changes are undone on return, so the caller must leave enough space in the tables' undo log. Each pod and relaxation
+step costs at most one pass over the nodes and the hosts of the claims.
 """
 
 from __future__ import annotations
@@ -129,7 +133,11 @@ def _satisfies(pod: int, step: int, host: int, tables: _Constraints) -> bool:
 
 @no_refcount_kernel
 def _is_open(values: Ints, hosts: Ints) -> bool:
-    """Return whether the domains in which a claim has hosts differ in these values. Both are int64[D]."""
+    """Return whether a claim leaves a topology key open, which means that it still allows several values of the key.
+
+    values : int64[D]  each domain's value of the key
+    hosts  : int64[D]  the claim's host in each domain, or _NO_HOST
+    """
     previous = -1
     for domain in range(hosts.shape[0]):
         if hosts[domain] != _NO_HOST:
@@ -148,6 +156,7 @@ def _count_on_claim(c: int, hosts: Ints, sign: int, tables: _Constraints) -> Non
     """
     inter_pod = tables.resident.inter_pod
     key = tables.resident.classes.key[SELECTOR_KEY, c]
+    # Each of these rows names a counter whose selector matches the pod, and the amount that the pod adds to it.
     for j in range(inter_pod.start[INCREMENTS, key], inter_pod.start[INCREMENTS, key + 1]):
         counter = inter_pod.rows[j, COUNTER]
         layout = inter_pod.counter[counter, COUNTER_LAYOUT]
@@ -171,7 +180,11 @@ def _count_on_claim(c: int, hosts: Ints, sign: int, tables: _Constraints) -> Non
 
 @no_refcount_kernel
 def _keep_emptiest(row: int, hosts: Ints, tables: _Constraints, kept: Mask) -> None:
-    """Keep the options with one value of a constraint's topology key: the first with the fewest matching pods."""
+    """Narrow `kept` to the options with one value of a topology key: the first value with the fewest matching pods.
+
+    row   : the constraint's row in `inter_pod.rows`
+    hosts : int64[D]  the claim's host in each domain
+    """
     domain_of = tables.hosts.domain
     values = tables.hosts.value[tables.resident.inter_pod.rows[row, LAYOUT]]
     chosen = OWN_VALUE
@@ -361,6 +374,9 @@ def _place_pods(
     target: Ints,
 ) -> int:
     """Place the pods of `ring`, which is overwritten. Return the number of claims or a failure code."""
+    # `ring` is a circular queue of `queued` pods that starts at `head`. A pod that may fit later goes to its end again.
+    # `failures` counts such pods since the last placement, so the loop ends when every queued pod has failed in a row.
+    # `opened` is the number of claims.
     queued = size = ring.shape[0]
     head = failures = opened = 0
     while failures < queued:
@@ -403,6 +419,7 @@ def _simulate(
     target: Ints,
 ) -> int:
     """Remove the closed nodes, place the pods, and undo both."""
+    # The length of the undo log, to which `undo` returns at the end.
     mark = tables.resident.log.size[0]
     was_open = np.empty(closed.shape[0], dtype=np.bool_)
     for i in range(closed.shape[0]):

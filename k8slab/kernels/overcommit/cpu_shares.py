@@ -49,22 +49,27 @@ def share_cpu(capacity: float, demand: Floats, request: Floats, limit: Floats, u
     order = np.argsort(wanted / weight)
     # In this order, the pods are satisfied one by one as the level rises.
     satisfied_at = wanted[order] / weight[order]
+    # By position k in this order: the sum of what the first k pods want, and the total weight of the remaining pods.
+    # At a level that satisfies exactly k pods, the node uses wanted_before[k] + weight_from[k] * level.
     wanted_before = np.zeros(count + 1)
     weight_from = np.zeros(count + 1)
     for k in range(count):
         wanted_before[k + 1] = wanted_before[k] + wanted[order[k]]
         weight_from[count - 1 - k] = weight_from[count - k] + weight[order[count - 1 - k]]
+    # Count the pods that get all that they want before the capacity runs out.
     satisfied = 0
     while satisfied < count and wanted_before[satisfied] + weight_from[satisfied] * satisfied_at[satisfied] <= capacity:
         satisfied += 1
     for k in range(count):
         pod = order[k]
         if k >= satisfied:
+            # The unsatisfied pods divide the rest by weight. A higher demand would gain them nothing.
             used[pod] = weight[pod] * (capacity - wanted_before[satisfied]) / weight_from[satisfied]
             available[pod] = used[pod]
             continue
         # With an infinite demand, this pod is never satisfied. Bisect for the number of pods that still are.
-        low, high = k + 1, satisfied
+        low = k + 1
+        high = satisfied
         while low < high:
             middle = (low + high) // 2
             total = wanted_before[middle] - wanted[pod] + (weight_from[middle] + weight[pod]) * satisfied_at[middle]
@@ -72,6 +77,7 @@ def share_cpu(capacity: float, demand: Floats, request: Floats, limit: Floats, u
                 low = middle + 1
             else:
                 high = middle
+        # This pod would share what the satisfied pods leave with the pods from position `low` on.
         rest = capacity - wanted_before[low] + wanted[pod]
         used[pod] = wanted[pod]
         available[pod] = min(limit[pod], max(wanted[pod], rest * weight[pod] / (weight_from[low] + weight[pod])))
@@ -103,18 +109,23 @@ def integrate_shares(
     used, available : float64[cells]  outputs, in mCPU * ns
     """
     count = capacity.shape[0]
+    # The current DEMAND, REQUEST and LIMIT of each container.
     inputs = np.zeros((LIMIT + 1, count))
+    # `running[:size]` lists the containers that run on the current node, and `position` is each one's index in the list.
     running = np.empty(count, dtype=np.int64)
     position = np.empty(count, dtype=np.int64)
-    used_now, available_now = np.empty(count), np.empty(count)
+    used_now = np.empty(count)
+    available_now = np.empty(count)
     size = 0
     for event in range(events.at_ns.shape[0]):
-        container, kind = events.container[event], events.kind[event]
+        container = events.container[event]
+        kind = events.kind[event]
         if kind == START:
             running[size] = container
             position[container] = size
             size += 1
         elif kind == END:
+            # The last container of the list takes the place of the one that ends.
             size -= 1
             running[position[container]] = running[size]
             position[running[size]] = position[container]
@@ -123,16 +134,21 @@ def integrate_shares(
         # While a container runs, the next event is on the same node.
         if size == 0 or events.at_ns[event + 1] == events.at_ns[event]:
             continue
-        own = running[:size]
-        demand, request, limit = inputs[DEMAND][own], inputs[REQUEST][own], inputs[LIMIT][own]
-        share_cpu(capacity[own[0]], demand, request, limit, used_now, available_now)
-        from_ns, to_ns = events.at_ns[event], events.at_ns[event + 1]
+
+        # The shares stay constant until the next event. Add them to each bin that this interval overlaps.
+        on_node = running[:size]
+        demand = inputs[DEMAND][on_node]
+        request = inputs[REQUEST][on_node]
+        limit = inputs[LIMIT][on_node]
+        share_cpu(capacity[on_node[0]], demand, request, limit, used_now, available_now)
+        from_ns = events.at_ns[event]
+        to_ns = events.at_ns[event + 1]
         time_bin = np.searchsorted(edges_ns, from_ns, side="right") - 1
         while edges_ns[time_bin] < to_ns:
             span_ns = min(to_ns, edges_ns[time_bin + 1]) - max(from_ns, edges_ns[time_bin])
             for k in range(size):
-                used[cell_of_bin_0[own[k]] + time_bin] += used_now[k] * span_ns
-                available[cell_of_bin_0[own[k]] + time_bin] += available_now[k] * span_ns
+                used[cell_of_bin_0[on_node[k]] + time_bin] += used_now[k] * span_ns
+                available[cell_of_bin_0[on_node[k]] + time_bin] += available_now[k] * span_ns
             time_bin += 1
 
 

@@ -3,6 +3,10 @@
 The estimate has kube-scheduler's integer scores for CPU, memory and the default topology spread, and breaks ties as a
 simulation does. Where nothing else matters, it chooses the same nodes. It leaves out preferred affinity, soft taints
 and images, so it only selects the drains that are worth simulating.
+
+A drain is a sequence of nodes to remove. A pod's home is the node on which it runs before the drain. A pod fails if no
+remaining node admits it, or if it takes a node's headroom. The blame of a drain is the total size of the failing pods,
+and the search changes the drain at random until the blame is 0. Effort is a count of the work done, which limits it.
 """
 
 from __future__ import annotations
@@ -92,6 +96,7 @@ def estimate(model: Model, packing: Packing, scoring: Scoring, orders: Orders, d
         packing.is_open[node] = False
         count += orders.node_start[node + 1] - orders.node_start[node]
     total = 0.0
+    # `count` pods are evicted. Try them in each of the orders that a drain of this size must survive.
     for number in range(orders.counts[count]):
         if total > limit:
             break
@@ -130,6 +135,7 @@ def walk_to_drain(
     limits : the drain must cost more than the first, and at most the second
     """
     drain, other = drains
+    # The blame of `drain`. Each round changes a copy, and keeps the copy unless its blame is much higher.
     current = np.inf
     is_first = True
     while current > 0 and packing.totals[EFFORT] < end:
@@ -163,6 +169,8 @@ def _change(packing: Packing, drain: Drain) -> None:
     if size == 0:
         return
     is_guided = uniform(packing) < _GUIDED
+    # Draw the position of the node in one pass (weighted reservoir sampling). A guided change draws in proportion to
+    # the blame, and any other change draws uniformly. The 1e-9 keeps the weights positive if no node has any blame.
     index = 0
     total = 0.0
     for other in range(size):
@@ -175,6 +183,7 @@ def _change(packing: Packing, drain: Drain) -> None:
         drain.sequence[index], drain.sequence[other] = drain.sequence[other], drain.sequence[index]
         if uniform(packing) < _KEEPING_PLACE:
             return
+    # A guided change never moves the node to a later position.
     _shift(drain.sequence, index, _draw(packing, 0, index + 1 if is_guided else size))
 
 
@@ -261,6 +270,7 @@ def _takes_headroom(model: Model, packing: Packing, scoring: Scoring, pod_class:
 @kernel
 def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
     """Sort evicted pods by the round in which they are replaced, by priority, and after the first round by workload."""
+    # The three criteria are packed into one key, as digits in base P. `evictions` counts the pods of each budget so far.
     base = len(workload_of)
     evictions = np.zeros_like(orders.allowed)
     keys = np.empty_like(pods)
@@ -268,6 +278,7 @@ def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
         rounds = orders.wait_of[pod]
         budget = orders.budget_of[pod]
         if budget >= 0:
+            # A budget lets `allowed` pods go at a time, and each such group waits for the previous group's replacements.
             rounds += evictions[budget] // orders.allowed[budget] * max(rounds, 1)
             evictions[budget] += 1
         keys[index] = (rounds * base + orders.rank_of[pod]) * base + (workload_of[pod] if rounds else 0)
@@ -278,6 +289,7 @@ def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
 
 @inlined_kernel
 def _count_replicas(packing: Packing, scoring: Scoring, workload: int, sign: int) -> None:
+    """Add the placed replicas of a workload to `on_node` and `in_zone` (sign 1), or subtract them again (sign -1)."""
     for index in range(scoring.workload_start[workload], scoring.workload_start[workload + 1]):
         replica = scoring.replicas[index]
         node = packing.node_of[replica] if replica >= 0 else ~replica
@@ -290,6 +302,7 @@ def _count_replicas(packing: Packing, scoring: Scoring, workload: int, sign: int
 def _find_feasible(model: Model, packing: Packing, scoring: Scoring, pod_class: int, row: int) -> int:
     """Write the open nodes that admit a pod to `scoring.feasible`, and return their number."""
     nodes = len(packing.is_open)
+    # In a large cluster, each pod starts its search at another node.
     node = row * _CANDIDATES % nodes if nodes > _CANDIDATES else 0
     count = 0
     visited = 0
@@ -308,6 +321,8 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
     """Return the best of the first `count` feasible nodes. `draw`, from [0, 1), selects among equal ones."""
     if count == 1:
         return int(scoring.feasible[0])
+
+    # PodTopologySpread weighs the replicas in a domain by log(number of domains + 2), for hostnames and for zones.
     scoring.seen_zones[:] = False
     zones = 0
     for index in range(count):
@@ -324,6 +339,9 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
         scoring.crowding[index] = int(raw + 0.5) + _SPREAD_OFFSET
         least = min(least, scoring.crowding[index])
         most = max(most, scoring.crowding[index])
+
+    # Normalize the spread score so that the least crowded node gets 100, and add the resource scores. The nodes that tie
+    # for the best score so far overwrite the front of `feasible`.
     best_score = -np.inf
     ties = 0
     for index in range(count):
@@ -341,6 +359,7 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
 
 @inlined_kernel
 def _resource_score(model: Model, packing: Packing, scoring: Scoring, pod_class: int, node: int) -> float:
+    """Return the weighted sum of the balanced-allocation and the least- or most-allocated scores of a node."""
     weights = scoring.weights
     cpu = scoring.capacity[node, CPU]
     memory = scoring.capacity[node, MEMORY]

@@ -3,6 +3,10 @@
 Shapes: P pods in C classes, N nodes, R resources, K counters. A counter holds the number of some pods in each domain of
 a layout. `operations.plans.model` reads the masks, counters and rules from a policy's plugins, and a plan is verified
 with those plugins afterward, so a rule that is missing here makes a plan worse but never invalid.
+
+An open node is part of the plan and may hold pods, and a closed node is not. A class is a group of pods with equal
+requests and rules. A layout divides the nodes into topology domains, such as zones. There are L layouts, and M distinct
+masks of the nodes that a class may use.
 """
 
 from __future__ import annotations
@@ -16,8 +20,10 @@ from k8slab.kernels._numba.jit import inlined_kernel, no_refcount_kernel
 from k8slab.kernels.arrays import Floats, Ints, Mask
 from k8slab.kernels.choice import mix
 
-# The kinds of rules about the count in a node's domain. It is at most the limit; it exceeds the lowest count by at most
-# the limit; or it is positive, which a limit of 1 waives while the counter is empty.
+# The kinds of rules. Each restricts a counter's count in the domain of the node that a pod is about to join:
+#   AT_MOST  the count is at most the limit
+#   SKEW     the count exceeds the lowest count of any domain by at most the limit
+#   NEAR     the count is positive. A limit of 1 waives this rule while the counter is 0 in all domains
 AT_MOST, SKEW, NEAR = range(3)
 # The columns of `Model.gains`, and of `Model.rules`.
 GAIN_COUNTER, GAIN_AMOUNT = range(2)
@@ -56,15 +62,16 @@ class Packing(NamedTuple):
     counts: npt.NDArray[np.int32]  # by counter and slot; slot 0 holds the counter's total
     changed_at: Ints  # [K]  the CLOCK of the counter's last change
     head: Ints  # [N]  the node's first pod, or -1
-    following: Ints  # [P]
-    preceding: Ints  # [P]
-    totals: Ints
+    following: Ints  # [P]  the next pod in the linked list of the node's pods, or -1
+    preceding: Ints  # [P]  the previous pod in that list, or -1
+    totals: Ints  # indexed by EFFORT and CLOCK
     rng: npt.NDArray[np.uint64]  # [1]
 
 
 @inlined_kernel
 def uniform(packing: Packing) -> float:
     """Draw a number from [0, 1)."""
+    # This is the SplitMix64 generator. The top 53 bits of its output fill a float64.
     packing.rng[0] += np.uint64(0x9E3779B97F4A7C15)
     return float(mix(packing.rng[0]) >> np.uint64(11)) / 2.0**53
 
@@ -72,6 +79,7 @@ def uniform(packing: Packing) -> float:
 @inlined_kernel
 def next_node(node: int, count: int) -> int:
     """Return the next node of a cycle through `count` nodes. It skips, because neighbors are often of one kind."""
+    # With 100 nodes the stride is 3, and the cycle is 0, 3, ..., 99, then 1, 4, ..., 97, and then 2, 5, ..., 98.
     stride = count // _CANDIDATES + 1
     return node + stride if node + stride < count else (node + 1) % stride
 
@@ -151,11 +159,13 @@ def obeys_rules(model: Model, packing: Packing, pod_class: int, node: int) -> bo
         start = model.counter_start[counter]
         count = packing.counts[start + slot]
         if kind == NEAR:
+            # Slot 0 holds the counter's total over all domains.
             if count == 0 and not (limit == 1 and packing.counts[start] == 0):
                 return False
         elif count > limit:
             if kind == AT_MOST:
                 return False
+            # The kind is SKEW. Compare the count with that of every domain.
             for other in range(start + 1, model.counter_start[counter + 1]):
                 if count - packing.counts[other] > limit:
                     return False
@@ -188,6 +198,7 @@ def best_node(model: Model, packing: Packing, pod: int) -> int:
         if not (packing.is_open[node] and admits(model, packing, pod_class, node)):
             continue
         found += 1
+        # The score is the cosine between the free resources and the request, apart from a factor that all nodes share.
         product = 0.0
         square = 1e-12
         for resource in range(len(model.scale)):
@@ -204,9 +215,10 @@ def best_node(model: Model, packing: Packing, pod: int) -> int:
 
 @no_refcount_kernel
 def select_victims(model: Model, packing: Packing, pod: int, node: int, members: Ints) -> int:
-    """Return how many of some pods must leave their node for another pod, or -1 if that does not fit without them all.
+    """Return how many of the `members`, which are pods on `node`, must leave so that `pod` fits there.
 
-    The node keeps the `members` in order, as far as they fit. The others become the first entries. No pod moves.
+    The result is -1 if the pod does not fit even without all members. Otherwise the node keeps the members in order, as
+    far as they fit beside the pod, and the victims are written to the front of `members`. No pod moves.
     """
     packing.totals[EFFORT] += 2 + 6 * len(members)
     for other in members:
@@ -253,7 +265,9 @@ def fewest_victims(model: Model, packing: Packing, request: Ints, out: Ints) -> 
 
 @inlined_kernel
 def _pods_to_cover(model: Model, packing: Packing, node: int, resource: int, deficit: int) -> int:
+    """Return the fewest pods at home on a node whose requests add up to `deficit`, or P + 1 if all are too little."""
     count = 0
+    # Each round finds the `largest` request below that of the previous round, and the number of its `copies`.
     below = 2**63 - 1
     while deficit > 0:
         largest = 0

@@ -3,6 +3,10 @@
 A step closes up to three nodes and opens up to three. The pods of the closed nodes go to a pool. A pool pod that fits
 nowhere ejects the lightest pods from some node, and gains weight, as in Nagata and Bräysy's guided ejection search. A
 step that does not empty the pool is undone. A pod on its home node is never ejected. See `packing` for the shapes.
+
+An open node is part of the solution, and to toggle a node is to open or close it. A pod's home is the node on which it
+stays while that node is open. Its weight is its size, multiplied by one more than the times that it has fitted nowhere.
+Effort is a count of the work done, which limits the search.
 """
 
 from __future__ import annotations
@@ -30,7 +34,8 @@ from k8slab.kernels.plans.packing import (
     uniform,
 )
 
-# The entries of `Search.sizes`. CHECKED_AT is the CLOCK at which all pods were last known to obey their rules.
+# The entries of `Search.sizes`. POOL and JOURNAL are the filled lengths of `Search.pool` and `Search.journal`.
+# CHECKED_AT is the CLOCK at which all pods were last known to obey their rules.
 POOL, JOURNAL, CHECKED_AT = range(3)
 # The most nodes that a step closes, and opens.
 _MAX_CLOSED: Final = 3
@@ -46,8 +51,8 @@ _SET_NOISE_FLOOR: Final = 0.9
 _SET_NOISE_SPAN: Final = 0.2
 _EJECTION_NODES: Final = 24  # the nodes among which an ejection chooses
 _EJECTIONS: Final = 60  # per step
-_UNTOUCHED: Final = -2
-NO_DOMAIN: Final = -2
+_UNTOUCHED: Final = -2  # in `Search.origin`: the step has not moved the pod. -1 means that the pod had no node
+NO_DOMAIN: Final = -2  # equals no entry of `Fleet.failure_domain`, so it excludes no node
 _TOLERANCE: Final = 1e-9
 
 
@@ -153,12 +158,14 @@ def anneal(model: Model, packing: Packing, fleet: Fleet, search: Search, tempera
     opened, total = _list_choices(packing, fleet, search)
     while packing.totals[EFFORT] < end and opened > 0:
         packing.totals[EFFORT] += 2 * MAX_TOGGLED
+        # Close at least one node, and open any number up to the maximum. The square favors closing few nodes.
         draw = uniform(packing)
         closing = min(1 + int(draw * draw * _MAX_CLOSED), opened)
         opening = min(int(uniform(packing) * (_MAX_OPENED + 1)), total - opened)
         change = 0.0
         for index in range(closing + opening):
             # A partial shuffle of each part of `choices` draws distinct nodes.
+            # The nodes to close come from `choices[:opened]`, and the nodes to open from `choices[opened:total]`.
             first = index if index < closing else opened + index - closing
             last = opened if index < closing else total
             drawn = first + int(uniform(packing) * (last - first))
@@ -183,6 +190,7 @@ def first_stranded(model: Model, packing: Packing, fleet: Fleet, search: Search,
     spare : if there are any, these nodes are opened as needed, and a pod that none of them admits becomes exempt
     """
     for domain in range(first_domain, fleet.domains):
+        # Close the domain's open nodes for the trial. `search.choices` is borrowed to list them.
         closed = 0
         for node in range(len(packing.is_open)):
             if fleet.failure_domain[node] == domain and packing.is_open[node]:
@@ -201,6 +209,7 @@ def first_stranded(model: Model, packing: Packing, fleet: Fleet, search: Search,
 @no_refcount_kernel
 def _rehouse(model: Model, packing: Packing, fleet: Fleet, search: Search, domain: int, spare: Ints) -> int:
     """Find other nodes for the pods on closed nodes, and put them back. Return the first that has none, or -1."""
+    # Here `members` lists the displaced pods, and `victims` holds the node to which each must return.
     count = 0
     for pod in range(len(packing.node_of)):
         node = packing.node_of[pod]
@@ -249,6 +258,7 @@ def _is_supplied(packing: Packing, fleet: Fleet, search: Search, count: int) -> 
         slack = search.slack[row]
         for node in search.toggled[:count]:
             slack += -fleet.supply[node, row] if packing.is_open[node] else fleet.supply[node, row]
+        # A demand that is not met now only has to get no worse.
         if slack < min(search.slack[row], 0.0) - _TOLERANCE:
             return False
     return True
@@ -270,6 +280,7 @@ def _step(model: Model, packing: Packing, fleet: Fleet, search: Search, count: i
         _toggle(packing, fleet, search, node)
         if packing.is_open[node]:
             _return_home(model, packing, search, node)
+    # Check the group limits, move the pods of the closed nodes to the pool, and find new nodes for them.
     succeeds = True
     for node in search.toggled[:count]:
         group = fleet.group_of[node]
@@ -278,8 +289,10 @@ def _step(model: Model, packing: Packing, fleet: Fleet, search: Search, count: i
             _to_pool(model, packing, search, packing.head[node])
     succeeds = succeeds and _empty_pool(model, packing, search, ejections)
     if succeeds and fleet.domains > 0:
+        # The solution must survive the loss of each domain without spare nodes. This test overwrites `choices`.
         succeeds = first_stranded(model, packing, fleet, search, 0, search.toggled[:0]) < 0
         _list_choices(packing, fleet, search)
+    # Clear the records of this step. If it has failed, also return each moved pod to its origin.
     for pod in search.journal[: search.sizes[JOURNAL]]:
         if not succeeds:
             move(model, packing, pod, search.origin[pod])
@@ -345,6 +358,7 @@ def _empty_pool(model: Model, packing: Packing, search: Search, ejections: int) 
     while ejections >= 0:
         size = search.sizes[POOL]
         if size == 0:
+            # All pods have a node. If some now break a rule, placing those again counts as one ejection.
             _pool_rule_breakers(model, packing, search)
             if search.sizes[POOL] == 0:
                 return True
@@ -370,7 +384,11 @@ def _empty_pool(model: Model, packing: Packing, search: Search, ejections: int) 
 
 @no_refcount_kernel
 def _pool_rule_breakers(model: Model, packing: Packing, search: Search) -> None:
-    """Put the moved pods in the pool that would be rejected if they came last, because other pods have come or gone."""
+    """Move the pods whose rules no longer hold to the pool. Pods on their home nodes are not checked.
+
+    A rule that held when a pod was placed can break when other pods come or go. So each pod whose counters have changed
+    since the last check is taken off its node for a moment, and is tested as if it were placed last.
+    """
     checked_at = search.sizes[CHECKED_AT]
     search.sizes[CHECKED_AT] = packing.totals[CLOCK]
     if len(model.rules) == 0:
@@ -427,6 +445,7 @@ def _try_ejection(model: Model, packing: Packing, search: Search, pod: int, node
 
     The node keeps the heaviest pods that still fit. The weight is infinite if the pod does not fit in any case.
     """
+    # List the node's pods that are not at home in `members`, by descending weight with noise (an insertion sort).
     count = 0
     other = packing.head[node]
     while other >= 0:

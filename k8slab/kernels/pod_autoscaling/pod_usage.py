@@ -1,4 +1,8 @@
-"""Kernels for the resource usage of simulated pods and for their metric sample times."""
+"""Kernels for the resource usage of simulated pods and for their metric sample times.
+
+A pod uses a share of its request, unless its workload (its owner) has a load. A load is a total CPU demand over time,
+which the workload's ready pods divide equally. `rows` holds the numbers of n pods out of P, and R counts the resources.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +18,7 @@ PPM = 1_000_000
 
 @no_refcount_kernel
 def _usage_from_request(p, owner, resource, request, declared, share):
+    """Return the share of its request that pod `p` uses. See `pod_usage` for the arrays."""
     # Multiply in two parts, because bytes times millionths can overflow int64.
     ppm = share[p, resource] if p < share.shape[0] else PPM
     is_declared = 0 <= owner < declared.shape[0]
@@ -86,6 +91,7 @@ def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, terminat
     pod_load : int64[owners]  output in mCPU; -1 for a workload without a load
     """
     for owner in range(pod_load.shape[0]):
+        # `pod_load` first counts the serving pods of each workload with a load. The last loop turns that into a usage.
         pod_load[owner] = -1 if load_of[owner] < 0 else 0
     for i in range(rows.shape[0]):
         owner = owners[i]
@@ -97,7 +103,8 @@ def share_loads(curve, spans, samples, load_of, rows, owners, ready_ns, terminat
             pod_load[owner] += 1
     for owner in range(pod_load.shape[0]):
         if pod_load[owner] >= 0:
-            start, stop = spans[0, load_of[owner]], spans[1, load_of[owner]]
+            start = spans[0, load_of[owner]]
+            stop = spans[1, load_of[owner]]
             if start < stop:
                 demand = _latest_sample(samples, start, stop, now_ns)
             else:

@@ -8,6 +8,9 @@ In an overloaded cluster, most pending pods have reached the maximum backoff, an
 order at the end of the queue. These "settled" pods wait on a stack and share one record of their retries, so a retry
 costs nothing for those that it does not reach.
 
+The full queue is therefore `queue[:SETTLED_AT]`, then the settled pods, and then `queue[SETTLED_AT:PENDING]`, where the
+capitals name entries of `LoopBuffers.counts`. The "batch" is the list of pods that one time step attempts, in order.
+
 The events equal those of the normal event loop. The loop stops before any time step in which another controller would
 act. If it detects that during a step, it rolls the step back.
 
@@ -55,11 +58,28 @@ from k8slab.kernels.scheduling.score_index import (
 )
 
 MAX = np.int64(2**63 - 1)
-# Indices into LoopBuffers.counts: events emitted, input completions and arrivals consumed, heap size, nodes freed and
-# pods attempted in this step, pending pods, the next sequence number, total attempts, first failures, nodes joined,
-# underutilized nodes, and the next scan time. For Jobs: the pods to create in this step, and the next pod row. For the
-# settled pods: their number, their position in the queue, the time of their last attempt, the sequence number of the
-# first, and the number of retries, which is subtracted from their failures.
+# Indices into LoopBuffers.counts:
+#   EVENTS            the events emitted
+#   COMPLETED         the completions of the input that are done
+#   ARRIVED           the arrivals of the input that are done
+#   TIMERS            the entries of the heap `timers`
+#   FREED             the entries of `freed`, in this step
+#   BATCH             the entries of `batch`, in this step
+#   PENDING           the pending pods that are not settled
+#   SEQUENCE          the next queue sequence number
+#   ATTEMPTS          the scheduling attempts so far
+#   FIRST_FAILURES    the pods that have failed for the first time
+#   NODES             the nodes that have joined
+#   UNDERUTILIZED     positive once a node has become underutilized
+#   SCAN_NS           the time of the autoscaler's next scan
+#   CREATED           the entries of `created`, in this step
+#   NEXT_ROW          the row of the next pod that a Job creates
+#   SETTLED           the settled pods
+#   SETTLED_AT        their position in the queue
+#   SETTLED_NS        the time of their last attempt
+#   SETTLED_SEQUENCE  the sequence number of the first of them
+#   RETRIES           the retries so far. A settled pod's entry of `failures` holds its true failures minus this count
+# COUNTERS is the length of the array.
 EVENTS, COMPLETED, ARRIVED, TIMERS, FREED, BATCH, PENDING, SEQUENCE, ATTEMPTS, FIRST_FAILURES, NODES = range(11)
 UNDERUTILIZED, SCAN_NS, CREATED, NEXT_ROW = range(11, 15)
 SETTLED, SETTLED_AT, SETTLED_NS, SETTLED_SEQUENCE, RETRIES, COUNTERS = range(15, 21)
@@ -128,15 +148,20 @@ def _set_backoff_windows(
     now_ns: int, pending: np.ndarray, pods: IntervalPods, rules: RetryRules, window: np.ndarray
 ) -> None:
     """Set the window in which each pending pod's backoff ends, or -1 if it has expired."""
-    failures, since_ns, backoff_ns = pods.failures, pods.since_ns, rules.backoff_ns
-    current, last_step = now_ns // rules.window_ns, backoff_ns.shape[0] - 1
-    previous_ns, value = MAX, -1
+    failures = pods.failures
+    since_ns = pods.since_ns
+    backoff_ns = rules.backoff_ns
+    current = now_ns // rules.window_ns
+    last_step = backoff_ns.shape[0] - 1
+    previous_ns = MAX
+    value = -1
     for i in range(pending.shape[0]):
         pod_index = np.uint64(pending[i])
         end_ns = since_ns[pod_index] + backoff_ns[np.uint64(min(failures[pod_index], last_step))]
         # Division is slow, and neighbors in the queue usually have the same backoff.
         if end_ns != previous_ns:
-            previous_ns, value = end_ns, end_ns // rules.window_ns
+            previous_ns = end_ns
+            value = end_ns // rules.window_ns
             if value < current or not rules.backs_off:
                 value = -1
         window[pod_index] = value
@@ -156,7 +181,8 @@ def _sort_batch(batch, count, window, pods):
     """
     if count < 2:
         return
-    priority, sequence = pods.priority, pods.sequence
+    priority = pods.priority
+    sequence = pods.sequence
     largest = _queue_key(batch[0], window, priority, sequence)
     for i in range(1, count):
         pod_index = batch[np.uint64(i)]
@@ -164,7 +190,8 @@ def _sort_batch(batch, count, window, pods):
         if largest < key:
             largest = key
             continue
-        low, high = 0, i - 1
+        low = 0
+        high = i - 1
         while low < high:
             middle = (low + high) >> 1
             if _queue_key(batch[middle], window, priority, sequence) < key:
@@ -191,8 +218,12 @@ def _next_candidate(first: int, pods: IntervalPods, buffers: LoopBuffers) -> int
 
     The pods before it fail without further effects, because they are pending and fit no freed node.
     """
-    batch, failures, may_wait, pod_class = buffers.batch, pods.failures, pods.may_wait, pods.pod_class
-    size, fits = int(buffers.counts[BATCH]), buffers.fits
+    batch = buffers.batch
+    failures = pods.failures
+    may_wait = pods.may_wait
+    pod_class = pods.pod_class
+    size = int(buffers.counts[BATCH])
+    fits = buffers.fits
     for i in range(first, size):
         pod_index = np.uint64(batch[np.uint64(i)])
         if failures[pod_index] == 0 or not may_wait[pod_index] or fits[np.uint64(pod_class[pod_index])]:
@@ -203,19 +234,26 @@ def _next_candidate(first: int, pods: IntervalPods, buffers: LoopBuffers) -> int
 @no_refcount_kernel
 def _mark_fitting_classes(index: ScoreIndex, buffers: LoopBuffers) -> None:
     """Set `buffers.fits` to the classes that fit a freed node."""
-    fits, freed = buffers.fits, buffers.freed
+    fits = buffers.fits
+    freed = buffers.freed
     for c in range(fits.shape[0]):
         fits[c] = _may_fit(c, freed, buffers.counts[FREED], index)
 
 
 @no_refcount_kernel
 def _settle(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue: np.ndarray) -> None:
-    """After a retry, record that the settled pods failed too, and add the pods that will stay just ahead of them."""
-    pods, count, backoff_ns = interval.pods, buffers.counts, interval.rules.backoff_ns
+    """After a retry, record that the settled pods failed too, and settle further pods from the end of the queue.
+
+    A pod can settle if it has the longest backoff and the priority of the settled pods, because every later retry then
+    leaves it just ahead of them.
+    """
+    pods = interval.pods
+    count = buffers.counts
+    backoff_ns = interval.rules.backoff_ns
     count[SEQUENCE] += count[SETTLED]
     count[ATTEMPTS] += count[SETTLED]
     count[RETRIES] += 1
-    # Settled pods are not in PENDING, which decides whether a scan can be skipped.
+    # No pod settles if there are periodic scans: PENDING decides whether a scan can be skipped, and omits settled pods.
     while count[PENDING] > 0 and interval.scans.period_ns == 0:
         pod_index = queue[count[PENDING] - 1]
         is_longest = backoff_ns[min(pods.failures[pod_index], backoff_ns.shape[0] - 1)] == backoff_ns[-1]
@@ -228,7 +266,8 @@ def _settle(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue
         buffers.settled_by_class[pods.pod_class[pod_index]] += 1
         count[SETTLED] += 1
         count[PENDING] -= 1
-    count[SETTLED_AT], count[SETTLED_NS] = count[PENDING], now_ns
+    count[SETTLED_AT] = count[PENDING]
+    count[SETTLED_NS] = now_ns
     count[SETTLED_SEQUENCE] = count[SEQUENCE] - count[SETTLED]
 
 
@@ -236,12 +275,14 @@ def _settle(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue
 def _unsettle(number: int, pods: IntervalPods, buffers: LoopBuffers, queue: np.ndarray) -> None:
     """Return the first `number` settled pods to their place in the queue."""
     count = buffers.counts
+    # Open a gap in the queue. Then fill it from the top of the stack, and give each pod its own retry record again.
     for i in range(count[PENDING] - 1, count[SETTLED_AT] - 1, -1):
         queue[i + number] = queue[i]
     for i in range(number):
         pod_index = queue[count[SETTLED_AT] + i] = buffers.settled[count[SETTLED] - 1 - i]
         pods.failures[pod_index] += count[RETRIES]
-        pods.since_ns[pod_index], pods.sequence[pod_index] = count[SETTLED_NS], count[SETTLED_SEQUENCE] + i
+        pods.since_ns[pod_index] = count[SETTLED_NS]
+        pods.sequence[pod_index] = count[SETTLED_SEQUENCE] + i
         buffers.settled_by_class[pods.pod_class[pod_index]] -= 1
     count[SETTLED] -= number
     count[SETTLED_AT] += number
@@ -252,7 +293,12 @@ def _unsettle(number: int, pods: IntervalPods, buffers: LoopBuffers, queue: np.n
 @no_refcount_kernel
 def _add_retries(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, queue: np.ndarray) -> None:
     """Add the pending pods to the batch. Of the settled pods, add only the first if all other pods sort before it."""
-    pods, count, batch, window = interval.pods, buffers.counts, buffers.batch, buffers.window
+    pods = interval.pods
+    count = buffers.counts
+    batch = buffers.batch
+    window = buffers.window
+    # The loop runs at most twice. The first round unsettles one pod, which stands for all settled pods. If any pod of
+    # the batch sorts after that pod, the settled pods are not last in the batch, and a second round unsettles them all.
     number = min(count[SETTLED], 1)
     while True:
         _unsettle(number, pods, buffers, queue)
@@ -271,7 +317,9 @@ def _add_retries(now_ns: int, interval: FastForwardInput, buffers: LoopBuffers, 
 @no_refcount_kernel
 def _add_fitting(pods: IntervalPods, buffers: LoopBuffers, queue: np.ndarray) -> bool:
     """Add the settled pods to the batch, up to the first that may fit a freed node. Return False if none may."""
-    count, fits, any_fits = buffers.counts, buffers.fits, False
+    count = buffers.counts
+    fits = buffers.fits
+    any_fits = False
     for c in range(fits.shape[0]):
         any_fits |= fits[c] & (buffers.settled_by_class[c] > 0)
     if any_fits:
@@ -327,6 +375,7 @@ def _batch_deadline_ns(batches, pending):
 @no_refcount_kernel
 def _extend_batch(batches, now_ns):
     if batches.times.shape[0] > 0:
+        # The two times are the opening of Karpenter's batch (-1 if none is open) and the latest first failure of a pod.
         if batches.times[0] < 0:
             batches.times[0] = now_ns
         batches.times[1] = now_ns
@@ -338,7 +387,8 @@ def _extend_batch(batches, now_ns):
 @no_refcount_kernel
 def _due_ns(interval, buffers):
     """Return the time of the next arrival, completion or node join."""
-    count, due_ns = buffers.counts, MAX
+    count = buffers.counts
+    due_ns = MAX
     if count[ARRIVED] < interval.at_ns.shape[0]:
         due_ns = min(due_ns, interval.at_ns[count[ARRIVED]])
     if count[COMPLETED] < interval.completions.at_ns.shape[0]:
@@ -354,14 +404,18 @@ def _due_ns(interval, buffers):
 def _emit(at_ns, event_type, pod, node, pod_class, rows, buffers, events):
     k = buffers.counts[EVENTS]
     buffers.counts[EVENTS] = k + 1
-    buffers.node[k], buffers.pod_class[k] = node, pod_class
-    events.at_ns[k], events.event_type[k], events.pod[k] = at_ns, event_type, pod
+    # The buffers keep the index node and the class for `_roll_back`. The event itself gets the node's row in the state.
+    buffers.node[k] = node
+    buffers.pod_class[k] = pod_class
+    events.at_ns[k] = at_ns
+    events.event_type[k] = event_type
+    events.pod[k] = pod
     events.node[k] = rows[node] if node >= 0 else -1
 
 
 @no_refcount_kernel
 def _allow(index, node, allowed):
-    """allowed : bool[C]"""
+    """Open a joining node to the pod classes that are set in `allowed`, bool[C]."""
     for c in range(index.allowed.shape[1]):
         index.allowed[node, c] = allowed[c]
 
@@ -375,7 +429,8 @@ def _disallow(index, node):
 @no_refcount_kernel
 def _join_due(now_ns, interval, index, rows, scratch, buffers, events):
     """Add the nodes that join at `now_ns`."""
-    joins, count = interval.joins, buffers.counts
+    joins = interval.joins
+    count = buffers.counts
     count[FREED] = 0
     while count[NODES] < joins.at_ns.shape[0] and joins.at_ns[count[NODES]] == now_ns:
         node = joins.node[count[NODES]]
@@ -384,6 +439,7 @@ def _join_due(now_ns, interval, index, rows, scratch, buffers, events):
         buffers.freed[count[FREED]] = node
         count[FREED] += 1
         count[NODES] += 1
+        # A new node is empty, so it is underutilized if the autoscaler watches utilization at all.
         count[UNDERUTILIZED] += interval.scans.threshold.shape[0] > 0
         _emit(now_ns, JOINED, -1, node, -1, rows, buffers, events)
 
@@ -393,7 +449,8 @@ def _request_successor(job: int, successors: Successors, buffers: LoopBuffers) -
     """Add a Job's next pod, if it has one, to the pods to create in this step."""
     if job < 0 or successors.next_pod[job] == successors.end[job]:
         return
-    created, position = buffers.created, buffers.counts[CREATED]
+    created = buffers.created
+    position = buffers.counts[CREATED]
     while position > 0 and created[position - 1] > successors.next_pod[job]:
         created[position] = created[position - 1]
         position -= 1
@@ -405,23 +462,34 @@ def _request_successor(job: int, successors: Successors, buffers: LoopBuffers) -
 @no_refcount_kernel
 def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
     """Complete the pods that end at `now_ns`, in row order."""
-    completions, pods, count, timers = interval.completions, interval.pods, buffers.counts, buffers.timers
+    completions = interval.completions
+    pods = interval.pods
+    count = buffers.counts
+    timers = buffers.timers
     successors = interval.successors
     has_jobs = successors.end.shape[0] > 0
     while True:
+        # Pods that ran before the interval end from the input, and pods that the loop bound end from the heap. If both
+        # have a pod that is due, the pod with the lower row goes first.
         k = count[COMPLETED]
         from_input = k < completions.at_ns.shape[0] and completions.at_ns[k] == now_ns
         from_heap = count[TIMERS] > 0 and timers[0, 0] == now_ns
         if not from_input and not from_heap:
             return
         if from_input and not (from_heap and timers[1, 0] < completions.row[k]):
-            row, node, pod_class = completions.row[k], completions.node[k], completions.pod_class[k]
-            gpu_row, job = k, successors.job_of_completion[k] if has_jobs else -1
+            row = completions.row[k]
+            node = completions.node[k]
+            pod_class = completions.pod_class[k]
+            gpu_row = k
+            job = successors.job_of_completion[k] if has_jobs else -1
             count[COMPLETED] += 1
         else:
             pod_index = timers[2, 0]
-            row, node, pod_class = pods.row[pod_index], buffers.bound_to[pod_index], pods.pod_class[pod_index]
-            gpu_row, job = completions.row.shape[0] + pod_index, successors.job_of_pod[pod_index] if has_jobs else -1
+            row = pods.row[pod_index]
+            node = buffers.bound_to[pod_index]
+            pod_class = pods.pod_class[pod_index]
+            gpu_row = completions.row.shape[0] + pod_index
+            job = successors.job_of_pod[pod_index] if has_jobs else -1
             count[TIMERS] -= 1
             pop(timers, count[TIMERS])
         charge(index, node, pod_class, -1.0)
@@ -438,12 +506,15 @@ def _complete_due(now_ns, interval, index, rows, scratch, buffers, events):
 @no_refcount_kernel
 def _build_batch(now_ns, interval, rows, buffers, events, queue):
     """Build the batch: the arriving and created pods, plus the pending pods if a pod completed or a node joined."""
-    pods, count, batch = interval.pods, buffers.counts, buffers.batch
+    pods = interval.pods
+    count = buffers.counts
+    batch = buffers.batch
     count[BATCH] = 0
     while count[ARRIVED] < interval.at_ns.shape[0] and interval.at_ns[count[ARRIVED]] == now_ns:
         pod_index = count[ARRIVED]
         _emit(now_ns, ADDED, pods.row[pod_index], -1, -1, rows, buffers, events)
-        pods.sequence[pod_index], buffers.window[pod_index] = count[SEQUENCE] + count[BATCH], -1
+        pods.sequence[pod_index] = count[SEQUENCE] + count[BATCH]
+        buffers.window[pod_index] = -1  # A new pod has no backoff.
         batch[count[BATCH]] = pod_index
         count[BATCH] += 1
         count[ARRIVED] += 1
@@ -451,7 +522,8 @@ def _build_batch(now_ns, interval, rows, buffers, events, queue):
         pod_index = buffers.created[i]
         pods.row[pod_index] = count[NEXT_ROW]
         _emit(now_ns, ADDED, pods.row[pod_index], -1, -1, rows, buffers, events)
-        pods.sequence[pod_index], buffers.window[pod_index] = count[SEQUENCE] + count[BATCH], -1
+        pods.sequence[pod_index] = count[SEQUENCE] + count[BATCH]
+        buffers.window[pod_index] = -1
         batch[count[BATCH]] = pod_index
         count[BATCH] += 1
         count[NEXT_ROW] += 1
@@ -465,20 +537,26 @@ def _build_batch(now_ns, interval, rows, buffers, events, queue):
 @no_refcount_kernel
 def _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events, queue):
     """Place the batch and return the number of failures. If an outcome has further effects, roll back and return -1."""
-    pods, down, failures = interval.pods, interval.rules.down, 0
+    pods = interval.pods
+    down = interval.rules.down
+    failures = 0
     set_time(index.plugins, now_ns)
     has_retries = buffers.counts[FREED] > 0 and buffers.counts[PENDING] > 0
     if has_retries:
         _mark_fitting_classes(index, buffers)
     position = 0
+    # When the batch is used up, `_add_fitting` extends it with settled pods for as long as one of them may fit.
     while position < buffers.counts[BATCH] or (has_retries and _add_fitting(pods, buffers, queue)):
         if has_retries:
+            # The pending pods before the next candidate fit no freed node, so they fail without a search.
             candidate = _next_candidate(position, pods, buffers)
             _copy(buffers.batch[position:candidate], buffers.failed[failures:])
-            failures, position = failures + candidate - position, candidate
+            failures = failures + candidate - position
+            position = candidate
             if position == buffers.counts[BATCH]:
                 continue
-        pod_index, node = buffers.batch[position], -1
+        pod_index = buffers.batch[position]
+        node = -1
         pod_class = pods.pod_class[pod_index]
         position += 1
         if pods.failures[pod_index] == 0 or _may_fit(pod_class, buffers.freed, buffers.counts[FREED], index):
@@ -539,14 +617,14 @@ def _set_timers(now_ns, first_event, interval, buffers, events):
     for k in range(first_event, buffers.counts[EVENTS]):
         if events.event_type[k] != BOUND:
             continue
-        pod_index, size = buffers.gpu_row[k] - interval.completions.row.shape[0], buffers.counts[TIMERS]
+        # The event does not record the pod index, but the pod's GPU row is that index plus the number of completions.
+        pod_index = buffers.gpu_row[k] - interval.completions.row.shape[0]
+        size = buffers.counts[TIMERS]
         lifetime_ns = interval.pods.lifetime_ns[pod_index]
         if lifetime_ns < interval.before_ns - now_ns:
-            timers[0, size], timers[1, size], timers[2, size] = (
-                now_ns + lifetime_ns,
-                interval.pods.row[pod_index],
-                pod_index,
-            )
+            timers[0, size] = now_ns + lifetime_ns
+            timers[1, size] = interval.pods.row[pod_index]
+            timers[2, size] = pod_index
             sift_up(timers, size)
             buffers.counts[TIMERS] += 1
 
@@ -554,16 +632,20 @@ def _set_timers(now_ns, first_event, interval, buffers, events):
 @no_refcount_kernel
 def _requeue(now_ns, first, failures, interval, buffers, queue, failed_ns, failed):
     """Queue the pods of the batch that failed, starting at position `first`."""
-    pods, count = interval.pods, buffers.counts
-    requeued, sequence = buffers.failed[:failures], count[SEQUENCE]
+    pods = interval.pods
+    count = buffers.counts
+    requeued = buffers.failed[:failures]
+    sequence = count[SEQUENCE]
     _copy(requeued, queue[first:])
     for i in range(requeued.shape[0]):
         pod_index = np.uint64(requeued[i])
         failure_count = pods.failures[pod_index] + 1
         pods.failures[pod_index] = failure_count
-        pods.since_ns[pod_index], pods.sequence[pod_index] = now_ns, sequence + i
+        pods.since_ns[pod_index] = now_ns
+        pods.sequence[pod_index] = sequence + i
         if failure_count == 1:
-            failed_ns[count[FIRST_FAILURES]], failed[count[FIRST_FAILURES]] = now_ns, pod_index
+            failed_ns[count[FIRST_FAILURES]] = now_ns
+            failed[count[FIRST_FAILURES]] = pod_index
             count[FIRST_FAILURES] += 1
             _extend_batch(interval.scans.batches, now_ns)
     count[SEQUENCE] += failures
@@ -574,8 +656,11 @@ def _requeue(now_ns, first, failures, interval, buffers, queue, failed_ns, faile
 def _allocate_buffers(interval, index, events):
     pod_count = interval.pods.row.shape[0]
     counts = np.zeros(COUNTERS, dtype=np.int64)
-    counts[PENDING], counts[SEQUENCE] = interval.queue.shape[0], interval.sequence
-    counts[SCAN_NS], counts[NEXT_ROW] = interval.scans.next_ns, interval.successors.first_row
+    counts[PENDING] = interval.queue.shape[0]
+    counts[SEQUENCE] = interval.sequence
+    counts[SCAN_NS] = interval.scans.next_ns
+    counts[NEXT_ROW] = interval.successors.first_row
+    # The arguments follow the fields of LoopBuffers, whose docstring gives their sizes.
     return LoopBuffers(
         counts,
         np.empty((3, pod_count), dtype=np.int64),
@@ -649,7 +734,8 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
     This is a separate kernel because a tuple argument is forwarded by reference, whereas a locally built tuple is
     copied for every call.
     """
-    scratch, buffers = scratch_for(index), _allocate_buffers(interval, index, events)
+    scratch = scratch_for(index)
+    buffers = _allocate_buffers(interval, index, events)
     count = buffers.counts
     flush_ns = _first_flush_ns(interval)
     while True:
@@ -660,20 +746,26 @@ def _run_loop(interval, index, rows, tie_break, events, queue, failed_ns, failed
         stop_ns = min(stop_ns, _advance_scans(min(now_ns, stop_ns), interval.scans, count))
         if now_ns >= stop_ns:
             break
-        first_event, nodes = count[EVENTS], count[NODES]
+        first_event = count[EVENTS]
+        nodes = count[NODES]
         _join_due(now_ns, interval, index, rows, scratch, buffers, events)
         _complete_due(now_ns, interval, index, rows, scratch, buffers, events)
         sequence = count[SEQUENCE]
         _build_batch(now_ns, interval, rows, buffers, events, queue)
         failures = _place_batch(now_ns, first_event, interval, index, rows, tie_break, scratch, buffers, events, queue)
         if failures < 0:
-            stop_ns, count[SEQUENCE], count[NODES] = now_ns, sequence, nodes
+            # The step was rolled back. Restore the counts that the caller reads, and end the interval before the step.
+            stop_ns = now_ns
+            count[SEQUENCE] = sequence
+            count[NODES] = nodes
             break
         count[ATTEMPTS] += count[BATCH]
         _set_timers(now_ns, first_event, interval, buffers, events)
+        # After a retry, the batch held the whole queue, so its failures replace the queue. Otherwise they are appended.
         _requeue(now_ns, 0 if count[FREED] else count[PENDING], failures, interval, buffers, queue, failed_ns, failed)
         if count[FREED]:
             _settle(now_ns, interval, buffers, queue)
+        # In both cases, every pending pod has last failed now, so the next periodic retry is counted from now.
         if count[FREED] or pending == 0:
             flush_ns = _flush_ns(now_ns, interval.rules) if failures + count[SETTLED] > 0 else MAX
     _unsettle(count[SETTLED], interval.pods, buffers, queue)

@@ -1,4 +1,9 @@
-"""The inputs and results of a fast-forward interval. This module does not import Numba."""
+"""The inputs and results of a fast-forward interval. This module does not import Numba.
+
+During such an interval, the compiled loop in `fast_forward` simulates arrivals, scheduling and completions without
+other controllers. A row is the number of a pod or a node in the cluster state. The placer is the object that owns the
+score index and calls the loop. The index has C columns, one for each class of pods that get equal scores.
+"""
 
 from __future__ import annotations
 
@@ -192,6 +197,7 @@ class FastForwardInput(NamedTuple):
         Numba types them five times faster, because for a NamedTuple it reads all field names on every call.
         """
         before_ns, at_ns, pods, completions, queue, sequence, rules, joins, scans, jobs = self
+        # A slice of a NamedTuple is a plain tuple. The last field of `scans` is a NamedTuple itself.
         scan_tuples = scans[:-1], scans.batches[:]
         return before_ns, at_ns, pods[:], completions[:], queue, sequence, rules[:], joins[:], scan_tuples, jobs[:]
 

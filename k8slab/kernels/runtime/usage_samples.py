@@ -78,7 +78,8 @@ def list_steps(
     """
     written = 0
     for i in range(series.shape[0]):
-        start, stop = first[series[i]], first[series[i] + 1]
+        start = first[series[i]]
+        stop = first[series[i] + 1]
         now_ns = start_ns[i]
         cycle_ns = _cycle_start(origin_ns[i], period_ns, now_ns)
         sample = _sample_at(at_ns, start, stop, now_ns - cycle_ns)
@@ -118,11 +119,14 @@ def add_integrals(
     """
     bins = edges.shape[0] - 1
     for i in range(series.shape[0]):
-        start, stop = first[series[i]], first[series[i] + 1]
-        now_ns, last_ns = max(start_ns[i], edges[0]), min(end_ns[i], edges[bins])
+        start = first[series[i]]
+        stop = first[series[i] + 1]
+        now_ns = max(start_ns[i], edges[0])
+        last_ns = min(end_ns[i], edges[bins])
         cycle_ns = _cycle_start(origin_ns[i], period_ns, now_ns)
         sample = _sample_at(at_ns, start, stop, now_ns - cycle_ns)
         time_bin = _sample_at(edges, 0, bins, now_ns)
+        # Each round adds a piece that ends with the current sample or the current bin, whichever ends first.
         while now_ns < last_ns:
             sample_end_ns = _sample_end(at_ns, sample, stop, cycle_ns, period_ns)
             next_ns = min(sample_end_ns, edges[time_bin + 1], last_ns)

@@ -6,6 +6,11 @@ The capacity that would remain is expressed in units of 2^-24 percent of the nod
 few node sizes, requests are scaled in advance, and the remainder is a single integer subtraction. The remainders of the
 two resources give the allocation score exactly. They also give the balance score, unless it is so close to an integer
 that kube-scheduler's floating-point rounding decides. Such ambiguous scores are recomputed in floating point.
+
+Names that end in 0 and 1 belong to the first and the second scored resource, and x and y are the two remainders.
+`fused` holds the settings of `fused_score`. A class is a group of pods that get equal scores, and there are C classes.
+A lane is one class in a SIMD vector, and a strip is 64 lanes of one node. The functions marked `@intrinsic` and those
+named `_emit...` run at compile time: they emit LLVM instructions, and their `args` are the LLVM values of a call.
 """
 
 from __future__ import annotations
@@ -76,7 +81,8 @@ def scale_requests(request: npt.NDArray[np.float64], sizes: npt.NDArray[np.float
 @no_refcount_kernel
 def is_fixed_point_exact(allocatable, requested, fused, fixed_point):
     """Return whether fixed-point scoring is exact for a node. allocatable, requested : float64[R]"""
-    cap0, cap1 = allocatable[fused.first], allocatable[fused.second]
+    cap0 = allocatable[fused.first]
+    cap1 = allocatable[fused.second]
     limit = _MAX_LEAST_ALLOCATED if fused.least_allocated else _MAX_MOST_ALLOCATED
     in_range = (fixed_point.mean_factor[0] > 0) & (cap0 > 0.0) & (cap0 < limit) & (cap1 > 0.0) & (cap1 < limit)
     return in_range & (requested[fused.first] <= cap0) & (requested[fused.second] <= cap1)
@@ -94,15 +100,20 @@ def score_fixed_point(
     best       : uint[., 64]    see `tree.ScoreTree`; the row's strips start at `first` and are eight apart
     size_class : see FixedPointScorer
     """
-    cap0, cap1 = allocatable[fused.first], allocatable[fused.second]
-    scale0, scale1 = _FULL_SCALE / cap0, _FULL_SCALE / cap1
-    free0, free1 = cap0 - requested[fused.first] + _BIAS, cap1 - requested[fused.second] + _BIAS
-    scaled0, scaled1 = np.int32(np.rint(free0 * scale0)), np.int32(np.rint(free1 * scale1))
+    cap0 = allocatable[fused.first]
+    cap1 = allocatable[fused.second]
+    scale0 = _FULL_SCALE / cap0
+    scale1 = _FULL_SCALE / cap1
+    free0 = cap0 - requested[fused.first] + _BIAS
+    free1 = cap1 - requested[fused.second] + _BIAS
+    scaled0 = np.int32(np.rint(free0 * scale0))
+    scaled1 = np.int32(np.rint(free1 * scale1))
     requests = fixed_point.scaled_request
     # MostAllocated needs 100% minus the remainder, which is computed as its bitwise complement plus an offset.
     flip = np.int32(0 if fused.least_allocated else -1)
     top0 = np.int32(0 if fused.least_allocated else np.rint(_FULL_SCALE + 2 * _BIAS * scale0) + 1)
     top1 = np.int32(0 if fused.least_allocated else np.rint(_FULL_SCALE + 2 * _BIAS * scale1) + 1)
+    # The balance score uses x - y, from which the two biases must be removed again.
     bias_diff = np.int32(np.rint(_BIAS * scale0 - _BIAS * scale1))
     weights = (
         np.int32(fixed_point.mean_factor[0]),
@@ -113,6 +124,7 @@ def score_fixed_point(
     for c in range(0, request.shape[1], LANES):
         strip = first + c // LANES * FANOUT
         offsets = (flip, top0, top1, bias_diff)
+        # Use the requests that were scaled for this node size if there are any, and else the float64 requests.
         if size_class >= 0:
             ambiguous = _score_lanes(
                 requests,
@@ -161,17 +173,20 @@ def score_fixed_point(
 @no_refcount_kernel
 def _score_exactly(allocatable, requested, request, start, ambiguous, fused, fixed_point, bonus, allowed, strip):
     """Rescore the lanes whose bits are set in `ambiguous`, rounding the balance as kube-scheduler does."""
-    cap0, cap1, weight0, weight1 = allocatable[fused.first], allocatable[fused.second], fused.weight[1], fused.weight[2]
+    cap0 = allocatable[fused.first]
+    cap1 = allocatable[fused.second]
+    weight0 = fused.weight[1]
+    weight1 = fused.weight[2]
     for lane in range(LANES):
         if not (ambiguous >> lane) & 1:
             continue
         c = start + lane
-        used0, used1 = (
-            requested[fused.first] + request[fused.first, c],
-            requested[fused.second] + request[fused.second, c],
-        )
+        used0 = requested[fused.first] + request[fused.first, c]
+        used1 = requested[fused.second] + request[fused.second, c]
         amount0, amount1 = (cap0 - used0, cap1 - used1) if fused.least_allocated else (used0, used1)
-        percent0, percent1 = np.floor((100.0 * amount0 + 0.5) / cap0), np.floor((100.0 * amount1 + 0.5) / cap1)
+        # These are integer divisions. The added 0.5 keeps an exact quotient from being rounded down.
+        percent0 = np.floor((100.0 * amount0 + 0.5) / cap0)
+        percent1 = np.floor((100.0 * amount1 + 0.5) / cap1)
         mean = np.floor((weight0 * percent0 + weight1 * percent1 + 0.5) / (weight0 + weight1))
         balance = np.floor((1.0 - np.abs(used1 / cap1 - used0 / cap0) * 0.5) * 100.0)
         fits = (used0 <= cap0) & (used1 <= cap1)
@@ -202,11 +217,13 @@ def _score_lanes(
     """
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
+        # The array arguments: request, balance, allowed and best.
         tables = [
             RowAccessor(context, builder, kind, value)
             for kind, value in zip(signature.args, args, strict=True)
             if isinstance(kind, types.Array)
         ]
+        # The tuple arguments: amounts, offsets and weights.
         numbers = [cgutils.unpack_tuple(builder, args[position]) for position in (4, 5, 6)]
         first, second, start, kind, strip = (args[position] for position in (1, 2, 3, 9, 11))
         totals: list[Vector] = []
@@ -217,11 +234,16 @@ def _score_lanes(
             total, margin = _emit_scores(tables, (first, second, kind, c), numbers, width)
             totals.append(total)
             ambiguities.append(margin)
+
+        # Join the pieces into one vector of 64 scores, narrow it to the dtype of `best`, and store it there.
         while len(totals) > 1:
             totals = [one.concatenate(two) for one, two in zip(totals[::2], totals[1::2], strict=True)]
-        encoded, output_type = totals[0].value, ir.VectorType(tables[3].element_type, LANES)
+        encoded = totals[0].value
+        output_type = ir.VectorType(tables[3].element_type, LANES)
         encoded = encoded if encoded.type == output_type else builder.trunc(encoded, output_type)
         tables[3].store(strip, ir.Constant(start.type, 0), encoded)
+
+        # Join the sign bits of the pieces into one 64-bit mask.
         bits = (builder.zext(ambiguity.sign_mask(), start.type) for ambiguity in ambiguities)
         return reduce(
             builder.or_, (builder.shl(each, ir.Constant(start.type, k * width)) for k, each in enumerate(bits))
@@ -242,6 +264,8 @@ def _emit_scores(
     amounts, offsets, weights = numbers
     builder = request.builder
     requests = request.load(first, c, width), request.load(second, c, width)
+    # Two amounts are scaled already, as are the requests. Four amounts are float64, and the remainder must be scaled.
+    # A negative remainder is clamped first, so that it stays within int32.
     if len(amounts) == 2:
         x, y = (
             splat(builder, scaled_free, width) - scaled_request
@@ -259,13 +283,18 @@ def _emit_from_remainders(
     x: Vector, y: Vector, offsets: Any, weights: Any, balance_weight: Any
 ) -> tuple[Vector, Vector]:
     """Emit the encoded scores for the remainders x and y, and a vector that is negative where one is ambiguous."""
-    (flip, top0, top1, bias_diff), (factor0, factor1, allocation_weight, bonus) = offsets, weights
+    flip, top0, top1, bias_diff = offsets
+    factor0, factor1, allocation_weight, bonus = weights
+    # All bits are set if neither remainder is negative, and none otherwise. `^ -1` is the bitwise complement.
     fits = ((x | y) >> 31) ^ -1
-    percent0, percent1 = ((x ^ flip) + top0) >> _PERCENT_BITS, ((y ^ flip) + top1) >> _PERCENT_BITS
+    # The whole percentages that remain free, or that are in use under MostAllocated.
+    percent0 = ((x ^ flip) + top0) >> _PERCENT_BITS
+    percent1 = ((y ^ flip) + top1) >> _PERCENT_BITS
     mean = (percent0 * factor0 + percent1 * factor1) >> MEAN_BITS
     imbalance = (x - y - bias_diff).absolute()
-    # 100 - n is (n ^ -1) + 101.
+    # The balance is 100 - n, where n is the imbalance in percent, rounded up. 100 - n is (n ^ -1) + 101.
     balance = (((imbalance + (_IMBALANCE_UNIT - 1)) >> _IMBALANCE_BITS) ^ -1) + 101
+    # The margin is negative if the pod fits and the imbalance is within _TOLERANCE of a whole percentage.
     margin = (((imbalance + _TOLERANCE) & (_IMBALANCE_UNIT - 1)) - 2 * _TOLERANCE) & fits
     return (mean * allocation_weight + balance * balance_weight + bonus) & fits, margin
 
@@ -278,7 +307,8 @@ def store_slot(allocatable, requested, fused, free, scale, bias_diff, slot):
     """Store a node's inputs for `score_slots` in a slot."""
     for k in range(2):
         r = fused.second if k else fused.first
-        free[k, slot], scale[k, slot] = allocatable[r] - requested[r] + _BIAS, _FULL_SCALE / allocatable[r]
+        free[k, slot] = allocatable[r] - requested[r] + _BIAS
+        scale[k, slot] = _FULL_SCALE / allocatable[r]
     bias_diff[0, slot] = np.int32(np.rint(_BIAS * scale[0, slot] - _BIAS * scale[1, slot]))
 
 
@@ -312,14 +342,19 @@ def _score_eight(
     encoded: Any,
     i: Any,
 ) -> Any:
+    """Write one pod's scores on the eight slots from `slot` on to encoded[0, i:]. Return whether one is ambiguous."""
+
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
+        # The array arguments: free_table, scale_table, bias_diff and encoded.
         tables = [RowAccessor(context, builder, signature.args[position], args[position]) for position in (0, 1, 2, 6)]
         requests, (factor0, factor1, allocation_weight, balance_weight, bonus) = (
             cgutils.unpack_tuple(builder, args[k]) for k in (4, 5)
         )
-        slot, rows = args[3], [ir.Constant(args[3].type, row) for row in (0, 1)]
+        slot = args[3]
+        rows = [ir.Constant(args[3].type, row) for row in (0, 1)]  # one row for each resource
         free, scales = ([table.load(row, slot, _VECTOR_WIDTH) for row in rows] for table in tables[:2])
         x, y = (((free[k] - requests[k]).maximum(-1.0) * scales[k]).to_int32() for k in (0, 1))
+        # LeastAllocated needs neither the complement nor its offsets, so only the bias difference is set.
         offsets = (0, 0, 0, tables[2].load(rows[0], slot, _VECTOR_WIDTH))
         total, margin = _emit_from_remainders(
             x, y, offsets, (factor0, factor1, allocation_weight, bonus), balance_weight

@@ -2,6 +2,13 @@
 
 They are written as LLVM vector code. For the equivalent Python loops, LLVM cannot rule out that the output row aliases
 an input row, so it emits scalar code that is 40 times slower. LLVM splits the vectors to fit the hardware.
+
+In a max-tree, a leaf row holds one node's scores, with one lane (column) for each class of pods. A parent row holds the
+maxima of its eight child rows. Its tie count in a lane is the number of nodes below it that have that maximum.
+
+Each `@intrinsic` runs at compile time. It returns a Numba signature and a function `generate`, which emits the code.
+There, `args[i]` is the LLVM value and `signature.args[i]` the Numba type of the i-th argument after `typing`. A vector
+constant of None is all zeros. `zext` widens a boolean to 0 or 1, and `sext` widens it to a mask of all bits or none.
 """
 
 from __future__ import annotations
@@ -40,7 +47,9 @@ def recompute_parent(
     """
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
-        rows_type, child_counts_type, counts_type = signature.args[0], signature.args[3], signature.args[5]
+        rows_type = signature.args[0]
+        child_counts_type = signature.args[3]
+        counts_type = signature.args[5]
         _, child, row, _, below, _, above, _, _ = args
         table = RowAccessor(context, builder, rows_type, args[0], LANES)
         siblings = _load_siblings(builder, table, child)
@@ -48,6 +57,8 @@ def recompute_parent(
         before, changed = _replace(builder, table, row, maximum)
         if isinstance(counts_type, types.NoneType):
             return _any(builder, changed)
+
+        # A child contributes its tie count in the lanes in which it has the maximum, and 0 in the other lanes.
         count_rows = RowAccessor(context, builder, counts_type, args[5], LANES)
         wide = ir.VectorType(count_rows.element_type, LANES)
         tie_counts = [builder.icmp_unsigned("==", each, maximum) for each in siblings]
@@ -61,6 +72,8 @@ def recompute_parent(
                 tie_count if tie_count.type == wide else builder.zext(tie_count, wide) for tie_count in tie_counts
             ]
         count, counts_changed = _replace(builder, count_rows, above, _tree_reduce(tie_counts, builder.add))
+
+        # Arguments 7 and 8 are `old_best` and `old_counts`. `before` and `count` are the parent's previous values.
         if not isinstance(signature.args[7], types.NoneType):
             zero = ir.Constant(row.type, 0)
             for position, old in ((7, before), (8, count)):
@@ -104,19 +117,29 @@ def update_parent(
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
         _, child, row, _, _, below, _, _, above, _ = args
-        zero, result_type = ir.Constant(child.type, 0), types.intp
+        zero = ir.Constant(child.type, 0)
+        result_type = types.intp
 
         def table(position: int) -> RowAccessor:
             return RowAccessor(context, builder, signature.args[position], args[position], LANES)
 
-        best, before, count_rows, recorded = table(0), table(3), table(7), table(9)
+        best = table(0)  # rows
+        before = table(3)  # old_best
+        count_rows = table(7)  # counts
+        recorded = table(9)  # old_parent_counts
+
+        # Load the child's old and new values and the parent's maxima, and then the tie counts of all three.
         old, new, maximum = (at.load(r, zero, LANES).value for at, r in ((before, zero), (best, child), (best, row)))
         wide = ir.VectorType(count_rows.element_type, LANES)
-        old_child_count, child_count = table(6).load(zero, zero, LANES).value, table(4).load(below, zero, LANES).value
+        old_child_count = table(6).load(zero, zero, LANES).value  # from old_counts
+        child_count = table(4).load(below, zero, LANES).value  # from child_counts
         old_child_count, child_count = (
             each if each.type == wide else builder.zext(each, wide) for each in (old_child_count, child_count)
         )
         parent_count = count_rows.load(above, zero, LANES).value
+
+        # Where the child now exceeds the maximum, its count becomes the parent's count. Elsewhere, the parent loses the
+        # child's old count if the old value was the maximum, and gains the new count if the new value is the maximum.
         higher = builder.icmp_unsigned(">", new, maximum)
         lost = builder.and_(builder.sext(builder.icmp_unsigned("==", old, maximum), wide), old_child_count)
         won = builder.and_(builder.sext(builder.icmp_unsigned("==", new, maximum), wide), child_count)
@@ -125,6 +148,8 @@ def update_parent(
         recorded.store(zero, zero, parent_count)
         best.store(row, zero, builder.select(higher, new, maximum))
         count_rows.store(above, zero, after)
+
+        # A count of 0 means that no node has the stored maximum any more.
         empty = builder.icmp_unsigned("==", after, ir.Constant(wide, None))
         changed = builder.or_(higher, builder.icmp_unsigned("!=", after, parent_count))
         return _result_code(builder, context.get_value_type(result_type), _any(builder, empty), _any(builder, changed))
@@ -167,6 +192,7 @@ def pick_first(typing: Any, rows: Any, first: Any, c: Any, best: Any) -> Any:
         bits = builder.zext(builder.bitcast(is_best, ir.IntType(FANOUT)), args[1].type)
         # Set the last bit, so that the result is in range even if no row matches.
         guarded = builder.or_(bits, ir.Constant(bits.type, 1 << FANOUT - 1))
+        # The number of trailing zeros is the index of the lowest set bit.
         return builder.cttz(guarded, ir.Constant(ir.IntType(1), 1))
 
     return types.intp(rows, types.intp, types.intp, rows.dtype), generate
@@ -196,11 +222,14 @@ def pick_tied(typing: Any, rows: Any, first: Any, c: Any, best: Any, counts: Any
 
     def generate(context: Any, builder: Any, signature: Any, args: Any) -> Any:
         tie_counts = _tie_counts(context, builder, signature.args, args)
-        prefix_sum, zero = tie_counts, ir.Constant(tie_counts.type, None)
+        prefix_sum = tie_counts
+        zero = ir.Constant(tie_counts.type, None)
         for step in (1, 2, 4):
             # Prefix sum. Lanes that receive no shifted value read from the zero vector.
             moved = ir.Constant(tie_counts.type, [FANOUT + k - step if k >= step else 0 for k in range(FANOUT)])
             prefix_sum = builder.add(prefix_sum, builder.shuffle_vector(zero, prefix_sum, moved))
+        # The row is the number of prefix sums that are at most the rank. For example, the tie counts 2, 0, 3 have the
+        # prefix sums 2, 2, 5. So rank 3 is in row 2, and its rank within that row is 3 - 2 = 1.
         target = splat(builder, builder.trunc(args[6], ir.IntType(32)), FANOUT).value
         is_before = builder.icmp_unsigned("<=", prefix_sum, target)
         row = builder.ctpop(builder.bitcast(is_before, ir.IntType(FANOUT)))

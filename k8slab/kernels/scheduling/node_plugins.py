@@ -59,25 +59,32 @@ class NodePlugins(NamedTuple):
 
 @no_refcount_kernel
 def apply_filters(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
-    """Set `total` to -inf for the pairs that a filter rejects. Either `node` or `pod` is -1, for the first `count`."""
-    part, total = plugins.part, plugins.total
+    """Set `total` to -inf for the pairs of node and pod that a filter rejects.
+
+    Either `node` is -1, which pairs `pod` with the first `count` nodes, or `pod` is -1, which pairs `node` with the
+    first `count` pods. A filter writes 1 to `part` to accept a pair and 0 to reject it. Any other value is a failure.
+    """
+    part = plugins.part
+    total = plugins.total
     for k in range(plugins.filters):
         _call(plugins, k, node, pod, count)
         for i in range(count):
             rejected = -np.inf if part[i] == 0.0 else np.nan
+            # A pair that is already rejected (-inf) or has failed (NaN) keeps its total.
             total[i] = rejected if (part[i] != 1.0) & (total[i] > -np.inf) else total[i]
 
 
 @no_refcount_kernel
 def add_scores(plugins: NodePlugins, node: int, pod: int, count: int) -> None:
     """Add the weighted scores to `total`. See `apply_filters`."""
-    part, total = plugins.part, plugins.total
+    part = plugins.part
+    total = plugins.total
     for k in range(plugins.filters, plugins.functions.shape[0]):
         _call(plugins, k, node, pod, count)
         weight = plugins.weights[k]
         for i in range(count):
             added = total[i] + weight * part[i]
-            # x - x is 0, or NaN if x is infinite.
+            # x - x is 0, or NaN if x is infinite. So an infinite score counts as a failure.
             total[i] = added + (added - added) if total[i] > -np.inf else total[i]
 
 
@@ -93,7 +100,10 @@ def report_binding(plugins: NodePlugins, gpus: Gpus | None, node: int, pod: int,
         _call(plugins, k, node, column, 1)
         device = plugins.part[0]
         if gpus is not None and device != -1.0 and 0.0 < gpus.request[c] < gpus.size[node]:
-            free, held, request = gpus.free[node], gpus.held[pod], int(gpus.request[c])
+            # The plugin has chosen a GPU for a pod that needs a fraction of one. Release the pod's current GPU first.
+            free = gpus.free[node]
+            held = gpus.held[pod]
+            request = int(gpus.request[c])
             for other in range(free.shape[0]):
                 free[other] += held[other]
                 held[other] = 0
@@ -125,6 +135,7 @@ def _call(plugins: NodePlugins, k: int, node: int, pod: int, count: int) -> None
 def sort_key(total: float) -> np.uint64:
     """Map a total to an unsigned integer with the same order: 0 for -inf and FAILED_KEY for NaN."""
     bits = np.float64(total).view(np.int64)
+    # Flipping all bits of a negative float, and only the sign bit of any other, makes the bits sort like the floats.
     key = np.uint64(bits ^ ((bits >> 63) | _SIGN))
     return key if total > -np.inf else np.uint64(0) if total == -np.inf else FAILED_KEY
 
@@ -153,6 +164,7 @@ def select_total(total: Floats, count: int, draw: float) -> int:
         best = max(best, sort_key(total[i]))
     if best == FAILED_KEY or best == 0:
         return FAILED if best == FAILED_KEY else -1
+    # `draw`, from [0, 1), selects one of the tied nodes. With a negative draw, `ties` stays 0 and the first node wins.
     ties = 0
     for i in range(count if draw >= 0.0 else 0):
         ties += sort_key(total[i]) == best
@@ -172,9 +184,11 @@ def filter_scanned(plugins: NodePlugins, pod: int, requested: Floats, gpus: Gpus
     requested : float64[R, N]
     """
     resources, nodes = requested.shape
-    total, failed = plugins.total, False
+    total = plugins.total
+    failed = False
     for r in range(resources):
-        row, unit = plugins.nodes[resources + r], plugins.units[r]
+        row = plugins.nodes[resources + r]
+        unit = plugins.units[r]
         for i in range(nodes):
             row[i] = requested[r, i] * unit
     for i in range(nodes if plugins.gpus.shape[1] else 0):
@@ -185,14 +199,15 @@ def filter_scanned(plugins: NodePlugins, pod: int, requested: Floats, gpus: Gpus
         apply_filters(plugins, -1, pod, nodes)
         for i in range(nodes):
             feasible[i] = total[i] == 0.0
-            failed |= total[i] != total[i]
+            failed |= total[i] != total[i]  # True for NaN
     return not failed
 
 
 @no_refcount_kernel
 def select_scanned(plugins: NodePlugins, pod: int, built_in: Floats, feasible: Mask, draw: float) -> int:
     """Add the scores to the built-in ones, float64[N], and return the result of `select_total`."""
-    total, nodes = plugins.total, feasible.shape[0]
+    total = plugins.total
+    nodes = feasible.shape[0]
     for i in range(nodes):
         total[i] = built_in[i] + plugins.offset if feasible[i] else -np.inf
     add_scores(plugins, -1, pod, nodes)
