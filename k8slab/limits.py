@@ -73,6 +73,7 @@ TRIALS: Final = Limit(100_000_000, "trials")
 RAFT_MEMBERS: Final = Limit(1_000, "members")
 WORKERS: Final = Limit(4_096, "workers")
 
+# The most levels of nested mappings and lists in a document.
 MAX_NESTING: Final = 200
 # With its aliases expanded, a YAML file may hold MAX_ALIAS_VALUES values plus MAX_ALIAS_RATIO per written value.
 MAX_ALIAS_VALUES: Final = 1_000_000

@@ -35,7 +35,7 @@ def seed_list(seeds: Iterable[int] | int, first: int = 0) -> tuple[int, ...]:
     if not isinstance(seeds, Iterable):
         seeds = range(first, first + check_integer(seeds, "seeds", 1))
     if isinstance(seeds, range):
-        # len() overflows on a very long range.
+        # This is the length of the range, by a division that rounds up. len() overflows on a very long range.
         limits.SEEDS.check(-((seeds.start - seeds.stop) // seeds.step), "seeds")
     listed = list(islice(seeds, limits.SEEDS.maximum + 1))
     limits.SEEDS.check(len(listed), "seeds")

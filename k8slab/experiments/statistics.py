@@ -208,6 +208,7 @@ def _resampling_error(sample: Floats, blocks: int) -> tuple[float, float]:
     """Return the standard error and its degrees of freedom. Both the blocks and the samples are limited in number."""
     # Resampling understates the variance by (blocks - 1) / blocks, and the mean of the samples has an error of its own.
     variance = float(sample.var(ddof=1)) * (blocks / (blocks - 1) + 1 / len(sample))
+    # The degrees of freedom combine those of the blocks and of the samples, and are fewer than either.
     return variance**0.5, 1 / (1 / (blocks - 1) + 1 / (len(sample) - 1))
 
 
@@ -237,6 +238,7 @@ def range_p(values: Floats, gap: float, *, seed: int = 0) -> float:
     values : float64[K, S]  a metric by policy and seed
     """
     rng = np.random.default_rng(seed)
+    # Each batch is [permutations, S, K]. Shuffling the policies within each seed gives `means`, [permutations, K].
     copies = (np.broadcast_to(values.T, (size, *values.T.shape)) for size in _batches(_PERMUTATIONS, values.size))
     means = np.concatenate([rng.permuted(batch, axis=2).mean(axis=1) for batch in copies])
     # Allow for rounding error in equal sums, and count the observed outcome as one of the permutations.
@@ -253,6 +255,7 @@ def behind_best(values: Floats, best: int, *, confidence: float = CONFIDENCE) ->
     means = values.mean(axis=1)
     gaps = np.abs(means - means[best])
     behind = np.zeros(len(values), dtype=np.bool_)
+    # Test the largest gap first. Later tests leave out the policies found to be behind. Stop at the first that is not.
     for policy in np.argsort(-gaps, kind="stable")[: len(values) - 1].tolist():
         if policy == best or range_p(values[~behind], float(gaps[policy])) > 1.0 - confidence:
             break

@@ -74,7 +74,8 @@ class Trials:
     keys        : one row per variant, with the columns that name it. Statistics are indexed by these row numbers
     runs        : one row per run, with the column `seed` and one column per metric
     variants    : for each run, the number of its variant
-    exact       : the number of identical runs that show that the seed has no effect, or the answer for each variant
+    exact       : for each variant, whether the seed has no effect on it. Or a number n, which assumes no effect for the
+                  variants that have at least n runs, all identical
     pairwise    : whether every run counts. Otherwise only the seeds that all variants finished count
     blocks      : if the seeds draw samples of one trace, its number of blocks
     failed      : bool[variants, seeds]: the runs that failed. The experiment itself warns of them
@@ -91,7 +92,9 @@ class Trials:
     pairwise: bool = False
     blocks: int = 0
     failed: Mask | None = None
+    # The metrics that `warn` has checked, so that each is reported only once.
     _warned: set[str] = field(default_factory=set, init=False)
+    # The cached results of `intervals`, by metric.
     _intervals: dict[str, pd.DataFrame] = field(default_factory=dict, init=False)
 
     @classmethod
@@ -127,6 +130,7 @@ class Trials:
         values = self._raw_values(metric)
         failed = np.zeros_like(self.finished) if self.failed is None else self.failed & np.isnan(values)
         runs = self.finished | failed
+        # Unless `pairwise`, the means use only the seeds that all variants have, if there are any.
         shared = runs.all(axis=0)
         if not self.pairwise and shared.any():
             runs &= shared
@@ -193,6 +197,7 @@ class Trials:
         if metric not in self._intervals:
             values = self.values(metric)
             rows = []
+            # Each sample holds the values of one variant that its mean uses.
             for sample in map(np.compress, self.omissions(metric).used, values):
                 interval = astuple(statistics.mean_interval(sample, self.blocks)) if len(sample) else (np.nan,) * 3
                 rows.append((metric, *interval, len(sample)))
@@ -229,12 +234,16 @@ class Trials:
 
     def differences(self, baselines: Ints, describe: Callable[[int], str], metric: str | None) -> pd.DataFrame:
         """Return each variant's paired difference from the variant with the number in `baselines`, by metric."""
+        # The columns of the seeds to use: all if `pairwise`, and otherwise those that all variants finished.
         ascending = np.argsort(self.seeds)
         seeds: Any = slice(None) if self.pairwise else ascending[self.finished[:, ascending].all(axis=0)]
-        rows, numbers = [], []
+        rows = []
+        numbers = []  # the variant of each row
         self.warn(metric)
         for name in self.select(metric):
             values = self.values(name)[:, seeds]
+            # By variant, the seeds for which both it and its baseline have a value. `others` are the variants to
+            # compare: those with such a pair that are not their own baseline. `exact` and `gaps` follow `others`.
             pairs = np.isfinite(values - values[baselines]).sum(axis=1)
             others = np.flatnonzero((baselines != np.arange(len(baselines))) & (pairs > 0))
             exact = self.seed_independent[others] & self.seed_independent[baselines[others]]
@@ -277,9 +286,11 @@ class Trials:
 
     @cached_property
     def _cells(self) -> tuple[Ints, Ints]:
+        """The row and the column of each run in an array of shape [variants, seeds]."""
         return self.variants, pd.Index(self.seeds).get_indexer(self.runs["seed"])
 
     def _with_keys(self, rows: pd.DataFrame) -> pd.DataFrame:
+        """Put the key columns in front of rows whose index holds variant numbers."""
         keys = self.keys.take(rows.index.to_numpy(np.int64))
         return with_keys(keys.reset_index(drop=True), rows.reset_index(drop=True))
 

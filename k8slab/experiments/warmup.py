@@ -16,6 +16,7 @@ from k8slab.experiments.progress import hidden_progress, progress_bar
 from k8slab.experiments.runtime.scenario import example_scenario, parse_scenario
 from k8slab.policies import Policy
 
+# Without given policies, each example runs once with None, which stands for its default policy.
 _DEFAULT: Final = (None,)
 
 
@@ -46,6 +47,7 @@ def warm_up(commands: Sequence[str], policies: Sequence[Policy]) -> list[Path]:
 
 
 def _run_example(policies: Sequence[Policy], name: str) -> list[Path | None]:
+    """Run one example. Return the cache folder of each kernel that it compiled, or None for one that was not saved."""
     from k8slab.kernels._numba.cache_entry import saved_in
 
     first = len(saved_in)

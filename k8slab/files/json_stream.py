@@ -48,6 +48,7 @@ def stream_documents(
             elif first == "{":
                 documents.append(_document(buffer, reduce))
             elif not buffer.accept("---") and (value := buffer.value()) is not None:
+                # A separator and a null document are skipped. Any other scalar is a document.
                 documents.append(value)
     return documents
 
@@ -81,9 +82,11 @@ class _Buffer:
         self._chunks = chunks
         self._origin = origin
         self._decode = json.JSONDecoder().raw_decode
-        self._text = ""
-        self._position = 0
-        self._line, self._column = 1, 1  # of the window's first character
+        self._text = ""  # the window
+        self._position = 0  # the index in `_text` of the first character that has not been consumed
+        # The location of the window's first character in the whole input, for error messages. `_grow` updates it.
+        self._line = 1
+        self._column = 1
 
     def peek(self) -> str:
         """Skip white space and return the next character, or "" at the end."""
@@ -125,6 +128,7 @@ class _Buffer:
                     self._position = error.pos
                     self.fail(error.msg)
             else:
+                # A value that ends near the end of the window may be a number that is cut off, so parse it again.
                 if len(self._text) - end > _MARGIN or not self._grow():
                     self._position = end
                     return check_depth(value)
@@ -144,6 +148,7 @@ class _Buffer:
         raise InputError(f"{self._origin}: {json_error_text(problem, *self._location(), at_end)}") from None
 
     def _location(self) -> tuple[int, int]:
+        """Return the line and the column of the current position in the whole input, both from 1."""
         lines = _count_lines(self._text[: self._position])
         column = self._position - self._text.rfind("\n", 0, self._position) if lines else self._column + self._position
         return self._line + lines, column

@@ -72,7 +72,9 @@ class OutputFolder:
         self._action = _writing(self.folder / lock, what) if lock else f"write into the folder {str(self.folder)!r}"
         # An ordered set of the staged files.
         self._written: dict[str, None] = {}
+        # The files that the next commit deletes.
         self._removed: set[str] = set()
+        # `__enter__` puts the release of the lock and the removal of temporary files here, and `__exit__` runs them.
         self._cleanup = ExitStack()
 
     def __enter__(self) -> Self:
@@ -216,6 +218,7 @@ class AppendLog:
 
     def _ends_with_newline(self) -> bool:
         with _reporting(_writing(self._path)), self._path.open("rb") as file:
+            # The inner call returns the size of the file. Read only the last byte.
             file.seek(max(file.seek(0, os.SEEK_END) - 1, 0))
             return file.read() in (b"", b"\n")
 

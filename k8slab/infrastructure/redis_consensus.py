@@ -2,6 +2,9 @@
 
 The leader holds a key that expires, the lease. Taking it increments a counter, the term. Each operation is one Lua
 script, so checking the lease and acting on it cannot be separated by a pause.
+
+The fence is the highest term that the cluster's database has seen. The database rejects writes of earlier terms, so a
+new leader advances the fence before it acts, which shuts out a former leader that was only paused.
 """
 
 from __future__ import annotations
@@ -60,7 +63,14 @@ return index
 
 
 class _Lease(NamedTuple):
-    """The lease as last seen. `valid_until` is the monotonic time until which this member may act on it."""
+    """The lease as this member last saw it, whoever holds it.
+
+    text        : the value of the key, "TERM TOKEN MEMBER", or "" if no lease is known
+    term        : the latest term that this member has seen. It is kept when the lease is lost
+    member      : the name of the holder
+    valid_until : the monotonic time until which this member may act as the leader. It is -inf unless this member holds
+                  the lease and has advanced the fence
+    """
 
     text: str = ""
     term: int = 0
@@ -141,17 +151,22 @@ class RedisConsensus:
         self._primary = RedisPrimary(url, _sentinel_urls(sentinels), timeout_s)
         self._client = self._primary.client
         self._node_id = node_id
+        # Identifies this instance in the lease, because the names of members need not be unique.
         self._token = secrets.token_hex(8)
         # The braces keep the keys on one node of a Redis Cluster.
         self._keys = [f"{{{cluster}}}:{name}" for name in ("lease", "term", "log")]
-        self._lease_s, self._lease_ms = lease_s, math.ceil(lease_s * 1000)
+        self._lease_s = lease_s
+        self._lease_ms = math.ceil(lease_s * 1000)
+        # Replaced as a whole under `_lock`, so readers need no lock.
         self._lease = _Lease()
         self._heartbeat_ns = UtcTime().now()
+        # Set by `guard`. The reference is weak, so that `conduct_election` notices an orchestrator that was dropped.
         self._fence: weakref.ref[FencePort] | None = None
         self._lock = threading.RLock()
         # Appends have a lock of their own, so that waiting for replicas does not delay the renewal of the lease.
         self._append_lock = threading.Lock()
         self._stopping = threading.Event()
+        # The election thread, from `start_consensus_protocol` until `stop`.
         self._thread: threading.Thread | None = None
         self._primary.check(self._keys[0])
 
@@ -194,7 +209,8 @@ class RedisConsensus:
             raise InputError(f"{self!r} belongs to another orchestrator; create one RedisConsensus for each")
         with self._lock:
             self.resign()  # a lease from before has not advanced this fence
-            self._fence, self._node_id = weakref.ref(fence), self._node_id or member_id
+            self._fence = weakref.ref(fence)
+            self._node_id = self._node_id or member_id
 
     # -- ConsensusPort ---------------------------------------------------------------
 
@@ -212,7 +228,8 @@ class RedisConsensus:
             {"term": int(fields["term"]), "index": index, **json.loads(fields["entry"])}
             for index, (_, fields) in zip(indices, entries, strict=True)
         ]
-        (role, term), last = self.standing, max(indices, default=0)
+        role, term = self.standing
+        last = max(indices, default=0)
         return RaftState(
             self.member_id,
             role,
@@ -257,6 +274,7 @@ class RedisConsensus:
                 return False
             if self._append(lease, text):
                 return True
+        # The server no longer has this lease. Forget it, unless another thread has already seen a newer one.
         with self._lock:
             if self._lease.text == lease.text:
                 self._lease = _Lease(term=lease.term)
@@ -301,6 +319,9 @@ class RedisConsensus:
             self._primary.follow_failover()
             if self._renew():
                 return
+
+            # This member does not lead. The script takes the lease if it is free, with a term above `known`, and
+            # returns the current lease in any case.
             known = self._lease.term
             if not self._lease.text or self._primary.request(lambda: not self._client.exists(self._keys[0])):
                 # The database remembers the term even if Redis has lost its data.
@@ -361,7 +382,8 @@ class RedisConsensus:
 
     def _renew(self) -> bool:
         """Extend a lease that has passed the fence, and return whether this member still holds it."""
-        lease, sent = self._lease, time.monotonic()
+        lease = self._lease
+        sent = time.monotonic()
         if lease.valid_until == -math.inf:
             return False
         if not self._run(_RENEW, lease.text, self._lease_ms):
@@ -386,6 +408,7 @@ class RedisConsensus:
             self._renew()
 
     def _participate(self, stopping: threading.Event) -> None:
+        """Conduct elections until `stopping` is set. Log only the start and the end of each series of failures."""
         failing = False
         while not stopping.wait(self._lease_s / _POLLS_PER_LEASE):
             try:

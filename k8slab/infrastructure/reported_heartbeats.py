@@ -38,8 +38,11 @@ class ReportedHeartbeats:
         self._detector = detector
         self._poll_ns = poll_ns
         self._next_ns = start_ns
+        # By node row: the times of the latest heartbeats, as many as the detector reads, and the time from which the
+        # node is suspected without a further heartbeat.
         self._arrivals: dict[int, list[int]] = {}
         self._deadline: dict[int, int] = {}
+        # The rows of the nodes that were suspected at the last poll.
         self._suspected: set[int] = set()
 
     def next_ns(self, now_ns: int) -> int | None:
@@ -62,7 +65,8 @@ class ReportedHeartbeats:
         for row in self._arrivals.keys() - known.keys():
             del self._arrivals[row], self._deadline[row]
         self._suspected = {row for row in known if now_ns >= self._deadline[row]}
-        rows, suspected_now = [row for row, _ in changed], [flag for _, flag in changed]
+        rows = [row for row, _ in changed]
+        suspected_now = [flag for _, flag in changed]
         return np.array(rows, dtype=np.int64), np.array(suspected_now, dtype=np.bool_)
 
     def reset(self) -> None:
@@ -72,7 +76,9 @@ class ReportedHeartbeats:
         """
         state = self._state
         unknown = np.flatnonzero(state.node_alive & (state.node_state == UNKNOWN)).tolist()
-        self._arrivals, self._deadline = {row: [] for row in unknown}, dict.fromkeys(unknown, 0)
+        # The next poll treats every node without an entry as new. The Unknown nodes get a deadline that has passed.
+        self._arrivals = {row: [] for row in unknown}
+        self._deadline = dict.fromkeys(unknown, 0)
         self._suspected = set(unknown)
 
     def _record_heartbeat(self, row: int, now_ns: int) -> None:

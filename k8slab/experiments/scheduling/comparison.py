@@ -1,4 +1,9 @@
-"""The result of a comparison: the metrics of all runs, and statistics over them."""
+"""The result of a comparison: the metrics of all runs, and statistics over them.
+
+`Comparison` is a frozen dataclass, so it keeps three optional values directly in `vars(self)`. `_examples` caches the
+result of `example_placements`, and `_sensitivity` that of `node_order_sensitivity`. `k8slab.load` restores both, and
+sets `_versions` to the package versions of the saved result.
+"""
 
 from __future__ import annotations
 
@@ -175,6 +180,7 @@ class Comparison(TrialResult):
         if len(runs) < (statistics.seeds_needed(1) if uses_seed(policy, self.order, self.node_order) else 1):
             return False
         curves = self.curves[self.curves["policy"] == policy.name].drop(columns=["policy", "seed"]).to_numpy(float)
+        # One row per seed, with all points of that run's curves.
         by_seed = curves.reshape(-1, CURVE_POINTS * curves.shape[1])
         return len(runs) == 1 or (statistics.identical_runs(runs) and statistics.identical_runs(by_seed))
 
@@ -218,6 +224,7 @@ class Comparison(TrialResult):
         name = self.baseline if baseline is None else baseline
         trials = self.trials
         if (current := self._current_if_named(name)) is not None:
+            # Add the current placement as one more policy, which has the same metrics for every seed.
             runs = pd.concat([self.frame, pd.DataFrame({"policy": CURRENT, "seed": self.seeds, **current})])
             exact = [*trials.seed_independent, True]
             trials = Trials.by_name(runs, "policy", [*self._names, CURRENT], self.metrics, exact)

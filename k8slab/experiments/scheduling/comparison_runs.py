@@ -73,6 +73,7 @@ class Runner:
         """Yield the runs as they finish."""
         with ExitStack() as cleanup:
             if client is None and len(self.workload) <= _MAX_PODS_TO_COMPILE_AHEAD:
+                # The listener runs only if a kernel turns out to be missing from the disk cache.
                 listener = partial(self._compile_ahead, tasks, workers, cleanup)
                 compile_notice.add_listener(listener)
                 cleanup.callback(compile_notice.remove_listener, listener)
@@ -91,9 +92,11 @@ class Runner:
         from loky import cpu_count
 
         built_in = {*policy_names(), *gpu_policy_names(), *plugin_policy_names()}
+        # The built-in policies (field 1 of a task) among the first tasks. The list of all tasks can be very long.
         names = [name for name in dict.fromkeys(task[1].name for task in islice(tasks, 100)) if name in built_in]
         count = min(min(workers or cpu_count(), len(names)) - 1, _MAX_COMPILING_PROCESSES)
         if count > 0:
+            # Deal the policies out to the processes from the last one, because this process begins with the first.
             job = Job(replace(self, metrics={})._run_each, [names[::-1][first::count] for first in range(count)])
             with suppress(Exception):  # The system cannot start processes. This process then compiles everything.
                 pool = ProcessPool(job, count)

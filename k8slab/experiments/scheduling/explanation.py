@@ -75,8 +75,9 @@ class Explanation(FrameResult):
     gate: str = ""
     victims: tuple[str, ...] = ()
     preemption: str = ""
-    gone_for: str | None = None
-    promised: bool = False
+    gone_for: str | None = None  # the released name of `preempted_by`
+    promised: bool = False  # the released name of `nominated`
+    # The search behind `smallest_change`. Only `of` sets it, because the search needs the placement's cluster.
     _change: Callable[[], SmallestChange] | None = None
 
     nominated = alias_of("promised")
@@ -108,6 +109,7 @@ class Explanation(FrameResult):
         preemption = _replay_preemption(placement, snapshot, row, evaluation)
         eviction = find_eviction(placement, row)
         names = placement.cluster.names
+        # The node that the pod got when it arrived, or -1. If it was preempted later, only its eviction has that node.
         node = int(placement.node_rows[row]) if eviction is None else eviction.node_row
         replayed = evaluation.chosen if preemption is None or evaluation.chosen >= 0 else preemption.node_row
         assert replayed == node, f"pod row {row} is on node row {node}, but the replay chose {replayed}"
@@ -221,6 +223,7 @@ def explain_evaluation(pod: str, policy: str, evaluation: Evaluation, names: Nam
 
 def find_eviction(placement: Placement, row: int) -> Eviction | None:
     """Return the eviction of the pod in a workload row, or None if it was not preempted."""
+    # The `row` of an eviction with `bound` refers to the pods that ran on the cluster before, and not to the workload.
     return next((eviction for eviction in placement.evictions if not eviction.bound and eviction.row == row), None)
 
 
@@ -369,7 +372,11 @@ def _node_label(name: Any) -> str:
 def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str | None, str]:
     """Return the score plugin that caused a differing decision, if any, and the cause as text.
 
-    The cause is the plugin whose lead of the first node over the second differs most between the two policies.
+    Causes other than scores are ruled out first, in this order: given nodes, a later preemption of the pod, a
+    preemption by the pod, node sampling, filters, and ties.
+
+    Otherwise a score is the cause. A plugin's lead is its weighted score of the first node minus that of the second.
+    The cause is the plugin whose lead falls most from the first policy to the second.
     """
     row = int(first.arrival[arrival])
     for placement in (first, second):
@@ -384,6 +391,7 @@ def _find_cause(first: Placement, second: Placement, arrival: int) -> tuple[str 
     first_node = int(first.node_rows[row])
     second_node = int(second.node_rows[row])
     for placement, evaluation, node in ((first, first_eval, first_node), (second, second_eval, second_node)):
+        # The pod has a node although none was feasible.
         if evaluation.chosen < 0 <= node:
             return None, f"{placement.policy.name} preempted other pods for it"
     for placement, evaluation, node in ((first, first_eval, second_node), (second, second_eval, first_node)):

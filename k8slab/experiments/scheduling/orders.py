@@ -65,6 +65,8 @@ def reorder_departures(departures: Ints | None, order: Ints | None) -> Ints | No
     """
     if departures is None or order is None:
         return departures
+    # By workload row, the pod's new arrival index. Its old index is the row itself, so it stays for `departures - row`
+    # arrivals. A pod whose new departure would come after the last arrival never leaves.
     arrival = np.empty_like(order)
     arrival[order] = np.arange(len(order))
     departs_at = arrival + departures - np.arange(len(order))

@@ -1,4 +1,9 @@
-"""Run a policy's filters on a pod with some of its constraints relaxed."""
+"""Run a policy's filters on a pod with some of its constraints relaxed.
+
+`smallest_change` uses this module to test its candidates. A relaxation is a set of `Constraint`s to lift. Most of them
+are lifted by editing a copy of the pod. The "external" ones are lifted by editing the policy's filters or other pods.
+N nodes, R resources. Nodes are numbered by their rows.
+"""
 
 from __future__ import annotations
 
@@ -45,14 +50,16 @@ class RelaxedPod:
 
     def __init__(self, policy: Policy, nodes: NodeColumns, pods: PodColumns, pod: int) -> None:
         self.nodes = nodes
-        self.pods = pods.take(np.array([pod]))
+        self.pods = pods.take(np.array([pod]))  # The pod is row 0 of these columns and of every snapshot of them.
         self.name = self.pods.names[0]
         self.constraints = PodConstraints(policy, nodes, self.pods)
         self.evaluations = 0
         self._policy = policy
         self._all_constraints = frozenset(self.constraints.all)
         self._taints = frozenset(self.constraints.of_kind("taint"))
+        # The feasible nodes of each relaxation that `evaluate` has run.
         self._feasible_cache: dict[Relaxation, Mask] = {}
+        # The results of `_nodes_without`, by the set of anti-affinity terms that it has removed.
         self._nodes_cache: dict[Relaxation, NodeColumns] = {}
 
     # -- single constraints ---------------------------------------------------------------
@@ -65,6 +72,7 @@ class RelaxedPod:
         """
         kinds = ("node name", "node selector", "node affinity", "added node affinity", "host port", "anti-affinity")
         independent = self.constraints.of_kind(*kinds, "request", "pods")
+        # With all other constraints relaxed, the infeasible nodes are those that the remaining constraint rejects.
         self.evaluate([self._all_constraints - {constraint} for constraint in independent])
         rejections = {
             constraint: np.flatnonzero(self.nodes.alive & ~self.feasible_nodes(self._all_constraints - {constraint}))
@@ -74,6 +82,7 @@ class RelaxedPod:
             # On a node with no free GPU capacity the relaxed request is zero, so the GPU model does not matter.
             rejected = self._has_free_gpu & ~has_accepted_model(self.nodes, self.pods, 0)
             rejections[constraint] = np.flatnonzero(self.nodes.alive & rejected)
+        # `PodConstraints` already knows the rejected nodes of the remaining kinds.
         return rejections | self.constraints.rows
 
     def custom_filter_rejections(self, rows: Ints) -> Iterator[tuple[Constraint, Ints]]:
@@ -84,9 +93,11 @@ class RelaxedPod:
         custom = self.constraints.of_kind("filter")
         if not custom or not len(rows):
             return
+        # The reductions by resource and node. The pod limit belongs to the node, so it reduces no request.
         reductions = np.where(
             np.array([name == PODS for name in self.nodes.schema.names])[:, None], 0, self.reductions[:, rows]
         )
+        # Nodes that need equal reductions share one variant of the pod. `variant_of` has the variant of each of `rows`.
         distinct, variant_of = np.unique(reductions, axis=1, return_inverse=True)
         copies = self._copies(distinct.shape[1])
         plugins = [self._policy.filters[constraint.value] for constraint in custom]
@@ -183,12 +194,18 @@ class RelaxedPod:
     def fits_node(self, relaxation: Relaxation, node_row: int) -> bool:
         """Return whether all built-in filters accept a node under a relaxation, with minimally reduced requests."""
         names = self.nodes.schema.names
+        # Reduce each relaxed request by what this node lacks. A relaxed pod limit is modeled as a request for no pod.
         reduction = np.array([name in _resources(relaxation) for name in names]) * self.reductions[:, node_row]
         reduction[names.index(PODS)] = self.pods.requests[0, names.index(PODS)] if PODS in _resources(relaxation) else 0
         (feasible,) = self._run_filters([relaxation], self.pods.requests - reduction, BUILTIN_FILTERS)
         return bool(feasible[node_row])
 
     def _run_filters(self, relaxations: Sequence[Relaxation], requests: Ints, kinds: tuple[type, ...]) -> list[Mask]:
+        """Return the feasible nodes of each relaxation. All relaxations must have the same external constraints.
+
+        requests : int64[relaxations, R]  the pod's requests under each relaxation
+        kinds    : the classes of the filters to run
+        """
         external = _external_part(relaxations[0])
         copies = self._copies(len(relaxations))
         relaxed = replace(
@@ -210,6 +227,7 @@ class RelaxedPod:
         return np.where([name in _resources(relaxation) for name in self.nodes.schema.names], 0, self.pods.requests[0])
 
     def _spec(self, relaxation: Relaxation) -> PodSpec:
+        """Return the pod's spec without the relaxed constraints. A relaxed spread constraint becomes soft."""
         removed = {(item.kind, item.value) for item in relaxation}
 
         def remaining(kind: str, values: Iterable[V]) -> tuple[V, ...]:
@@ -243,6 +261,7 @@ class RelaxedPod:
         return (*existing, *(Toleration(key, "Equal", value) for key, value in sorted(item.value for item in added)))
 
     def _filters(self, external: Relaxation) -> tuple[Filter, ...]:
+        """Return the policy's built-in filters, with its default spread and added node affinity relaxed as given."""
         soft = {item.value for item in external if item.kind == "default spread"}
         drop_added = any(item.kind == "added node affinity" for item in external)
 
@@ -276,6 +295,7 @@ def _free_capacity(snapshot: SchedulingSnapshot) -> Ints:
     free = snapshot.nodes.allocatable - snapshot.nodes.requested
     if snapshot.devices is not None:
         for row, unit in enumerate(milli_units(snapshot.nodes.schema.names).tolist()):
+            # `unit` is the milli-GPU in one unit of a GPU resource, and 0 for any other resource.
             if unit:
                 free[row] = np.minimum(free[row], snapshot.devices.max_request(0) // unit)
                 # Multi-GPU requests take whole devices, even if unattributed usage leaves a fraction of one free.
@@ -319,6 +339,7 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
 
     Only the nominated pods that take precedence over the snapshot's pod in row `pod` are kept.
     """
+    # Collect the pods on the nodes: first those that were bound from the start, and then those placed since.
     node_pods = [(pod_ref, node) for node in range(len(snapshot.nodes)) for pod_ref in snapshot.residents(node)]
     parts = []
     requested = snapshot.nodes.requested.copy()
@@ -332,6 +353,8 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
         parts.append(
             PlacedPods(pod_set.pods.take(rows), node_rows, device_table and device_table.held_by(pod_set, rows))
         )
+
+    # Join the two parts. `device_table` is None if GPU devices are not tracked, and the allocations are then None too.
     placed = PlacedPods(
         concat_pods(parts[0].pods, parts[1].pods),
         np.concatenate([part.node_rows for part in parts]),
@@ -340,6 +363,7 @@ def current_node_columns(snapshot: SchedulingSnapshot, pod: int) -> NodeColumns:
             *(np.concatenate(columns) for columns in zip(*(part.devices for part in parts), strict=True))
         ),
     )
+
     nominees = [(row, node) for node in snapshot.nominating_nodes(pod) for row in snapshot.nominated_to(node, pod)]
     rows, node_rows = np.array(nominees, dtype=np.int64).reshape(-1, 2).T
     ledger = None if snapshot.claims is None else snapshot.claims.ledger

@@ -206,10 +206,16 @@ def smallest_change_on(policy: Policy, snapshot: SchedulingSnapshot, pod: int) -
 
 
 class _RelaxationSearch:
-    """Tries sets of constraints in order of size until one makes a node feasible."""
+    """Tries sets of constraints in order of size until one makes a node feasible.
+
+    The blockers of a node are the constraints that reject it whichever others are relaxed. The extras are the coupled
+    constraints that may help on a node although they are not among its blockers. Each candidate set consists of the
+    blockers of some node, filled up with extras.
+    """
 
     def __init__(self, relaxed: RelaxedPod) -> None:
         self._relaxed = relaxed
+        # The position of each constraint in the order of kube-scheduler's filters.
         self._order = {item: number for number, item in enumerate(relaxed.constraints.all)}
         self._live_rows = np.flatnonzero(relaxed.nodes.alive)
         self._blockers = self._find_blockers()
@@ -222,6 +228,7 @@ class _RelaxationSearch:
         self._coupled = frozenset((*self._inter_pod, *self._find_spread_inputs()))
         self._independent = frozenset(self._order) - self._coupled
         self._extras = self._find_extras()
+        # The evaluations that found the blockers do not count against the search's budget.
         self._initial_evaluations = relaxed.evaluations
 
     def run(self, policy: str) -> SmallestChange:
@@ -248,10 +255,12 @@ class _RelaxationSearch:
         return sorted(self._order[item] for item in constraints)
 
     def _change(self, relaxation: Relaxation, rows: Ints) -> Change:
+        """Describe a relaxation that makes the nodes in `rows` feasible."""
         constraints = tuple(sorted(relaxation, key=lambda item: self._order[item]))
         schema = self._relaxed.nodes.schema
         relaxed = self._relaxed
         resources = [schema.index(item.resource) for item in constraints if item.resource]
+        # `cuts` and `fractions` are by relaxed resource and by position in `rows`. `best` is such a position too.
         cuts = relaxed.reductions[resources][:, rows]
         fractions = cuts / np.maximum(relaxed.pods.requests[0, resources], 1)[:, None]
         fractions[[schema.names[row] == PODS for row in resources]] = 0.0  # a higher pod limit reduces no request
@@ -310,6 +319,7 @@ class _RelaxationSearch:
         """
         spread_inputs = self._coupled.difference(self._inter_pod)
         rows = self._relaxed.spread_relevant_rows.tolist() if spread_inputs else []
+        # For each node that could matter, the constraints that keep the spread constraints from counting it.
         excluding = [self._blockers[row] & spread_inputs for row in rows]
         helpful = {item for required in excluding if len(required) <= MAX_CONSTRAINTS for item in required}
         return sorted({*self._inter_pod, *helpful}, key=lambda item: self._order[item])
@@ -318,6 +328,7 @@ class _RelaxationSearch:
 
     def _candidates(self, size: int) -> tuple[list[Relaxation], bool]:
         """Return the candidate sets of one size, and whether the budget allowed all of them."""
+        # Both dicts serve as ordered sets. Only a set whose key needs a new evaluation uses up the budget.
         candidates: dict[Relaxation, None] = {}
         unevaluated: dict[Relaxation, None] = {}
         budget = MAX_EVALUATIONS - (self._relaxed.evaluations - self._initial_evaluations)
@@ -335,6 +346,7 @@ class _RelaxationSearch:
 
     def _sets(self, size: int) -> Iterator[Relaxation]:
         """Yield each set of `size` constraints that consists of the blockers of some node, plus extras."""
+        # The budget may end the search early. So the sets that need no extras come first, and then the largest groups.
         for required in sorted(
             self._groups, key=lambda required: (len(required) != size, -len(self._groups[required]))
         ):

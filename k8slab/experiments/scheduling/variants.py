@@ -286,6 +286,8 @@ class _VariantResult:
 
 @dataclass(frozen=True, eq=False)
 class _VariantPlan:
+    """The validated runs of `what_if`. `variants` has the changes as given, and `cases` the resulting inputs."""
+
     cluster: Cluster
     variants: Mapping[str, Changes]
     arrival: Ints | None
@@ -312,6 +314,7 @@ class _VariantPlan:
             raise InputError(f"cannot place {counted(len(workload), 'pod')}: the cluster has no nodes")
         arrival = checked_order(order, len(workload))
         departs_at = checked_departures(departures, arrival, len(workload))
+        # The scaled workload and its columns, for each distinct set of request factors.
         shared: dict[str, tuple[Workload, tuple[NodeColumns, PodColumns]]] = {}
         cases = {}
         for name, changes in variants.items():

@@ -65,6 +65,7 @@ def interquartile_interval(values: Floats) -> Interval:
         return Interval(mean, np.nan, np.nan)
     rng = np.random.default_rng(0)
     rows = np.arange(inputs)[:, None]
+    # Each batch is [_BATCH, inputs, seeds]: for every input, its own values drawn with replacement.
     samples = (values[rows, rng.integers(0, seeds, (_BATCH, inputs, seeds))] for _ in range(_RESAMPLES // _BATCH))
     means = np.concatenate([_trimmed_means(batch.reshape(_BATCH, -1)) for batch in samples])
     tail = float(ndtr(stdtrit(seeds - 1, (1.0 - CONFIDENCE) / 2.0) * np.sqrt(seeds / (seeds - 1))))

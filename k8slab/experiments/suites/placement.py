@@ -64,6 +64,7 @@ class PlacementRuns:
         check_node_order(node_order)
         if not len(workload) or not measured_resources(cluster):
             raise InputError("nothing to compare: it has no pods, or no nodes with allocatable resources")
+        # DaemonSet pods arrive first (True), and no pod departs (None).
         runner = Runner(cluster, workload, order, True, None, "devices", self.metrics, self.run_count)
         policies = [following_cluster(effective, cluster.objects) for effective in self.policies]
         dominant = percent_column(dominant_resource(cluster, workload), "allocated")

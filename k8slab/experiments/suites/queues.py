@@ -37,7 +37,8 @@ class QueueRuns:
 
     def __call__(self, name: str, seed: int) -> Runs:
         cluster, jobs = self.suite.load(name, seed)
-        options, metric = self.suite.inputs[name].options, self.suite.metric
+        options = self.suite.inputs[name].options
+        metric = self.suite.metric
         with collected_warnings() as messages:
             try:
                 result = self.replay(jobs, cluster, self.queues, seeds=[seed], workers=1, progress=False, **options)
@@ -64,7 +65,7 @@ class QueueRuns:
 def _source(jobs: Trace | Workload) -> str:
     if isinstance(jobs, Workload):
         return jobs.source
-    with collected_warnings():  # the replay has given them
+    with collected_warnings():  # The replay has already issued these warnings.
         return jobs.workload().source
 
 

@@ -214,6 +214,7 @@ class SuiteComparison(TrialResult):
         """The mean of each metric over the inputs, by policy and seed."""
         complete = [name for name in self.frame if name not in _NOT_METRICS and self.frame[name].notna().all()]
         metrics = list(dict.fromkeys([self.metric, *complete]))
+        # A failed run has no value of the suite's metric. A mean that lacks any input is NaN.
         runs = self.frame.assign(**{self.metric: self.frame[self.metric].mask(self.frame["failed"])})
         groups = runs.groupby(["seed", "policy"], sort=False)[metrics]
         means = groups.mean().where(groups.count() == len(self.inputs)).reset_index()
@@ -291,6 +292,7 @@ class SuiteComparison(TrialResult):
         first = self.ranked()[0]
         if self._normalized_leader != first:
             return [Notice("ranking-disagrees", text.unclear_winner(self, first, self._normalized_leader))]
+        # Count for each policy the inputs on which it beats the leader. Higher scores are better.
         scores = self._means * (1 if self.higher_is_better else -1)
         inputs_ahead = (scores > scores[self.policies.index(first)]).sum(axis=1)
         if inputs_ahead.max() <= len(self.inputs) / 2:
@@ -342,6 +344,7 @@ class SuiteComparison(TrialResult):
 
     @cached_property
     def _by_input(self) -> pd.DataFrame:
+        """The table of `by_input`, with one row of _BY_INPUT_COLUMNS for each input and policy."""
         sign = 1.0 if self.higher_is_better else -1.0
         rows = []
         for column, name in enumerate(self.inputs):
@@ -484,7 +487,8 @@ class SuiteComparison(TrialResult):
         saved = reader.attributes
         plan = {**reader.manifest, "seeds": saved["planned_seeds"]}
         notices = [Notice(**notice) for notice in saved["notices"]]
-        sentences, waits_s = saved.get("input_sentences", ()), saved.get("longest_waits_s", ())
+        sentences = saved.get("input_sentences", ())
+        waits_s = saved.get("longest_waits_s", ())
         return cls(reader.frame("runs"), plan, saved["heading"], saved["sources"], notices, sentences, waits_s)
 
     def __repr__(self) -> str:

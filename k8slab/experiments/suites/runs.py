@@ -1,4 +1,8 @@
-"""The loop that `compare` and `replay` share for a suite: every policy on every input, seed by seed."""
+"""The loop that `compare` and `replay` share for a suite: every policy on every input, seed by seed.
+
+A suite is a named set of inputs with one metric. An input can be a window, which is a time range of a longer job log.
+The second half of this module merges the finished runs, their notices and their sentences into a `SuiteComparison`.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,9 @@ if TYPE_CHECKING:
 
 Row = Mapping[str, Any]
 
+# Matches "12 of 3,400 jobs" in the methods sentence on the jobs that had no run time estimate.
 _JOB_SHARE: Final = re.compile(r"(?<=true run times for )([\d,]+) of ([\d,]+) jobs")
+# What the suites of each command contain, for an error message.
 _FUNCTIONS: Final = {"compare": "nodes and pods", "replay": "job traces"}
 
 
@@ -244,6 +250,7 @@ def _merged_by_log(suite: Suite, by_input: Mapping[str, Sequence[str]]) -> list[
     """List each sentence once. A sentence that holds for all windows of a log names the log instead of the windows."""
     log_of = {name: item.log or name for name, item in suite.inputs.items()}
     by_input = _with_summed_jobs(by_input, log_of)
+    # By log, the sentences that all its windows share. An input that is no window counts as its own log.
     by_log: dict[str, list[str]] = {}
     for name, sentences in by_input.items():
         shared = by_log.get(log_of[name], sentences)
@@ -274,6 +281,7 @@ def _with_summed_jobs(by_input: Mapping[str, Sequence[str]], log_of: Mapping[str
 
 def _run_notices(finished: Mapping[tuple[str, int], Runs]) -> list[Notice]:
     """Return the notices with the names of their inputs. A mistake in a policy or the metric is reported only once."""
+    # For each notice that is reported only once, the names of its inputs as an ordered set.
     inputs_of: dict[Notice, dict[str, None]] = {}
     notices = []
     for (name, _), runs in finished.items():
@@ -297,8 +305,10 @@ def _option_sentences(suite: Suite, name: str) -> list[str]:
 
 
 def _rows(suite: Suite, name: str, runs: Runs) -> Iterable[Row]:
+    """Yield the rows of `SuiteComparison.frame` for one input and seed."""
     for number, row in enumerate(runs.rows):
         left_out = runs.completed is not None and runs.completed[number] < max(runs.completed)
         failed = bool(left_out or not np.isfinite(row[suite.metric]))
+        # A generated input differs from seed to seed, whatever the policy does.
         exact = bool(runs.exact[number]) and not suite.inputs[name].is_generated
         yield {"input": name, **row, "failed": failed, "exact": exact}

@@ -101,6 +101,7 @@ def attempt(run: Callable[[], Any], custom: CustomMetrics, *, jobs: bool = False
 
 
 def _measure(result: Any, jobs: bool, *, has_custom_metrics: bool) -> Outcome:
+    """Return the metrics of what the function returned. Known result types come first, and then plain values."""
     if isinstance(result, TrialResult):
         return _measure_variants(result)
     if isinstance(result, Placement):
@@ -165,6 +166,7 @@ def _numeric_members(kind: type) -> list[str]:
             if isinstance(member, property | cached_property):
                 getter: Any = member.fget if isinstance(member, property) else member.func
                 annotations[name] = getter.__annotations__.get("return")
+    # The annotations are strings, such as "float | None", because k8slab's modules postpone their evaluation.
     numeric = [name for name, text in annotations.items() if str(text).removesuffix(" | None") in _NUMBER_TYPES]
     return [name for name in numeric if not name.startswith("_") and name not in _NOT_METRICS]
 

@@ -99,9 +99,12 @@ class Sweep(TrialResult):
         numbers = np.arange(math.prod(self._shape))
         succeeded = self.frame[ERROR].isna().to_numpy()
         keys = pd.DataFrame(parameter_columns(self.grid, numbers), index=numbers)
-        runs, combinations = self.frame[succeeded], self._combinations[succeeded]
+        runs = self.frame[succeeded]
+        combinations = self._combinations[succeeded]
+        # By combination and seed. A run that is missing after an interruption has not failed.
         failed = np.zeros((len(numbers), len(self.seeds)), dtype=np.bool_)
         failed[self._combinations, pd.Index(self.seeds).get_indexer(self.frame["seed"])] = ~succeeded
+        # This many identical runs show that the seed does not affect a combination.
         exact = statistics.seeds_needed(1)
         return Trials(keys, self.seeds, self.metrics, runs, combinations, exact, pairwise=True, failed=failed)
 
@@ -372,12 +375,14 @@ class Sweep(TrialResult):
     @cached_property
     def _combinations(self) -> Ints:
         """For each row of `frame`, the number of its combination."""
+        # The positions of the values are the digits of the number. In a 2 x 3 grid, positions (1, 2) give 1 * 3 + 2.
         combinations = np.zeros(len(self.frame), dtype=np.int64)
         for name, labels in self.grid.items():
             combinations = combinations * len(labels) + pd.Index(list(labels)).get_indexer(self.frame[name])
         return combinations
 
     def _checked(self, metric: str | None) -> str | None:
+        """Return the argument. If the sweep has no metrics at all, raise UnknownName with the failures as the hint."""
         if metric is not None and not self.metrics:
             raise UnknownName("metric", metric, (), self.failure_summary())
         return metric

@@ -22,10 +22,12 @@ class SweepRecord:
     def __init__(self, grid: Mapping[str, Sequence[Label]], seeds: int) -> None:
         self._grid = grid
         self._seeds = seeds
+        # The setup sentences that all successful runs so far have. None until the first such run.
         self._shared_setup: list[str] | None = None
         # By combination: its first successful run, and that run's sentences.
         self._first_run: dict[int, int] = {}
         self._sentences: dict[int, list[str]] = {}
+        # Whether two runs of one combination have had different sentences.
         self._varies_by_seed = False
         # The first run that has each warning.
         self._cautions: dict[str, int] = {}

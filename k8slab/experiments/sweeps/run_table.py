@@ -29,12 +29,14 @@ class RunTable:
         self._grid = grid
         self._seeds = seeds
         self._seconds = np.zeros(count)
+        # By metric, its value in each run. NaN where a run is unfinished or lacks the metric.
         self._columns: dict[str, Floats] = {}
+        # The metrics with a value that is not an exact integer. `frame` gives the other complete columns as int64.
         self._fractional: set[str] = set()
         # The first run that has each metric, and the metric's position in that run.
         self._first_seen: dict[str, tuple[int, int]] = {}
         self._failures: dict[int, Outcome] = {}
-        # The successful run with the lowest number, and its outcome.
+        # The successful run with the lowest number, and its outcome. It starts at `count`, which is after every run.
         self._first: tuple[int, Outcome] = count, Outcome()
 
     @property

@@ -34,6 +34,7 @@ def parse_settings(settings: Iterable[str]) -> dict[str, list[Any]]:
             raise InputError(f"--set {setting}: expected KEY=VALUE,VALUE,..., such as cluster.nodes=10,20,40")
         if key in grid:
             raise InputError(f"--set {key} is given twice; list all of its values in one option")
+        # Read the values as one TOML array. If that fails, as with unquoted text, read each value separately.
         values = parse_value(f"[{text}]")
         grid[key] = values if isinstance(values, list) else [parse_value(item.strip()) for item in text.split(",")]
     return grid
@@ -116,6 +117,7 @@ def _assign(table: dict[str, Any], key: str, value: Any) -> None:
 
 def _select(tables: list[Any], steps: list[str], key: str) -> Any:
     """Choose from an array of tables by name, kind or index, and consume that step. A single table needs no step."""
+    # The tables that each possible step would select. A name or a kind can match several.
     choices = {str(index): [table] for index, table in enumerate(tables)}
     for table in tables:
         names = {table[field] for field in ("name", "kind") if isinstance(table, dict) and field in table}

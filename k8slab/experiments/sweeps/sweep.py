@@ -198,7 +198,11 @@ def run_plan(
 
 
 class _Runs:
-    """The runs of a plan that have finished, now or in an earlier call."""
+    """The runs of a plan that have finished, now or in an earlier call.
+
+    With an output folder, each run is appended to a journal file, from which the constructor restores the runs that are
+    still valid. `complete` then makes the other runs. `result` can be called at any time, also after an interruption.
+    """
 
     def __init__(self, plan: Plan, output: OutputFolder | None) -> None:
         self._plan = plan
@@ -206,6 +210,7 @@ class _Runs:
         self.table = RunTable(plan.grid, plan.seeds, len(plan.arguments) * len(plan.seeds))
         hasher = Fingerprinter()
         dependencies = plan.dependencies(hasher)
+        # By combination, a hash of its arguments. A stored run is outdated if this hash or a dependency has changed.
         self._inputs = [_arguments_digest(hasher, plan.argument_names, values) for values in plan.arguments]
         self._sha256 = hasher.digest((dependencies, self._inputs))
         self.table.sources.update(map(short_source, hasher.sources))
@@ -215,7 +220,8 @@ class _Runs:
 
     def complete(self, client: Client | None, workers: int | None, progress: bool) -> None:
         """Make the missing runs."""
-        plan, finished = self._plan, self.table.finished
+        plan = self._plan
+        finished = self.table.finished
         # Seed by seed, so that an interrupted sweep has paired runs, and the remaining time is a fair estimate.
         by_seed = np.arange(len(finished)).reshape(-1, len(plan.seeds)).T.ravel()
         missing: Any = by_seed[~finished[by_seed]]
@@ -231,11 +237,13 @@ class _Runs:
                         bar.advance()
         finally:
             if self._journal is not None and len(missing):
+                # Runs in this process may have changed what the function reads, as by filling a cache. They stay valid.
                 self._journal.accept(plan.dependencies(Fingerprinter()))
 
     def result(self) -> Sweep | None:
         """Return the finished runs, or None if there are none."""
-        plan, table = self._plan, self.table
+        plan = self._plan
+        table = self.table
         if not table.finished.any():
             return None
         return Sweep(
@@ -273,6 +281,7 @@ class _Runs:
             frozenset(zip(plan.grid, labels, strict=True)): number for number, labels in enumerate(self._labels)
         }
         positions = {seed: position for position, seed in enumerate(plan.seeds)}
+        # By run, what has changed since it was stored. Another entry of the journal may still hold a valid result.
         outdated: dict[int, list[str]] = {}
         for entry in journal.entries():
             combination = combinations.get(frozenset(entry.parameters.items()))

@@ -90,6 +90,7 @@ class KubernetesApi:
         self._page_size = page_size
         self._timeout_s = timeout_s
         self._closed = threading.Event()
+        # The kinds that `list` has found in an API version other than the usual one. Later requests use that version.
         self._discovered: dict[str, Resource] = {}
 
     @property
@@ -134,11 +135,13 @@ class KubernetesApi:
         try:
             return self._list(kind, usual)
         except (UnknownKind, AccessDenied) as error:  # RBAC also forbids kinds that are not installed.
+            # Another version cannot help with bad credentials, and the core group has only one version.
             if isinstance(error, Unauthenticated) or not usual.group:
                 raise
         for resource in self._discover(usual):
             with suppress(UnknownKind):
-                listing, self._discovered[kind] = self._list(kind, resource), resource
+                listing = self._list(kind, resource)
+                self._discovered[kind] = resource
                 return listing
         raise UnknownKind(f"{self.server} does not serve the kind {kind}")
 
@@ -215,6 +218,7 @@ class KubernetesApi:
             query["continue"] = paging["continue"]
 
     def _read(self, path: str, query: dict[str, str] | None = None) -> dict[str, Any]:
+        """Send a GET request, and retry it with growing delays while the server is unavailable, until `close`."""
         for attempt in range(_READ_ATTEMPTS - 1):
             try:
                 return self._connection.request("GET", path, self._timeout_s, query=query)

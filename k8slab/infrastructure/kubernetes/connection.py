@@ -50,14 +50,19 @@ class Connection:
     """A connection pool with the credentials from the official client. It is safe for several threads.
 
     Bodies stay plain JSON, because the client's model classes cost far more than the requests themselves.
+
+    Credentials are replaced in two ways: `_credentials` renews them when they expire, and `_reload` reads the
+    kubeconfig again after the server has rejected them. Both hold `_lock` and pass the new login to `_use`.
     """
 
     def __init__(self, kubeconfig: str | os.PathLike[str] | None, context: str | None) -> None:
         self._kubeconfig = kubeconfig
         self._context = context
         self._lock = threading.Lock()
+        # The open responses of `stream`, so that `close` can end them from another thread.
         self._streams: set[Any] = set()
         self._clock = WallClock()
+        # Why the last renewal failed, or "". While it is set, every request fails with it.
         self._renewal_error = ""
         login = load_configuration(kubeconfig, context)
         self.server: str = login.configuration.host
@@ -131,6 +136,11 @@ class Connection:
         return {403: AccessDenied, 404: UnknownKind, 409: VersionConflict}.get(status, StoreError)(text)
 
     def _use(self, login: Login) -> None:
+        """Switch to a login, with a new connection pool.
+
+        This also sets `_loaded_s`, which limits how often `_reload` reads the kubeconfig, and `_renew_ns`, the time at
+        which `_credentials` renews the login.
+        """
         self._pool = connection_pool(login.configuration)
         self._login = login
         self._loaded_s = monotonic()
@@ -203,6 +213,7 @@ class Connection:
     def without_credentials(self, text: str) -> str:
         """Return a message of the server without the token."""
         for value in self._login.configuration.api_key.values():
+            # The value is a header such as "Bearer TOKEN", so its last word is the token.
             text = re.sub(rf"(?<!\w){re.escape(value.split()[-1])}(?!\w)", "<credentials>", text)
         return text
 
@@ -224,6 +235,7 @@ class Connection:
         target = f"{self.server} through the proxy {proxy_name(proxy)}" if proxy else self.server
         if isinstance(error, ProxyError):
             error = error.original_error
+        # urllib3 wraps the underlying error, either as the cause or as an argument.
         cause = error.__cause__ or next((item for item in error.args if isinstance(item, Exception)), error)
         if isinstance(cause, ssl.SSLCertVerificationError):
             return Unauthenticated(

@@ -18,7 +18,7 @@ from k8slab.infrastructure.kubernetes.kinds import Resource
 _TIMEOUT_S: Final = 60.0  # Each of several webhooks may take 30 s.
 _ATTEMPTS: Final = 4
 _RETRY_DELAY_S: Final = 1.0
-# As kubectl does, it asks the server to refuse unknown fields.
+# The query parameters of every write. As with kubectl, strict validation makes the server refuse unknown fields.
 _DRY_RUN: Final = MappingProxyType({"dryRun": "All", "fieldValidation": "Strict", "fieldManager": "k8slab"})
 _API_VERSION: Final = re.compile(r"v1|[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9-]*")
 _MAX_MESSAGE_CHARS: Final = 400
@@ -87,6 +87,7 @@ class DryRunApi:
     def __init__(self, kubeconfig: str | os.PathLike[str] | None = None, context: str | None = None) -> None:
         self._connection = Connection(kubeconfig, context)
         self._closed = threading.Event()
+        # By API version, the server's list of resources or the failure to get it. `_resources` fills it.
         self._discovered: dict[str, Reply] = {}
 
     @property
@@ -105,6 +106,7 @@ class DryRunApi:
             return document
         items: list[Body] = []
         for entry in document.body.get("resources") or ():
+            # A name with a slash is a subresource, such as pods/status.
             if "/" not in entry["name"] and (kinds is None or entry["kind"] in kinds):
                 reply = self._send("GET", Resource(api_version, entry["name"]).collection_path(), None)
                 if reply.problem is not None:

@@ -101,14 +101,19 @@ def _merged(group: list[LabeledSeries], name: str, origin: str) -> tuple[Floats,
     devices: defaultdict[tuple[Any, ...], list[LabeledSeries]] = defaultdict(list)
     for item in group:
         devices[_values(item, _DEVICE_LABELS)].append(item)
+
+    # By device and time, the highest value of any series of that device, or NaN if none has a sample then.
     highest = np.full((len(devices), len(seconds)), np.nan)
     for row, copies in zip(highest, devices.values(), strict=True):
+        # The series are copies if each has its own values of the copy labels, and all have the same source. Other
+        # series may be combined only if they agree wherever they overlap.
         are_copies = len({_values(item, _COPY_LABELS) for item in copies}) == len(copies)
         are_copies &= len({_values(item, _SOURCE_LABELS) for item in copies}) == 1
         for item in copies:
             positions = np.searchsorted(seconds, item.seconds)
             # A time without an earlier value holds NaN, for which the comparison is False.
             if not are_copies and (np.abs(row[positions] - item.values) > 0).any():
+                # Name the labels whose values are not the same in all these series.
                 pairs = [{(key, str(value)) for key, value in copy.labels.items()} for copy in copies]
                 keys = {key for key, _ in set.union(*pairs) - set.intersection(*pairs)}
                 raise InputError(
@@ -116,6 +121,8 @@ def _merged(group: list[LabeledSeries], name: str, origin: str) -> tuple[Floats,
                     f"{', '.join(sorted(keys))}. Select one of them in the query."
                 )
             row[positions] = np.fmax(row[positions], item.values)
+
+    # A time without a value on any device stays NaN, for which `nansum` alone would give 0.
     return seconds, np.where(np.isnan(highest).all(axis=0), np.nan, np.nansum(highest, axis=0))
 
 

@@ -102,6 +102,7 @@ def labeled_series(responses: Iterable[Any], origin: str) -> list[LabeledSeries]
                 parts.setdefault(json.dumps(dict(labels), sort_keys=True, default=str), []).append(samples)
     if not parts:
         raise InputError(f"{origin}: {_EMPTY}")
+    # The two columns of the joined samples are the times and the values. `pop` frees each series' parts once joined.
     return [LabeledSeries(json.loads(labels), *np.concatenate(parts.pop(labels)).T) for labels in list(parts)]
 
 
@@ -124,6 +125,7 @@ def parse_compactly(content: bytes) -> Any:
     position = 0
     for match in _SAMPLES_START.finditer(content):
         end = content.find(b"]]", match.end())
+        # For example, the text [[60,"1.5"],[120,"2"]] gives the CSV rows b"60,1.5" and b"120,2".
         rows = content[match.end() : max(end, 0)].translate(None, b'" ').split(b"],[")
         # Any other content is left to the JSON parser, and to the checks of `labeled_series`.
         with suppress(ValueError):
@@ -134,9 +136,10 @@ def parse_compactly(content: bytes) -> Any:
                 position = end + 2
 
     def with_array(item: dict[str, Any]) -> dict[str, Any]:
+        """Give a parsed series its array of samples. The JSON parser calls this for every object."""
         if _ARRAY_KEY in item:
             item["values"] = arrays[item.pop(_ARRAY_KEY)]
-        elif "metric" in item and isinstance(item.get("values"), list):  # The file is indented.
+        elif "metric" in item and isinstance(item.get("values"), list):  # indented JSON, which was not cut out
             with suppress(InputError):
                 item["values"] = _sample_array(item["values"], "")
         return item
@@ -194,6 +197,7 @@ def _series(samples: list[Any], origin: str) -> pd.Series[float]:
 
 
 def _result_of(response: Any, origin: str) -> list[Mapping[str, Any]]:
+    """Return the series of a response, which is the server's whole answer or already a list of series."""
     if isinstance(response, Mapping):
         if (status := response.get("status", "success")) != "success":
             reason = response.get("error", f"its status is {status!r} instead of 'success'")

@@ -215,7 +215,8 @@ class PrometheusSource:
         responses = self._responses(query, times_ms, POINTS_PER_REQUEST, json.loads)
         values = read(responses, f"query {query!r} on {self.url}")
         index = pd.to_datetime(np.array(times_ms), unit="ms", utc=True).as_unit("ns")
-        # Caching proxies move the times to multiples of the step.
+        # Caching proxies move the times to multiples of the step. So each requested time gets the latest value that is
+        # less than one step old.
         unique = values[~values.index.duplicated()].sort_index()
         return unique.reindex(index, method="ffill", tolerance=pd.Timedelta(milliseconds=step_ms - 1))
 
@@ -277,6 +278,7 @@ def _authorization(url: SplitResult, token: str | None) -> str:
 
 
 def _evaluation_times(start: Time, end: Time | None, step_ms: int) -> range:
+    """Return the times at which to evaluate a query, in Unix milliseconds."""
     end_ms = WallClock().now() // _NS_PER_MS if end is None else _unix_ms(end, "end")
     start_ms = None
     # Text that ends in a letter may be a duration such as "7d", or else a time that ends in "Z".

@@ -41,6 +41,7 @@ def usage_query(resource: str, step_ms: int, selector: str = "") -> str:
 
 
 def _window(milliseconds: int) -> str:
+    """Return a PromQL duration, rounded up to whole seconds."""
     return f"{-(-milliseconds // 1000)}s"
 
 

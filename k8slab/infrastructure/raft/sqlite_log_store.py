@@ -44,6 +44,8 @@ _CREATE: Final = (
     f"PRAGMA application_id = {APPLICATION_ID}",
     f"PRAGMA user_version = {FORMAT_VERSION}",
 )
+# Selects the term, vote and commit index, and the index and term of the last entry. If no entry is stored, the last
+# compacted entry (base_index, base_term) takes its place.
 _TAIL: Final = """
     SELECT member.term, vote, commit_index, coalesce(position, base_index), coalesce(entries.term, base_term)
     FROM member LEFT JOIN entries ON position = (SELECT max(position) FROM entries)
@@ -88,7 +90,10 @@ class SqliteLogStore:
         check_number(timeout_s, "timeout_s", 0)
         self.path = Path(path).expanduser().absolute()
         self._lock = threading.Lock()
+        # The current setting of `PRAGMA synchronous`: True for FULL. `_transaction` changes it only when needed.
         self._flushes = True
+        # The snapshot that `stage_snapshot` last returned, with its JSON and CRC. `_write_snapshot` reuses these two,
+        # and `keep_snapshot` resets the attribute.
         self._staged: tuple[Snapshot, tuple[str, int]] | None = None
         with self._clear_errors():
             self._db = sqlite3.connect(self.path, timeout=timeout_s, isolation_level=None, check_same_thread=False)
@@ -121,7 +126,8 @@ class SqliteLogStore:
             self._db.execute("PRAGMA synchronous = FULL")
             self._db.execute("PRAGMA fullfsync = ON")  # On macOS, a plain fsync does not reach the disk.
         with self._transaction() as db:
-            # Write in any case, to take the lock and to find out now whether the file is read-only.
+            # Write in any case, to take the lock and to find out now whether the file is read-only. For an existing
+            # file, the last statement of _CREATE also raises its format to the current one.
             for statement in _CREATE if is_new else ("UPDATE member SET term = term", _CREATE[-1]):
                 db.execute(statement)
 
@@ -179,6 +185,7 @@ class SqliteLogStore:
             if ready.snapshot is not None:
                 self._write_snapshot(ready.snapshot)
                 db.execute("DELETE FROM entries")
+                # The first two fields of a snapshot are the index and the term of the last entry that it covers.
                 db.execute("UPDATE member SET base_index = ?, base_term = ?", ready.snapshot[:2])
             if ready.entries:
                 self._append(ready.entries)
@@ -189,6 +196,7 @@ class SqliteLogStore:
             raise LogConflict(f"entry {entries[0].index} would leave a gap after the last stored index, {last_index}")
         rows = [(entry.index, entry.term, *_with_crc(entry.data)) for entry in entries if entry.index > base_index]
         if rows:
+            # The new entries replace all stored ones from the index of the first new entry on.
             self._db.execute("DELETE FROM entries WHERE position >= ?", rows[0][:1])
             self._db.executemany("INSERT INTO entries VALUES (?, ?, ?, ?)", rows)
 
@@ -269,7 +277,8 @@ class SqliteLogStore:
         contents = MemoryLogStore()
         with self._transaction() as db:
             row = db.execute("SELECT term, vote, commit_index, base_index, base_term FROM member").fetchone()
-            contents.hard_state, (contents.base_index, contents.base_term) = HardState(*row[:3]), row[3:]
+            contents.hard_state = HardState(*row[:3])
+            contents.base_index, contents.base_term = row[3:]
             for data, crc in db.execute("SELECT CAST(data AS BLOB), crc FROM snapshot").fetchall():
                 contents.snapshot = self._decode(data, crc, "the snapshot")
             query = "SELECT position, term, CAST(data AS BLOB), crc FROM entries ORDER BY position"
@@ -312,6 +321,7 @@ class SqliteLogStore:
 
     @contextmanager
     def _clear_errors(self) -> Iterator[None]:
+        """Turn SQLite's errors in the block into k8slab's errors, with messages that give the remedy."""
         try:
             yield
         except sqlite3.Error as error:
@@ -324,6 +334,7 @@ def _with_crc(value: Any) -> tuple[str, int]:
 
 
 def _explain(error: sqlite3.Error, path: Path) -> K8slabError:
+    # The low byte of an extended result code is SQLite's primary code.
     primary_code = getattr(error, "sqlite_errorcode", 0) & 0xFF
     if primary_code == sqlite3.SQLITE_BUSY:
         return StateConflict(f"{path}: the Raft log is in use. Stop the other member, or close its SqliteLogStore.")

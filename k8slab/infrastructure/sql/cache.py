@@ -5,6 +5,13 @@ finally writes the objects that have changed. The write succeeds only if the sto
 loaded, so every decision is based on the complete, current cluster: no pod is bound twice and no node overfilled.
 
 Undoing changes is the same as loading them: the next transaction reads the affected objects again.
+
+Taking one of the cache's locks calls `_begin`, and releasing it calls `_end`. A READ transaction loads changes first. A
+WRITE transaction also locks the database, unless an elected leader is the only writer. An OPTIMISTIC transaction skips
+the loading, and fails at its commit if the cache was out of date.
+
+The store's head has its current revision, and the revision up to which its history of changes was pruned. A part is the
+state of one controller, stored as objects of a kind of its own beside the pods and nodes.
 """
 
 from __future__ import annotations
@@ -76,11 +83,14 @@ class SqlCache:
         self._head = Head(0, 0, 0)
         self._versions: dict[str, dict[str, int]] = defaultdict(dict)
         self._stored: dict[str, Mapping[str, Any]] = defaultdict(dict)
-        # What the next transaction must do first: reload the objects of a failed write (undo), have the services
-        # rebuild what they derive from the state (rebuild), or read all objects instead of the recent changes (list).
+        # These four flags say what the next transaction must do first. A method sets them before a step that could fail
+        # halfway, and clears them after it. `_catch_up` and `_recover` do the work and clear them.
+        # To undo is to reload the objects whose changes were not committed. To rebuild is to have the services compute
+        # again what they derive from the state.
         self._must_undo = self._must_rebuild = False
-        self._was_interrupted = False
-        self._must_list = True
+        self._was_interrupted = False  # verify the whole state, because Ctrl-C may have stopped a mutation
+        self._must_list = True  # read all objects, instead of only the recent changes
+        # The number of consecutive transactions that found nothing to load.
         self._quiet_transactions = 0
 
     def start(self) -> None:
@@ -131,6 +141,7 @@ class SqlCache:
     # -- transactions ----------------------------------------------------------------
 
     def _begin(self, mode: Mode) -> None:
+        """Start a transaction, and bring the cache up to date unless the transaction is optimistic."""
         is_clean = not (self._must_undo or self._must_list)
         if mode is Mode.OPTIMISTIC and is_clean:
             return
@@ -144,6 +155,15 @@ class SqlCache:
         self._head = head
 
     def _end(self, mode: Mode, error: BaseException | None) -> None:
+        """End a transaction. `error` is what its block has raised, if anything.
+
+        The cases, in order:
+
+        1. The block was interrupted, or `_begin` has failed. Nothing is written, and the next transaction reloads.
+        2. The block has succeeded. Its changes are committed.
+        3. The block has raised an error after changing something. The next transaction undoes the changes.
+        4. The block has raised an error without changing anything. Nothing needs to be done.
+        """
         # KeyboardInterrupt and SystemExit are not Exceptions, and may have stopped a mutation halfway.
         if error is not None and not isinstance(error, Exception) and (mode is not Mode.READ or self._must_list):
             self._must_list = self._must_rebuild = self._was_interrupted = True
@@ -163,7 +183,7 @@ class SqlCache:
                 else:
                     self._commit(parts)
             elif touched or parts:
-                return
+                return  # The flags stay set, so the next transaction undoes the changes.
             self._must_undo = self._must_rebuild = False
         finally:
             self._store.unlock()
@@ -174,6 +194,7 @@ class SqlCache:
         started = time.monotonic()
         try:
             self._commit(parts)
+            # A commit without any write has not compared revisions with the store, so compare them here.
             if self._head.revision == revision and self._store.head().revision != revision:
                 raise VersionConflict("the cache was out of date")
         except (VersionConflict, StoreUnavailable) as error:
@@ -185,6 +206,7 @@ class SqlCache:
             raise
 
     def _changed_parts(self) -> dict[str, Mapping[str, Any]]:
+        """Return by kind all current objects of each part that differs from what is stored."""
         changed = {}
         for part in self._parts:
             values = part.export()
@@ -266,6 +288,7 @@ class SqlCache:
         rows: Sequence[Row] = ()
         if not lists_all:
             rows = self._rows_to_load(since)
+            # Another process may have pruned the history while these rows were read.
             lists_all = self._store.head().pruned > since
         if lists_all:
             rows = self._store.changes(0)
@@ -293,6 +316,12 @@ class SqlCache:
         return list({(row[KIND], row[NAME]): row for row in rows}.values())
 
     def _load(self, rows: Mapping[str, list[Row]], expected: Mapping[str, set[str]], lists: bool) -> None:
+        """Apply stored objects to the state and to the parts.
+
+        rows     : by kind, the rows that were read, in the order of their creation
+        expected : for pods and nodes, the names of the objects to remove unless `rows` has them
+        lists    : whether `rows` has all objects of the store, and not only the changed ones
+        """
         version = self._state.version
         known_pods = self._versions[POD]
         # A pod that was deleted and created again is a new pod, and the last in order.
@@ -316,6 +345,7 @@ class SqlCache:
 
     def _decode(self, kind: str, value_type: type, rows: Sequence[Row], expected: set[str]) -> Loaded[Any]:
         """Parse the rows of one kind, and record their versions."""
+        # A row without a body records a deletion.
         existing = [row for row in rows if row[BODY] is not None]
         names = list(map(itemgetter(NAME), existing))
         bodies = list(map(itemgetter(BODY), existing))

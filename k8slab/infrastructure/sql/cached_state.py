@@ -41,14 +41,19 @@ class CachedState(ClusterState):
 
         devices : int64[n, D]  the units that each pod holds of its node's devices
         """
+        # Take pods off their nodes. A pod with another start time was bound again, possibly to the same node.
         rebound = self.pod_started[rows] != status.started_ns
         leaves = (self.pod_node[rows] >= 0) & ((self.pod_node[rows] != status.node) | rebound)
         self.finish(rows[(status.phase == SUCCEEDED) & (self.pod_phase[rows] != SUCCEEDED)], SUCCEEDED)
         self.finish(rows[leaves & (status.node < 0) & (status.phase == FAILED)], FAILED)
         self.unbind(rows[leaves & (self.pod_node[rows] >= 0)])
+
+        # Bind the pods that should have a node and have none now. They first return to the phase Pending.
         joins = (self.pod_node[rows] < 0) & (status.node >= 0)
         self.set_phase(rows[joins & (self.pod_phase[rows] != PENDING)], PENDING)
         self.bind(rows[joins], status.node[joins], devices=None if devices is None else devices[joins], force=True)
+
+        # Set the phases and termination codes that still differ. Each mutation takes one code for many pods.
         for column, wanted, mutate in (
             (self.pod_phase, status.phase, self.set_phase),
             (self.pod_terminating, status.terminating, self.set_terminating),
@@ -56,11 +61,13 @@ class CachedState(ClusterState):
             differs = column[rows] != wanted
             for code in np.unique(wanted[differs]).tolist():
                 mutate(rows[differs & (wanted == code)], code)
+
         nominees = (self.pod_nominated[rows] != status.nominated) & (status.phase == PENDING)
         self.nominate(rows[nominees], status.nominated[nominees])
         self._restore_times(rows, status, joins)
 
     def _restore_times(self, rows: Ints, status: PodStatus, just_bound: np.ndarray) -> None:
+        """Copy the remaining columns, and journal restarts and readiness changes, except for pods just bound."""
         restarted = ~just_bound & (status.restarts > self.pod_restarts[rows])
         ready_changed = ~just_bound & ~restarted & (self.pod_ready_ns[rows] != status.ready_ns)
         self._log("RESTARTED", pod_rows=rows[restarted], value=status.runs_ns[restarted])

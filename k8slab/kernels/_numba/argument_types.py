@@ -35,7 +35,7 @@ class CallbackType:
 
 # The only ArrayType object for each dtype, ndim, layout and writability.
 _BY_FIELDS: Final[dict[tuple[Any, ...], ArrayType]] = {}
-# The same objects by dtype, ndim and NumPy's bit mask of flags. `describe` looks here first, and `_array_type` fills it.
+# The same objects by dtype, ndim and NumPy's bit mask of flags. `describe` reads it, and `_array_type` fills it.
 _BY_FLAGS: Final[dict[tuple[Any, ...], ArrayType]] = {}
 
 

@@ -76,7 +76,7 @@ class BackgroundCompiler:
     def start(self) -> None:
         """Start the thread, unless it is running or has nothing new to compile."""
         # An import takes seconds in the thread, which waits for the GIL after each of its file operations.
-        # So the calling thread fills the cache of `idle_core_count`, whose first call imports loky.
+        # The calling thread therefore fills the cache of `idle_core_count`, whose first call imports loky.
         if "numba" in sys.modules:
             idle_core_count()
         with self._start_lock:
@@ -164,8 +164,8 @@ class _Activity:
     """Tells whether the other threads of this process use the CPU. Only the compiler's thread calls it."""
 
     def __init__(self) -> None:
-        # The start of the current quiet period, and the CPU time of the other threads at that moment. `is_idle` starts a
-        # new period whenever those threads have used more CPU time than an idle period allows.
+        # The start of the current quiet period, and the CPU time of the other threads at that moment. `is_idle` starts
+        # a new period whenever those threads have used more CPU time than an idle period allows.
         self._since_s = time.monotonic()
         self._cpu_s = _cpu_of_other_threads_s()
 

@@ -105,7 +105,7 @@ def _in_python(function: Function) -> Function:
         raise NeedsCompiling
     if function.__name__ in _EQUIVALENTS:
         return _EQUIVALENTS[function.__name__]
-    # The copy gets its own globals, in which each kernel and intrinsic that it calls is replaced. Kernels have `py_func`.
+    # The copy gets its own globals, with Python versions of the kernels (which have `py_func`) and intrinsics it calls.
     names = dict(function.__globals__)
     if (in_numpy := names.get(f"{function.__name__}_in_numpy")) is not None:
         return cast(Function, in_numpy)

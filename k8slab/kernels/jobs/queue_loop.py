@@ -352,7 +352,7 @@ def _start_on_spare(loop: Loop, placing: Placing, head: int, job: int, now_ns: i
 
 @inlined_kernel
 def _without_shape(shapes: int, loop: Loop, job: int) -> int:
-    """Clear the bit of a job's shape in a set of shapes. SHARED_BIT stays set, because it stands for other shapes too."""
+    """Clear the bit of a job's shape in a set of shapes. SHARED_BIT stays set, as it stands for other shapes too."""
     return int(shapes & ~loop.jobs.shape_bit[loop.jobs.shape[job]] | SHARED_BIT)
 
 

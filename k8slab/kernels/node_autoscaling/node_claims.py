@@ -433,8 +433,8 @@ def _quick_outcome(movers, low, high, base, tried, failed, pods, nodes, start, f
     """Return a candidate's outcome if it is known without placing `base` again, and UNTRIED otherwise.
 
     Moving pods take capacity only on existing nodes. If no base pod uses those nodes, the base placement is unchanged,
-    and the moving pods see the capacity that it leaves on upcoming nodes. The result is never a success, because
-    a success needs the full simulation for its targets.
+    and the moving pods see the capacity that it leaves on upcoming nodes. The result is never DELETE or REPLACE: this
+    function only rules candidates out.
 
     movers, low, high : the candidate's pods are movers[low:high], in scheduling order
     failed            : the outcome of the base pods alone if their placement failed, and otherwise UNTRIED

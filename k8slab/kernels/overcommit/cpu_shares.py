@@ -111,7 +111,7 @@ def integrate_shares(
     count = capacity.shape[0]
     # The current DEMAND, REQUEST and LIMIT of each container.
     inputs = np.zeros((LIMIT + 1, count))
-    # `running[:size]` lists the containers that run on the current node, and `position` is each one's index in the list.
+    # `running[:size]` lists the containers that run on the current node, and `position` has their indices in it.
     running = np.empty(count, dtype=np.int64)
     position = np.empty(count, dtype=np.int64)
     used_now = np.empty(count)

@@ -270,7 +270,7 @@ def _takes_headroom(model: Model, packing: Packing, scoring: Scoring, pod_class:
 @kernel
 def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
     """Sort evicted pods by the round in which they are replaced, by priority, and after the first round by workload."""
-    # The three criteria are packed into one key, as digits in base P. `evictions` counts the pods of each budget so far.
+    # The three criteria are packed into one key, as digits in base P. `evictions` counts each budget's pods so far.
     base = len(workload_of)
     evictions = np.zeros_like(orders.allowed)
     keys = np.empty_like(pods)
@@ -278,7 +278,7 @@ def _sort_by_arrival(orders: Orders, workload_of: Ints, pods: Ints) -> None:
         rounds = orders.wait_of[pod]
         budget = orders.budget_of[pod]
         if budget >= 0:
-            # A budget lets `allowed` pods go at a time, and each such group waits for the previous group's replacements.
+            # A budget lets `allowed` pods go at a time, and each group waits for the previous group's replacements.
             rounds += evictions[budget] // orders.allowed[budget] * max(rounds, 1)
             evictions[budget] += 1
         keys[index] = (rounds * base + orders.rank_of[pod]) * base + (workload_of[pod] if rounds else 0)
@@ -340,8 +340,8 @@ def _best(model: Model, packing: Packing, scoring: Scoring, pod_class: int, coun
         least = min(least, scoring.crowding[index])
         most = max(most, scoring.crowding[index])
 
-    # Normalize the spread score so that the least crowded node gets 100, and add the resource scores. The nodes that tie
-    # for the best score so far overwrite the front of `feasible`.
+    # Normalize the spread score so that the least crowded node gets 100, and add the resource scores. The nodes that
+    # tie for the best score so far overwrite the front of `feasible`.
     best_score = -np.inf
     ties = 0
     for index in range(count):

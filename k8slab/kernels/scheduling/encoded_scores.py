@@ -115,6 +115,7 @@ def score_fixed_point(
     top1 = np.int32(0 if fused.least_allocated else np.rint(_FULL_SCALE + 2 * _BIAS * scale1) + 1)
     # The balance score uses x - y, from which the two biases must be removed again.
     bias_diff = np.int32(np.rint(_BIAS * scale0 - _BIAS * scale1))
+    # The two mean factors, the weight of the allocation score, and the bonus plus the 1 that encodes a score.
     weights = (
         np.int32(fixed_point.mean_factor[0]),
         np.int32(fixed_point.mean_factor[1]),
@@ -259,6 +260,7 @@ def _emit_scores(
     tables: list[RowAccessor], at: tuple[Any, ...], numbers: list[Any], width: int
 ) -> tuple[Vector, Vector]:
     """Emit the encoded scores of `width` classes, and a vector that is negative where a score is ambiguous."""
+    # The three arguments group the values of `_score_lanes`, and `c` is the first of the classes.
     request, balances, allowed, _ = tables
     first, second, kind, c = at
     amounts, offsets, weights = numbers

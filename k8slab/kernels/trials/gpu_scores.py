@@ -1,4 +1,7 @@
-"""The GPU scores of the FGD study on the tables that follow a state. Only the nodes that have changed are scored again.
+"""The GPU scores of the FGD (fragmentation gradient descent) study, for the cluster that `tables.Tables` mirrors.
+
+The scores are cached for each pod shape, which is a distinct request for CPU and GPUs. `read_free` raises the version
+of each node that has changed, and `rescore` scores only the nodes whose version is newer than that in the cache.
 
 W node rows, D devices per node, K scores.
 """
@@ -61,13 +64,14 @@ def read_free(allocatable_cpu: Floats, requested_cpu: Floats, free: Ints, nodes:
 
 @no_refcount_kernel
 def _add_tag(tags: Ints, milli: float, sign: int) -> None:
+    """Count a pod under its tag: 0 if it requests a share of one GPU, and otherwise its number of GPUs."""
     if milli > 0:
         tags[min(int(milli) // WHOLE, tags.shape[0] - 1)] += sign
 
 
 @no_refcount_kernel
 def count_tags(tables: Tables, nodes: GpuNodes) -> None:
-    """Count the pods of each node by kind of GPU request, including those of the log."""
+    """Count the pods of each node by kind of GPU request, including the pods that a trial has added or removed."""
     entries = tables.log.entries
     for i in range(nodes.tags.shape[0]):
         tags = nodes.tags[i]
@@ -97,7 +101,8 @@ def rescore(
     scores: ShapeScores,
 ) -> None:
     """Score the nodes whose version is not that in `scores`. policies : int64[K]; weights : float64[K]"""
-    shape, s = scores.shape, np.int64(0)
+    shape = scores.shape
+    s = np.int64(0)  # the only row of `shape`
     for i in range(version.shape[0]):
         if scores.version[i] == version[i]:
             continue

@@ -1,7 +1,10 @@
-"""The filters of the resident tables with nominated pods, as in `policies.filtering`.
+"""The filters of `placement` on a cluster with nominated pods, as in `policies.filtering`.
 
 A node must pass the filters both with the pods that are nominated to it and without them. Only the nominated pods
-whose priority is at least that of the incoming pod count. The caller makes room in the log for all of them.
+whose priority is at least that of the incoming pod count. They are added to the tables and then
+removed again, so the caller must leave space for all of them in the tables' undo log.
+
+A node's "refusals" are the BY_ bits of the filters that reject the node. They are 0 if the node is feasible.
 """
 
 from __future__ import annotations

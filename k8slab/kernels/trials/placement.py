@@ -1,7 +1,10 @@
-"""First-fit placement on the resident tables. The reference is `policies.trials.reference`.
+"""First-fit placement on the arrays of `tables.Tables`. The reference is `policies.trials.reference`.
 
-A search stops at the first feasible node. While pods are only added, a node without room stays so, and each search
-resumes after the nodes that had no room for the last pod of the same shape.
+A node "has room" for a pod of class `c` if it passes the static filters and has enough free resources and GPUs. Classes
+have the same shape if they agree in their requests, static filter results and first hard spread key.
+
+A search stops at the first feasible node. While pods are only added, a node without room never gains any. So each
+search resumes at its shape's "search start", after the nodes that had no room for the last pod of that shape.
 """
 
 from __future__ import annotations
@@ -170,13 +173,15 @@ def refusals(tables: Tables, c: int, node: int) -> int:
 def _skip_full_nodes(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
     """Advance the search starts of a class's shape, and return an index before which no node is feasible.
 
-    start : int64[STARTS]  at 0, no earlier node has room; at a slot, no earlier node of that domain has
+    start : int64[STARTS]  positions in `nodes`. No node before start[0] has room. For a slot from 1 on, no node of that
+            slot's topology domain before start[slot] has room
     """
     while start[0] < nodes.shape[0] and not has_room(tables, c, nodes[start[0]]):
         start[0] += 1
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, c]
     row = inter_pod.start[HARD_SPREAD, key]
+    # The domains have no starts if the class has no hard spread constraint, or if its first one has too many domains.
     if row == inter_pod.start[HARD_SPREAD, key + 1]:
         return int(start[0])
     counter = inter_pod.counter[inter_pod.rows[row, COUNTER]]
@@ -186,6 +191,7 @@ def _skip_full_nodes(tables: Tables, c: int, nodes: Ints, start: Ints) -> int:
     # zones that it may not use.
     slots = inter_pod.layout[inter_pod.rows[row, LAYOUT]]
     first = nodes.shape[0]
+    # Among the domains whose count allows another pod, find the earliest node with room.
     for slot in range(1, 1 + counter[DOMAINS]):
         if tables.counts[counter[FIRST_SLOT] + slot] <= inter_pod.rows[row, MAX_COUNT]:
             i = max(start[slot], start[0])
@@ -249,6 +255,7 @@ class DrainArrays(NamedTuple):
 @no_refcount_kernel
 def _queue_pods(tables: Tables, drains: DrainArrays, k: int) -> int:
     """Queue the pods of a node, followed by those that earlier drains moved to it. Return their number."""
+    # The first `own` entries are the pods that the node had from the start.
     own = 0
     for pod in range(drains.offsets[k], drains.offsets[k + 1]):
         drains.queue[own] = pod
@@ -287,7 +294,11 @@ def _drain(tables: Tables, drains: DrainArrays, k: int, count: int, nodes: Ints)
 
 @no_refcount_kernel
 def drain_in_order(tables: Tables, drains: DrainArrays, first: int, nodes: Ints) -> int:
-    """Drain nodes from number `first` on, onto `nodes`. Return the number of the next, if the log is too short."""
+    """Try to drain each of `drains.nodes` from index `first` on, onto `nodes`. A drain that fails is undone.
+
+    Returns the number of nodes in `drains` when all have been tried. If the undo log is too short for a drain, returns
+    the index of that drain, so that the caller can enlarge the log and call again.
+    """
     for k in range(first, drains.nodes.shape[0]):
         count = _queue_pods(tables, drains, k)
         size = tables.log.size[0]
@@ -297,6 +308,8 @@ def drain_in_order(tables: Tables, drains: DrainArrays, first: int, nodes: Ints)
         is_drained = drains.outcomes[k] == DRAINED
         if not is_drained:
             undo(tables, size)
+        # start[0] holds the current search starts, and start[1] a backup. A success updates the backup. A failure has
+        # freed capacity again, so it restores the backup. A success also uses up the budgets of the moved pods.
         source = 0 if is_drained else 1
         for i in range(count):
             pod = drains.queue[i]

@@ -1,5 +1,13 @@
 """The tables that follow a cluster state, and the changes to them that a trial can undo.
 
+The tables are a copy of the cluster state in the form that the scheduling kernels read. `follow` keeps the copy up to
+date. A trial adds and removes pods and nodes in the copy only. Each such change goes into a log, which `undo` reverts.
+
+Inter-pod constraints read counters. A counter counts the pods that match a selector, with one slot for each topology
+domain. Its layout gives the slot of each node, where slot 0 means that the node is in no domain. The rows of
+`inter_pod.rows` from `start[kind, key]` to `start[kind, key + 1]` are the constraints of one kind for a pod class `c`
+with that selector key. The rows of the kind INCREMENTS say what a pod of the class adds to which counters.
+
 W node rows including spare ones, R resources, C pod classes, P pod rows, L layouts, E entries of the undo log.
 """
 
@@ -95,6 +103,7 @@ class Moves(NamedTuple):
 
 @inlined_kernel
 def _count_pod(tables: Tables, c: int, node: int, sign: int, first_counter: int) -> None:
+    """Add a pod of class c on a node to the counters from `first_counter` on (sign 1), or subtract it (sign -1)."""
     inter_pod = tables.inter_pod
     key = tables.classes.key[SELECTOR_KEY, c]
     for j in range(inter_pod.start[INCREMENTS, key], inter_pod.start[INCREMENTS, key + 1]):
@@ -166,6 +175,7 @@ def count_domains(tables: Tables, c: int) -> None:
                 eligible += 1
                 min_count = min(min_count, tables.counts[first + slot])
         rows[j, ELIGIBLE_DOMAINS] = eligible
+        # The highest count at which a domain accepts the pod. With fewer than minDomains domains, the minimum is 0.
         rows[j, MAX_COUNT] = rows[j, MAX_SKEW] + (min_count if eligible >= rows[j, MIN_DOMAINS] else 0)
 
 
@@ -205,6 +215,7 @@ def _read_usage(tables: Tables, nodes: Ints, requested: Ints) -> None:
         for r in range(requested.shape[0]):
             tables.requested[r, node] = requested[r, i]
             tables.nonzero[r, node] = requested[r, i]
+        # The state sums plain requests. If some classes count with other amounts, add each pod's difference.
         pod = tables.bound.first[node] if tables.classes.adjusted else -1
         while pod >= 0:
             c = tables.pod_class[pod]
@@ -241,7 +252,7 @@ def follow(tables: Tables, moves: Moves, capacity: Ints) -> bool:
 
 
 # -- changes that can be undone ----------------------------------------------------------
-# The caller makes room in the log.
+# These kernels do not check the size of the log, so the caller must leave enough space in it.
 
 
 @inlined_kernel

@@ -1,4 +1,9 @@
-"""Find the applied jobs that are in a queue, and the pod sets that Kueue makes of them. Source: pkg/controller/jobs."""
+"""Find the applied jobs that are in a queue, and the pod sets that Kueue makes of them. Source: pkg/controller/jobs.
+
+An applied job is one that the manifests of a what-if question add or change. By now, the reader has expanded each job
+of a custom kind, such as a RayJob, into Jobs and Deployments, which this module calls its controllers. A title names an
+object as "KIND NAMESPACE/NAME". A pod set is Kueue's group of identical pods within a workload.
+"""
 
 from __future__ import annotations
 
@@ -50,6 +55,7 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
     jobs: dict[str, list[ApiObject]] = {}
     for obj in (*dump.of("Deployment"), *dump.of("Job")):
         old = before.get(obj.kind, obj.full_name)
+        # An object that was not applied is the same Python object in both dumps.
         if obj is old:
             continue
         title = source_title(obj)
@@ -62,6 +68,7 @@ def queued_controllers(before: Dump, dump: Dump) -> dict[str, list[ApiObject]]:
             jobs[title] = [labeled]
         elif obj.labels.get(QUEUE_LABEL) or (old is not None and old.labels.get(QUEUE_LABEL)):
             jobs.setdefault(title, []).append(obj)
+    # Order the jobs by the position of their first controller in the input.
     return dict(sorted(jobs.items(), key=lambda item: item[1][0].number))
 
 
@@ -92,11 +99,17 @@ def _size(controller: ApiObject) -> int:
 
 
 def _kubeflow_rank(controller: ApiObject) -> int:
+    """Return the position of a controller's role in _KUBEFLOW_ROLES. Unknown roles come last."""
+    # An expanded controller is named JOB-ROLE.
     role = controller.name.partition(".")[0].rpartition("-")[2]
     return _KUBEFLOW_ROLES.index(role) if role in _KUBEFLOW_ROLES else len(_KUBEFLOW_ROLES)
 
 
 def _groups(title: str, source: ApiObject, controllers: list[ApiObject]) -> Iterator[AppliedJob]:
+    """Yield one workload for each group of a LeaderWorkerSet, with that group's share of each controller's pods.
+
+    The leader and the workers form one pod set, unless the leader has a template of its own.
+    """
     group_count = source.spec.integer("replicas", 1, MAX_INT32, 1)
     parts = [Part(obj, _size(obj) // group_count) for obj in controllers]
     pod_sets = {"main": parts}

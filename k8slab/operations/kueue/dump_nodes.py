@@ -27,6 +27,7 @@ def read_nodes(dump: Dump, config: KueueConfig) -> NodeUsage:
     objects = ExtendedResources(dump.copy()).nodes()
     table = node_table(objects)
     resources = table.schema.names
+    # By node and resource, the allocatable amount minus the requests of the pods that are counted below.
     unclaimed = table.allocatable.T.copy()
     assigned = [obj for obj in dump.kueue_objects("Workload") if holds_quota(obj) and _assignments(obj, config)]
     owned = set(owned_objects(assigned, dump))

@@ -33,8 +33,8 @@ DEFAULT_QUEUE: Final = "default"
 _DOMAIN: Final = "kueue.x-k8s.io/"
 # Kueue puts this label on each pod that it admits by itself, and not as a part of a job.
 MANAGED_LABEL: Final = "kueue.x-k8s.io/managed"
-# By KIND.GROUP, the integration through which Kueue manages the jobs whose admission is simulated.
 _JOB_INTEGRATION: Final = "batch/job"
+# By KIND.GROUP, the integration through which Kueue manages the jobs whose admission is simulated.
 _SIMULATED: Final = {"Job.batch": _JOB_INTEGRATION, "CronJob.batch": _JOB_INTEGRATION, **KUEUE_INTEGRATIONS}
 # Each of these integrations turns on the webhook for pods.
 _POD_INTEGRATIONS: Final = ("pod", "deployment", "statefulset", "leaderworkerset.x-k8s.io/leaderworkerset")
@@ -96,6 +96,7 @@ def report_gated_manifests(items: Iterable[Item], namespace: str, dump: Dump) ->
     scope = Scope(dump)
     for item in items:
         group = api_group(item.api_version)
+        # Skip Kueue's own objects, and the objects that run no pods.
         if _DOMAIN in f"{group}/" or not (item.kind in CONTROLLER_KINDS or list_items(item.content, "containers")):
             continue
         obj = ApiObject(item.kind, item.content)
@@ -114,9 +115,12 @@ def _why_job_is_gated(obj: ApiObject, namespace: str, integration: str, scope: S
     job = obj.spec.inside("jobTemplate") if obj.kind == "CronJob" else obj.root
     labels = job.inside("metadata", "labels")
     is_labeled = bool(labels.get(QUEUE_LABEL))
+    # Without a queue label, admission is simulated only for a Job or CronJob in a namespace with a default queue.
     if not is_labeled and (integration != _JOB_INTEGRATION or not scope.has_default_queue(namespace)):
         return ", ".join(_kueue_keys(obj.content)) or scope.why_unlabeled_wait(namespace)
-    # A copy of such a label elsewhere, as in the pod template, has no effect once the job itself has it.
+
+    # Any of Kueue's keys that the simulation does not read is a reason. The queue and priority labels count as read if
+    # the job itself has them, because a copy elsewhere, as in the pod template, then has no effect.
     simulated = [key for key in (QUEUE_LABEL, PRIORITY_LABEL) if labels.get(key)]
     simulated += [key for key in TOPOLOGY_ANNOTATIONS if key in _pod_annotations(obj.content)]
     if others := [key for key in _kueue_keys(obj.content) if key not in simulated]:
@@ -167,6 +171,7 @@ def admitted_controllers(before: Dump, dump: Dump, *, loses_nodes: bool) -> set[
     if dump is before:
         return titles
     for obj in (*dump.of("Job"), *dump.of("Deployment")):
+        # The simulated admission sets this field. It is an empty list if the pods get no node selectors of their own.
         assigned = obj.spec.get(ASSIGNED_NODES)
         if assigned is not None and obj is not before.get(obj.kind, obj.full_name) and not (assigned and loses_nodes):
             titles.add(obj.title)
@@ -187,6 +192,7 @@ def report_gated_pods(
     # By workload, so that its template is searched once for all of its pods.
     controllers: dict[str, list[ApiObject]] = {}
     for name, workload in pods:
+        # Pairs of an owner to report, and a pod or pod template in which to look for Kueue's keys.
         sources = []
         if workload not in controllers:
             controllers[workload] = [obj for kind in CONTROLLER_KINDS if (obj := dump.get(kind, workload))]
@@ -206,6 +212,7 @@ def report_gated_pods(
 
 
 def _why_pod_is_gated(owner: ApiObject, pod: ApiObject, scope: Scope, *, is_in_queued_job: bool) -> str:
+    """Return why Kueue could hold back a new pod like `pod`, or "". The reason is often the key of a label."""
     if owner.spec.get(ASSIGNED_NODES):
         return "its topology assignment"
     keys = sorted({*_keys_of_owner(owner), *_keys_of_pod(pod)})

@@ -43,9 +43,11 @@ class DumpQueues:
         self.titles: list[str] = []
         self.objects: list[ApiObject] = []
         self.now_ns = dump.taken_ns or 0
+        # The API server's admission of pods, which applies defaults. It is unrelated to Kueue's admission of Workloads.
         self._admission = Admission(dump.copy())
         self._report = dump.report
-        # A flavor names a topology that is missing. The reader of the configuration has already reported this.
+        # Whether a flavor names a topology although the dump has none. `pod_set` then ignores topology requests. The
+        # reader of the configuration has already reported the missing topology.
         is_named = any(flavor.spec.get("topologyName") for flavor in dump.kueue_objects("ResourceFlavor"))
         self._lacks_topology = is_named and not config.topologies
 
@@ -70,6 +72,7 @@ class DumpQueues:
             if not is_admitted:
                 self._report.add("kueue-gated", f"{job_title(obj)} ({reason})")
                 return None
+            # An admitted Workload holds its quota all the same, so only its topology requests are dropped.
             pod_sets = [pod_set._replace(topology=None, group="") for pod_set in pod_sets]
         created_ns = obj.metadata.timestamp_ns("creationTimestamp") or self.now_ns
         level = obj.spec.integer("priority", -MAX_INT32 - 1, MAX_INT32, 0)
@@ -136,11 +139,15 @@ class DumpQueues:
 
 
 def _held_usage(workload: Workload, admission: Fields) -> dict[int, int]:
-    """Return the quota that an admitted Workload holds, without the quota of its reclaimable pods."""
+    """Return the quota that an admitted Workload holds, without the quota of its reclaimable pods.
+
+    The keys are slots: the numbers by which the ClusterQueue identifies each pair of flavor and resource.
+    """
     usage: dict[int, int] = {}
     for assigned, pod_set in zip(admission.items("podSetAssignments"), workload.pod_sets, strict=False):
         admitted_pods = assigned.integer("count", 0, MAX_INT32, pod_set.size)
         remaining_pods = min(admitted_pods, pod_set.size)
+        # Start from the requests. The usage that the admission records overrides them, scaled to the remaining pods.
         amounts = {**dict(pod_set.requests), PODS: pod_set.size}
         for resource, value in assigned.quantities("resourceUsage").items():
             total = integer_amount(admission.owner, resource, value)

@@ -2,6 +2,10 @@
 
 Both leave out spread, affinity, and anti-affinity between classes. Every valid plan therefore satisfies their
 constraints, whereas their solutions still have to be verified.
+
+The terms are those of `kernels.plans.packing`. An open node is part of the plan. A pod's home is the node on which it
+stays while that node is open, or -1. A class is a group of equal pods, and its mask is the set of nodes that it may
+use. There are N nodes, P pods, R resources and Q demands. Each demand is scaled so that the open nodes must supply 1.
 """
 
 from __future__ import annotations
@@ -33,8 +37,8 @@ _MAX_BRANCHES: Final = 300
 MAX_WHOLE_NODES: Final = 50
 # The share of a cost by which a bound may exceed it. HiGHS accepts errors of 1e-6 in its constraints.
 _ROUNDING_ERROR: Final = 1e-5
-_OPTIMAL: Final = 0
-_STDOUT: Final = 1
+_OPTIMAL: Final = 0  # the status of a solved problem in SciPy's result
+_STDOUT: Final = 1  # the file descriptor
 # If two threads silenced stdout at once, the second would restore the silenced one.
 _STDOUT_LOCK: Final = threading.Lock()
 
@@ -70,16 +74,23 @@ def demands(problem: Problem, pods: Mask, usable: Mask | bool = True) -> list[De
     """Return the demands of some pods, bool[P], on the usable nodes. The most important come first."""
     model = problem.model
     spare = _spare_room(problem)
-    mask_of = model.mask_of[model.class_of]
+    mask_of = model.mask_of[model.class_of]  # by pod, its row of `model.allowed`
+
+    # The first kind of demand: a set of nodes must have the resources for all pods that can run only within that set.
+    # The sets are all allowed nodes, and then the masks with the most pods.
     popular = np.argsort(-np.bincount(mask_of[pods], minlength=len(model.allowed)), kind="stable")[:_MAX_SETS]
     found = []
     for nodes in (model.allowed.any(axis=0), *model.allowed[popular]):
+        # The pods whose mask has no node outside the set.
         inside = pods & ~np.asarray((model.allowed & ~nodes).any(axis=1))[mask_of]
         for resource in problem.exact.tolist():
             amounts = np.where(inside, model.request[model.class_of, resource], 0).astype(np.float64)
             if total := amounts.sum():
                 supply = np.where(nodes & usable, spare[:, resource], 0) + _at_home(problem, amounts)
                 found.append(Demand(supply / total, inside, problem.resources[resource]))
+
+    # The second kind: the nodes must have a place for each pod of a class. This catches capacity that is too fragmented
+    # to use. The classes that take the most in total come first, with size 1 for a class of one pod per node.
     counts = np.bincount(model.class_of[pods], minlength=len(model.request))
     pressure = counts * np.where(problem.is_apart, 1.0, model.size)
     for pod_class in np.argsort(-pressure, kind="stable")[:_MAX_CLASSES].tolist():
@@ -88,6 +99,8 @@ def demands(problem: Problem, pods: Mask, usable: Mask | bool = True) -> list[De
             at_home = _at_home(problem, inside.astype(np.float64))
             most = np.where(usable, _further_pods(problem, pod_class, spare, at_home), 0)
             found.append(Demand((np.minimum(most, total) + at_home) / total, inside, ""))
+
+    # Keep one of the demands that have the same supply.
     return list({item.supply.tobytes(): item for item in found}.values())
 
 
@@ -103,10 +116,12 @@ def cheapest_cover(
     if not supply.shape[1]:
         return Cover(float(cost @ fewest), fewest)
     constraints = [LinearConstraint(sparse.csr_array(supply.T), lb=1 - 1e-9), *limits]
+    # The last argument of `solve` is 0 to allow fractions of nodes, and 1 for whole nodes.
     relaxed = solve(cost, constraints, Bounds(fewest, most), 0)
     if relaxed.status != _OPTIMAL:
         return Cover(float(cost @ fewest), fewest)
     if relaxed.x[most > 1].sum() > MAX_WHOLE_NODES:
+        # Only choose whether to round each count up or down. The bound remains that of the fractional solution.
         rounded = solve(cost, constraints, Bounds(np.floor(relaxed.x + 1e-9), np.ceil(relaxed.x - 1e-9)), 1)
         if rounded.x is not None:
             return Cover(float(relaxed.fun), rounded.x)
@@ -125,10 +140,14 @@ def exact_removal(problem: Problem, cost: Floats, is_optional: Mask) -> tuple[fl
     if nodes * classes > _MAX_EXACT_VARIABLES:
         return 0.0, None
     spare = _spare_room(problem)
+    # Both `at_home` and `most` are by class and node: the pods that are there now, and the most that could arrive.
     at_home = np.zeros((classes, nodes))
     np.add.at(at_home, (model.class_of, model.home), 1)
     most = np.array([_further_pods(problem, number, spare, at_home[number]) for number in range(classes)])
+
     # The variables are whether each node stays, and then by class and node the number of pods that arrive.
+    # The first constraint places all pods of each class: those on the nodes that stay, plus those that arrive.
+    # The second lets pods arrive only on nodes that stay: arrivals - most * stays <= 0.
     each_node = sparse.identity(nodes)
     arriving = sparse.hstack([at_home, sparse.kron(sparse.identity(classes), np.ones((1, nodes)))])
     only_open = sparse.vstack([sparse.diags(-row.astype(np.float64)) for row in most])
@@ -137,15 +156,19 @@ def exact_removal(problem: Problem, cost: Floats, is_optional: Mask) -> tuple[fl
         LinearConstraint(sparse.hstack([only_open, sparse.identity(nodes * classes)]), ub=0),
     ]
     for resource in problem.exact.tolist():
+        # The arrivals on each node must fit its spare capacity. Dividing by `unit` keeps the coefficients small.
         unit = max(int(spare[:, resource].max()), 1)
         used = sparse.kron(model.request[None, :, resource] / unit, each_node)
         constraints.append(LinearConstraint(sparse.hstack([sparse.diags(-spare[:, resource] / unit), used]), ub=0))
+    # A node that is not optional has the lower bound 1, so it stays.
     lowest = np.append(~is_optional, np.zeros(most.size))
     result = solve(
         np.append(cost, np.zeros(most.size)), constraints, Bounds(lowest, np.append(np.ones(nodes), most)), 1
     )
     if result.x is None:
         return 0.0, None
+
+    # Hand out the arrivals of each class to its pods whose home node goes. Arrivals [2, 0, 1] give the nodes 0, 0, 2.
     values = np.round(result.x).astype(np.int64)
     is_open = values[:nodes] > 0
     node_of = model.home.copy()
@@ -175,10 +198,12 @@ def _spare_room(problem: Problem) -> Ints:
 
 def _at_home(problem: Problem, amounts: Floats) -> Floats:
     """Return the sum of the pods' amounts on each home node."""
+    # The shift by 1 puts the pods without a home (-1) into a first bin, which is dropped.
     return np.bincount(problem.model.home + 1, amounts, minlength=len(problem.room) + 1)[1:].astype(np.float64)
 
 
 def _further_pods(problem: Problem, pod_class: int, spare: Ints, at_home: Floats) -> Ints:
+    """Return the most pods of a class that each node can take, int64[N], besides the `at_home` that it has of them."""
     return np.where(problem.is_apart[pod_class] & (at_home > 0), 0, problem.most_pods(pod_class, spare))
 
 

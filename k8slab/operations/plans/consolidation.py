@@ -1,4 +1,16 @@
-"""Find the nodes that can go together while the pods of the other nodes stay."""
+"""Find the nodes that can go together while the pods of the other nodes stay.
+
+`Consolidation.plan` has three stages:
+
+1. A fast search on a simplified model finds a cheap set of nodes that holds all pods, and a lower bound on that cost.
+2. The policy's real filters verify the solution. Where they reject a pod, more nodes are kept.
+3. The solution chooses each pod's destination, which kubectl cannot do. So `DrainSearch` finds the nodes that a plain
+   drain can empty, with the scheduler choosing.
+
+An open node stays, a closed node goes, and an optional node is one that may go. A pod's home is its current node.
+"Room" is free capacity. Nodes are numbered by their rows in the cluster state. Pods are numbered as in the model, and
+`Consolidation._rows` gives the state's row of each.
+"""
 
 from __future__ import annotations
 
@@ -69,6 +81,8 @@ def consolidate(
     plan = first = Consolidation(cluster, prices, effort, reserves).plan()
     if trial is None:
         return plan
+    # The trial replays the usage history on the nodes that remain. While it needs some of the drained nodes, keep those
+    # and plan again among the others.
     costs = np.zeros(len(cluster.nodes)) if prices is None else cluster.prices(prices)
     needed: list[str] = []
     while True:
@@ -105,20 +119,24 @@ class Consolidation:
         self._effort = effort
         self._catalogue = prices
         self._has_prices = prices is not None
+        # By node, whether it may go. Virtual nodes and nodes with a drain blocker may not.
         self._is_optional = cluster.machines.copy()
         self._is_optional[[item.node for item in cluster.blockers]] = False
         self._needed = [cluster.state.node_row(name) for name in needed]
         if only is not None:
             self._is_optional &= [name in only for name in cluster.nodes.names]
+        # A node that must stay costs 0, because it is the same in every solution.
         self._cost = np.where(self._is_optional, 1.0 if prices is None else self._prices(prices), 0.0)
+        # The model has the pods that may have to move. All other pods only reduce the capacity of their nodes.
         rows = cluster.relocating[self._is_optional[cluster.state.pod_node[cluster.relocating]]]
         if reserves.survive:  # The nodes that must stay can be lost too.
             rows = cluster.relocating[[bool(cluster.pods[row].workload) for row in cluster.relocating.tolist()]]
         home = cluster.state.pod_node[rows].astype(np.int64)
         self._problem = read_problem(cluster.policy, self._without(rows), cluster.state.pod_columns(rows), home)
         self._rows = rows[self._problem.order]
+        # The nodes as the search sees them. `_best_verified` narrows the optional ones for its further searches.
         self._fleet = self._new_fleet()
-        # By node, why a verification has kept it.
+        # By node, why a verification has kept it. `_verified` and its helpers write this, and `_causes` reads it.
         self._rejections: dict[int, Cause] = {}
 
     def plan(self) -> ConsolidationPlan:
@@ -138,6 +156,7 @@ class Consolidation:
         rows = self._rows[moved]
         saving = float(self._cost[closed].sum())
         cost = float(self._cost[~closed].sum())
+        # The most that any plan can save: this saving, plus the distance of the remaining cost from its lower bound.
         bound = saving + (cost - checked_bound(lowest_cost, cost))
         drain_saving = float(self._cost[drain.nodes].sum())
         unpriced = cluster.unpriced(self._catalogue, np.union1d(np.flatnonzero(closed), drain.nodes))
@@ -173,6 +192,7 @@ class Consolidation:
         """Return the result of `_verified` for a solution, or for a later search if that keeps fewer nodes."""
         results = [self._verified(found)]
         for _ in range(_SEARCHES_WITH_CRON_JOBS if self._reserves.cron_jobs.needed else 1):
+            # The nodes that the last search closed, but that its verification had to keep.
             rejected = results[-1][0].is_open & ~found.is_open
             if not rejected.any() or self._effort.interrupted:
                 break
@@ -183,7 +203,10 @@ class Consolidation:
         return min(results, key=lambda item: self._cost[item[0].is_open].sum())
 
     def _as_drained(self, drain: ConfirmedDrain, best: Solution) -> tuple[Solution, Ints] | None:
-        """Return the result of `_verified` for the nodes of the drain, if they are others of the same cost."""
+        """Return the result of `_verified` for the nodes that the drain leaves, if they should replace `best`.
+
+        They should if they differ from the nodes of `best`, cost no more, and pass the verification unchanged.
+        """
         after = self._after(drain)
         saves_less = self._cost[after.is_open].sum() > self._cost[best.is_open].sum() + TOLERANCE
         if drain.answer is None or saves_less or (after.is_open == best.is_open).all():
@@ -213,6 +236,7 @@ class Consolidation:
         kept: dict[int, str] = {}
         for name, count in cron_jobs.needed.items():
             capacity = cron_jobs.capacity_now[name]
+            # By node: whether the other open nodes together hold fewer than `count` pods of the CronJob.
             is_needed = is_open & self._is_optional & (capacity[is_open].sum() - capacity < count)
             kept |= dict.fromkeys(np.flatnonzero(is_needed).tolist(), name)
         return kept
@@ -230,6 +254,7 @@ class Consolidation:
         return prices
 
     def _new_fleet(self) -> Fleet:
+        """Describe the nodes for the search. They form one group without a limit, and each demand is scaled to 1."""
         problem = self._problem
         model = problem.model
         nodes = len(self._cost)
@@ -264,15 +289,20 @@ class Consolidation:
             first_stranded(model, packing, fleet, search, 0, np.flatnonzero(alive)[:1])
         lowest = 0.0
         with self._effort.interruptible():
+            # A linear program gives the lower bound. It must keep the nodes that are not optional, and may keep any.
             cover = cheapest_cover(
                 fleet.cost, fleet.supply, (alive & ~fleet.is_optional).astype(float), alive.astype(float)
             )
             lowest = self._rounded(cover.bound)
             room = np.maximum(problem.room, 0) @ model.scale
             load = np.bincount(model.home, model.size[model.class_of], minlength=len(room))
+            # The order in which to try closing nodes. `lexsort` sorts by its last key first: the nodes that the linear
+            # program does without, then the highest cost per unit of room, and then the lowest load.
             order = np.lexsort((load, -fleet.cost / (room + TOLERANCE), np.round(cover.counts)))
             self._effort.improve(model, packing, fleet, search, order[fleet.is_optional[order]], lowest)
         best = Solution(search.best_nodes, search.best_open)
+        # If a gap to the bound remains, an integer program may close it. Its solution ignores the loss of nodes or
+        # zones, so with failure domains only its bound is used.
         if search.best_cost[0] > lowest + TOLERANCE and not self._effort.interrupted:
             with self._effort.interruptible():
                 bound, exact = exact_removal(problem, fleet.cost, fleet.is_optional)
@@ -283,11 +313,14 @@ class Consolidation:
         return best, lowest
 
     def _rounded(self, bound: float) -> float:
+        """Round a lower bound up if it counts nodes."""
         return bound if self._has_prices else math.ceil(bound - TOLERANCE)
 
     def _verified(self, solution: Solution) -> tuple[Solution, Ints]:
         """Return a solution that passes the filters and has room for the CronJobs, and its moved pods in order."""
         cron_jobs = self._reserves.cron_jobs
+        # By resource and node, the capacity that is set aside for CronJobs. While a CronJob lacks room, each round sets
+        # more aside, or else keeps more nodes, and verifies the moves again.
         held = np.zeros_like(self._cluster.nodes.allocatable)
         solution, moved = self._filtered(solution, held)
         while cron_jobs.needed and not solution.is_open[self._is_optional].all():
@@ -315,6 +348,8 @@ class Consolidation:
         home = self._problem.model.home
         is_open = self._with_total_headroom(solution.is_open)
         while True:
+            # Each round tries all moves, and keeps more nodes if some fail. `moved` holds pods of the model, and
+            # `rejected` and the keys of `reasons` are positions in `moved`.
             moved = np.flatnonzero(~is_open[home])
             rows = self._rows[moved]
             if rejected := cluster.beyond_retries(rows):
@@ -331,21 +366,26 @@ class Consolidation:
                 reasons = {pod: verifier.obstacle(pod, is_open) for pod in rejected[:_MAX_EXPLAINED]}
             for pod, reason in reasons.items():
                 self._rejections[int(home[moved[pod]])] = Cause(reason, cluster.subject(int(rows[pod])))
-            # Each node that stays also takes the rejected pods of others.
+            # Keep only a share of the rejected pods' nodes, because each can also take rejected pods from the others.
             homes = np.unique(home[moved[rejected]])
             share = _KEPT_SHARE_FOR_CRON_JOBS if held.any() else _KEPT_SHARE
             is_open[homes[: math.ceil(len(homes) * share)]] = True
 
     def _more_for_cron_job(self, name: str, pods: int, is_open: Mask) -> Ints:
-        """Return further nodes to keep, at least one. They hold so many pods of a CronJob at the lowest cost."""
+        """Return further nodes to keep, at least one, that together have room for `pods` pods of a CronJob."""
         closed = np.flatnonzero(self._is_optional & ~is_open)
         capacity = np.minimum(self._reserves.cron_jobs.capacity_now[name][closed], pods)
+        # Take the nodes by their cost per pod until their capacities add up to enough. The tolerances avoid a division
+        # by zero, and put the nodes without any capacity last.
         order = np.argsort((self._cost[closed] + TOLERANCE) / (capacity + TOLERANCE**2), kind="stable")
         enough = np.searchsorted(np.cumsum(capacity[order]), min(pods, capacity.sum())) + 1
         return closed[order[:enough]]
 
     def _with_total_headroom(self, is_open: Mask) -> Mask:
-        """Keep the largest nodes too, until the nodes together have the headroom. Full nodes get no pods, but count."""
+        """Return `is_open` with further nodes, largest first, until all open nodes together have the headroom.
+
+        The search keeps the headroom only on nodes that receive pods. Nodes that are full already count in this total.
+        """
         is_open = is_open.copy()
         closed = np.flatnonzero(self._cluster.nodes.alive & ~is_open)
         room = self._problem.room[closed] @ self._problem.model.scale
@@ -363,11 +403,13 @@ class Consolidation:
         causes = why_open(self._problem, packing, self._fleet, lambda pod: cluster.subject(int(self._rows[pod])))
         survives = f" that survives the loss of a {self._reserves.survive}" if self._reserves.survive else ""
         unknown = Cause(f"the search found no verified plan without it{survives}")
+        # The first two loops only fill gaps. The causes after them are more certain, and overwrite earlier ones.
         for node, name in self._kept_for_cron_jobs(after.is_open).items():
             causes.setdefault(node, Cause(_NEEDED_BY_CRON_JOB, name))
         for node in np.flatnonzero(after.is_open & self._is_optional).tolist():
             causes.setdefault(node, _NOT_DRAINABLE if removable[node] else self._rejections.get(node, unknown))
         causes |= dict.fromkeys(self._needed, _NEEDED_IN_REPLAY)
+        # In reverse, so that the first blocker of a node wins.
         for item in reversed(cluster.blockers):
             causes[item.node] = Cause(
                 item.text_with_hint, cluster.subject(item.pod) if item.pod in cluster.pods else ""

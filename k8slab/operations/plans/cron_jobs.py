@@ -1,6 +1,7 @@
 """Find whether nodes have room for the next run of each CronJob.
 
-Each run is tried alone and without preemption, because runs that overlap can wait for each other.
+Each run is tried alone and without preemption, because runs that overlap can wait for each other. "Room" is free
+capacity on nodes that pass the pod's filters. The open nodes are those that a plan keeps. N nodes, R resources.
 """
 
 from __future__ import annotations
@@ -53,7 +54,8 @@ class Run(NamedTuple):
 class CronJobs:
     """The room that the CronJobs of a cluster have now. A plan keeps that room, unless the CronJob is suspended.
 
-    That is room for all pods of a run. A run that does not fit at once now either needs room for one pod.
+    If all pods of a run fit at once now, a plan must keep room for all of them. If only some fit now, a plan must keep
+    room for one pod.
     """
 
     def __init__(self, cluster: Settled) -> None:
@@ -61,8 +63,9 @@ class CronJobs:
         self._suspended: set[str] = set()
         # By CronJob, the indices of its pods in `_pods`.
         self._indices: dict[str, range] = {}
-        # Nothing schedules the pods of the others, whatever the plan.
+        # The CronJobs whose pods can never run: admission rejects them, or they request a resource that no node has.
         self._unschedulable: list[str] = []
+        # The pods of all next runs, and the filters for them. `_read` replaces both if there are any such pods.
         self._pods = PodColumns.none(cluster.nodes.schema)
         self._policy = cluster.policy
         if runs := list(_next_runs(cluster)):
@@ -95,6 +98,8 @@ class CronJobs:
         """Return by CronJob of `needed` the most pods, int64[N], that fit in a share of each node's free resources."""
         if not self.needed:
             return {}
+        # Build a problem from one pod of each CronJob, without a home node (-1). The problem reorders its pods, and the
+        # argsort inverts that order, so that `class_of` follows `needed`.
         first = np.array([self._indices[name][0] for name in self.needed])
         problem = read_problem(self._policy, nodes, self._pods.take(first), np.full(len(first), -1))
         class_of = problem.model.class_of[np.argsort(problem.order)].tolist()
@@ -124,9 +129,12 @@ class CronJobs:
             capacity = np.where(is_open, self.capacity_now[name], 0)
             if capacity.sum() < self.needed[name]:
                 continue
+            # Order the nodes by capacity, and then by what they hold already. Fill them in that order: for 5 pods, the
+            # capacities 3, 3, 1 give the running totals 3, 5, 5, and so 3, 2 and 0 pods.
             order = np.lexsort((-held.sum(axis=0), -capacity))
             pods = np.diff(np.minimum(np.cumsum(capacity[order]), self.needed[name]), prepend=0)
             request = self._pods.requests[self._indices[name][0]]
+            # The runs are tried one at a time, so they can share the held resources.
             held[:, order] = np.maximum(held[:, order], np.outer(request, pods))
         return held
 
@@ -154,6 +162,7 @@ class CronJobs:
         return [Notice("unschedulable-cron-jobs", message, len(names))]
 
     def _read(self, runs: list[Run]) -> None:
+        """Create the pods of the runs, and fill the attributes that describe them."""
         cluster = self._cluster
         schema = cluster.nodes.schema
         admission = Admission(cluster.baseline.dump.copy())
@@ -170,7 +179,7 @@ class CronJobs:
                 self._unschedulable.append(run.name)
                 continue
             count = min(run.pods, most)
-            # No real pod has such a name.
+            # The space keeps these names distinct from those of real pods.
             templates.append(replace(pod, replica_names=tuple(f"{pod.name} {number}" for number in range(count))))
             self._indices[run.name] = range(start, start + count)
             start += count
@@ -186,7 +195,7 @@ class CronJobs:
 
     @cached_property
     def _room_now(self) -> dict[str, int]:
-        """By CronJob that has room now, the pods that count."""
+        """By CronJob that has room now, the pods to keep room for: all if the whole run fits, and otherwise one."""
         nodes = self._cluster.nodes
         wanted = {name: len(indices) for name, indices in self._indices.items()}
         fitting = self._fitting(wanted, nodes, nodes.alive)
@@ -210,6 +219,7 @@ def _next_runs(cluster: Settled) -> Iterator[Run]:
     dump = cluster.baseline.dump
     jobs = _jobs_by_cron_job(dump)
     cron_jobs = {item.full_name: item for item in dump.cron_jobs()}
+    # The running pods by the name of their simulated workload, and that name by the title of each controller.
     running = Counter(cluster.pods[row].workload for row in cluster.relocating.tolist())
     part_of = {item.controller.title: item.part.name for item in cluster.baseline.adoption.workloads}
     for name in sorted({*cron_jobs, *jobs}):

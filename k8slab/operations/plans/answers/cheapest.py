@@ -1,4 +1,9 @@
-"""The plan of `cheapest_nodes`, with its text and commands."""
+"""The plan of `cheapest_nodes`, with its text and commands.
+
+The search chooses a destination for every pod, and `nodes` holds the pods that way. A real drain leaves the choice to
+the scheduler, which may need the `spare` nodes too. So the texts distinguish "with chosen destinations" from what the
+commands achieve. `Plan` describes the private methods that this class overrides.
+"""
 
 from __future__ import annotations
 
@@ -205,6 +210,7 @@ class CheapestNodesPlan(Plan):
 
     @property
     def _left_behind(self) -> list[str]:
+        """The pods that run now but get no new node. A pod that is pending now has "" as its `from_node`."""
         return list(self.unplaced.loc[self.unplaced["from_node"] != "", "pod"])
 
     def _result(self) -> str:
@@ -233,6 +239,7 @@ class CheapestNodesPlan(Plan):
     def _costs(self) -> list[str]:
         """Return the price of the new nodes, and what the limit on their types adds to it."""
         current = "" if self.current_cost_per_hour is None else f" instead of {self.current_cost_per_hour:,.3f}"
+        # A spot node without a spot price is counted at its on-demand price.
         is_upper_bound = self.unpriced and (self._new_nodes["capacity_type"] == "spot").any()
         cost = f"{'at most ' if is_upper_bound else ''}{self.drain_cost_per_hour:,.3f} per hour{current}"
         kept = f", and {counted(len(self.kept), 'other node')} must stay" if self.kept else ""
@@ -296,7 +303,7 @@ class CheapestNodesPlan(Plan):
             sentence = f"--allow {row['allow']} adds {counted(row['types'], 'type')} that the plan leaves out"
             if row["saving_per_hour"] > _TOLERANCE:
                 sentence += f", which would save about {money(row['saving_per_hour'])} with chosen destinations"
-            elif row["saving_per_hour"] >= 0:
+            elif row["saving_per_hour"] >= 0:  # False for NaN, which is an unknown saving
                 sentence += ", which would save nothing"
             sentences.append(f"{sentence}.")
         return sentences

@@ -1,4 +1,8 @@
-"""The plan of `consolidate`, with its text and commands."""
+"""The plan of `consolidate`, with its text and commands.
+
+The plan has two results: the nodes `removed` could go if each pod's destination could be chosen, and the nodes
+`drainable` can go with a plain drain. `Plan` describes the private methods that this class overrides.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +92,7 @@ class ConsolidationPlan(Plan):
 
     @property
     def _removes_more(self) -> bool:
+        """Whether chosen destinations would gain more than the drain: more money if prices are known, else nodes."""
         if self.saving_per_hour is None or self.drain_saving_per_hour is None:
             return len(self.removed) > len(self.drainable)
         return self.saving_per_hour > self.drain_saving_per_hour + _TOLERANCE

@@ -58,7 +58,12 @@ class Overview(NamedTuple):
 
 
 def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> Overview:
-    """Return at most ten lines. `brief_losses` replaces `losses` if those do not fit. Long lists share free lines."""
+    """Return at most ten lines. If there are too many facts, the optional ones are dropped first.
+
+    facts        : the result of the plan
+    losses       : what the plan gives up
+    brief_losses : a summary that replaces `losses` if there are still too many facts
+    """
     shown = [*facts, *losses]
     summarized: Sequence[Fact] = ()
     if len(shown) > MAX_LINES:
@@ -66,6 +71,9 @@ def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequen
     if len(shown) > MAX_LINES:
         shown = [fact for fact in (*facts, *brief_losses) if not fact.is_optional]
         summarized = losses
+
+    # Each fact starts with one line. Each free line goes to a fact whose list is still cut off: required facts before
+    # optional ones, and among those the fact with the fewest lines.
     heights = [1] * len(shown)
     for _ in range(MAX_LINES - len(shown)):
         cut = [index for index, fact in enumerate(shown) if fact.most_items(heights[index]) < len(fact.items)]
@@ -84,6 +92,7 @@ def overview(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequen
 def paragraph(facts: Sequence[Fact], losses: Sequence[Fact], brief_losses: Sequence[Fact]) -> str:
     """Return the same facts in at most 80 words, with as many names as fit."""
     required = [fact for fact in facts if not fact.is_optional]
+    # From the longest text to the shortest: the number of items to name in each list, and the facts to state.
     attempts = [(_MAX_NAMED_IN_TEXT, [*facts, *losses]), (3, [*facts, *losses]), (3, [*required, *losses])]
     attempts += [(1, [*required, *losses]), *((count, [*required, *brief_losses]) for count in (3, 1, 0))]
     for count, shown in attempts:

@@ -1,4 +1,9 @@
-"""What all plans have in common: their text, tables, JSON form and report."""
+"""What all plans have in common: their text, tables, JSON form and report.
+
+`Plan` assembles these from methods that each kind of plan overrides. A subclass must provide `_result` and `_details`,
+and it provides `_steps` if it has commands. A plan whose simulation or replay shows harm has no commands. A pod is
+"stranded" if it could not run elsewhere after the loss of its node or zone.
+"""
 
 from __future__ import annotations
 
@@ -324,6 +329,7 @@ class Plan(Answer):
 
     @property
     def _disruptions(self) -> Disruptions:
+        """The disruptions of the commands. A plan without commands disrupts nothing."""
         return self.disruptions if self._has_commands else Disruptions()
 
     @property
@@ -345,6 +351,7 @@ class Plan(Answer):
         return lines
 
     def _facts(self) -> list[Fact]:
+        """Return the content of `overview` and `text`, apart from the losses."""
         facts = [Fact(line) for line in self.headline_lines]
         if self.interrupted:
             facts.append(Fact("The search was interrupted, so a better plan may exist.", is_optional=True))
@@ -369,6 +376,7 @@ class Plan(Answer):
         return [Fact("Nodes by group", changes)] if changes else [Fact("Each node group keeps its number of nodes.")]
 
     def _new_requests(self) -> list[Fact]:
+        """Return the facts about the workloads that get other requests, if there are any."""
         if self.resized is None:
             return []
         count = self.resized["workload"].nunique()
@@ -398,6 +406,7 @@ class Plan(Answer):
         return [Fact(f"It gives up {joined(dict.fromkeys(subjects))}.")] if self._losses() else []
 
     def _count_by_group(self, nodes: pd.DataFrame) -> pd.Series[int]:
+        """Count nodes by node group, or else by instance type. The column like names the node whose group counts."""
         names = self.group_names or {}
         pairs = zip(nodes["like"], nodes["instance_type"], strict=True)
         return pd.Series([names.get(node) or kind or "unnamed" for node, kind in pairs], dtype=object).value_counts()
@@ -432,12 +441,15 @@ class Plan(Answer):
         return sentences
 
     def _explanations(self) -> list[str]:
+        """Return the sentences that this kind of plan adds to `explanations`."""
         return []
 
     def _manual_work(self) -> list[Fact]:
+        """Return what the operator must do by hand while the commands run."""
         return []
 
     def _main_limit(self) -> list[str]:
+        """Return the sentence on the first row of `limits`, which is the cause that affects the most nodes."""
         if not len(self.limits):
             return []
         first = self.limits.iloc[0]
@@ -461,9 +473,11 @@ class Plan(Answer):
         return self.usage
 
     def _lists(self) -> dict[str, list[str]]:
+        """Return the lists of names that this kind of plan adds to `to_dict`."""
         return {}
 
     def _resize_first(self) -> list[Step]:
+        """Return the steps that set the new requests. A subclass puts them at the start of `_steps`."""
         if self.resized is None:
             return []
         return [

@@ -76,11 +76,15 @@ class Replayed:
         return self.frame[self.frame["max_replicas"].notna()]
 
     def _added(self, column: str) -> pd.Series[Any]:
+        """Return by how much the new requests raise a column for each workload, or 0 where they do not raise it."""
         return (self.frame[column] - self.frame[f"old_{column}"]).clip(lower=0)
 
     @property
     def cpu_shortage(self) -> list[str]:
-        """A shortage of CPU slows pods down without stopping them, so it is for the user to accept."""
+        """The sentence on the CPU shortage that the new requests add, if any.
+
+        A shortage slows pods down without stopping them. It is therefore no harm, and is for the user to accept.
+        """
         short = self.frame[self._added("cpu_shortage_percent") >= _LEAST_SHORTAGE_PERCENT]
         if short.empty:
             return []

@@ -32,6 +32,7 @@ def simulated_disruptions(
     outages = {name for name in services if old.final[name] and new.outages[name] > old.outages[name]}
     drained = {after.world.state.node_name(row) for row in after.drained.tolist()}
     with_data = [item for item in outcomes if Cause.LOSES_LOCAL_DATA in item.reason.causes]
+    # A stopped pod without a workload is not replaced, so it counts as an outage under its own name.
     return Disruptions(
         outages=frozenset(outages | {pod.name for pod in stopped if not pod.workload}),
         unguarded=_unguarded(before, [pod for pod in pods_before if pod.workload in services], drained),
@@ -41,7 +42,11 @@ def simulated_disruptions(
 
 
 def _unguarded(before: SteadyState, pods: Sequence[Pod], drained: Collection[str]) -> frozenset[str]:
-    """Simulated containers start at once. Real ones may still be starting when kubectl drains the next node."""
+    """Return the workloads whose ready pods are all on drained nodes, with no disruption budget that keeps one ready.
+
+    The simulation may show no outage for these, because simulated containers start at once. Real ones may still be
+    starting when kubectl drains the next node.
+    """
     world = before.world
     now_ns = world.clock.now()
     ready: defaultdict[str, list[Pod]] = defaultdict(list)
@@ -51,6 +56,7 @@ def _unguarded(before: SteadyState, pods: Sequence[Pod], drained: Collection[str
     _, budgets = ensure_evictor(world)
 
     def is_guarded(members: list[Pod]) -> bool:
+        """Return whether some budget allows fewer disruptions than it covers of these pods."""
         covered = budgets.group_by_budget(np.array([pod.row for pod in members], dtype=np.int64))
         return any(budgets.status(number, now_ns).disruptions_allowed < len(own) for number, own in covered.items())
 

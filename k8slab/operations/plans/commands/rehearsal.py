@@ -1,4 +1,8 @@
-"""Simulate the steps of a plan in several orders of placement."""
+"""Simulate the steps of a plan in several orders of placement.
+
+Kubernetes leaves it to chance in which order replacement pods reach the scheduler, and that order decides where they
+go. So the steps are run on a fresh `SimulatedCluster` for each of several orders, and must do no harm in any of them.
+"""
 
 from __future__ import annotations
 
@@ -47,6 +51,7 @@ def rehearse(
     """
     shuffled = _SHUFFLED_ORDERS if baseline.dump.count("Pod") <= _SMALL_CLUSTER else 0
     has_drain = any(isinstance(step, Drain) for step in steps)
+    # One entry for each order: whether it shuffles the evictions of each node.
     orders = [False] * max(at_least, _FEWEST_ORDERS) + [True] * (shuffled if has_drain else 0)
     disruptions = Disruptions()
     with progress_bar("simulating the commands", len(orders), show=baseline.progress, announce=False) as bar:

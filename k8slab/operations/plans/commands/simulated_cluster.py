@@ -71,7 +71,10 @@ def _misplaced(finding: Finding, outcomes: Iterable[Outcome]) -> Iterator[Harm]:
 
 
 class SimulatedCluster:
-    """The dump at rest, in one of the orders that Kubernetes leaves to chance.
+    """A simulation of the dumped cluster, in one of the orders of placement that Kubernetes leaves to chance.
+
+    It starts in a steady state, in which no more pods are placed or evicted. The steps of a plan call `cordon`,
+    `drain`, `set_taint`, `evict` and `recreate`. Then one call of `finish` compares the end with the start.
 
     order    : as in `start_run`
     shuffles : whether a node's pods leave one at a time in a random order. kubectl sends their evictions at once, so
@@ -87,15 +90,19 @@ class SimulatedCluster:
         self._random = np.random.default_rng([baseline.seed, order]) if shuffles else None
         # A pod may stop at any time within its grace period, so half of the shuffled orders do not wait for that.
         self._stops_at_once = shuffles and order % 2 == 1
-        # Each steady state takes a simulation, so the first serves all orders in which the same pods have no node.
+        # The state with which `finish` compares the end. Computing one takes a simulation, so the state of the first
+        # order is reused for every order in which the same pods have no node.
         self._before = baseline.steady_state()
         if _unscheduled(self._steady) != _unscheduled(self._before):
             self._before = baseline.steady_state(order)
-        self._drained: list[int] = []
-        self._evicted: set[str] = set()
-        self._finished_jobs: set[str] = set()
+        # The steps fill these four, and `finish` reads them.
+        self._drained: list[int] = []  # the rows of the drained nodes, in order
+        self._evicted: set[str] = set()  # the names of the pods that the steps remove
+        self._finished_jobs: set[str] = set()  # the Jobs of `recreate`, whose outcomes count as no harm
         self._harms: list[Harm] = []
+        # Set by `_stop` when a step cannot complete. Later drains and evictions then do nothing.
         self._is_stuck = False
+        # The version of the state up to which `_note_preemptions` has read its changes.
         self._seen_version = self._state.version
 
     def cordon(self, nodes: Sequence[str]) -> None:
@@ -136,6 +143,7 @@ class SimulatedCluster:
         if self._is_stuck:
             return
         row = self._state.pod_row(pod)
+        # Pods get ascending rows, so the replacement will have this row or a later one.
         first_new = self._state.pod_count
         self._evicted.add(pod)
         if row < 0 or not self._evictor.evict(np.array([row]), _OWNER, self._now())[0]:
@@ -154,6 +162,7 @@ class SimulatedCluster:
         owners = state.pod_owner[rows]
         names = self._world.workloads.names
         self._finished_jobs |= {names[owner] for owner in owners[pods_of_kind(self._world, "Job", rows)].tolist()}
+        # A pod without an owner (-1) is scheduled again itself. The others are deleted, and their owners replace them.
         state.unbind(rows[owners < 0])
         self._evictor.delete(rows[owners >= 0], _OWNER, self._now())
         self._steady = settle_again(self._steady, self._bar)
@@ -184,10 +193,12 @@ class SimulatedCluster:
 
     def _evict_in_turn(self, pods: Ints) -> None:
         """Evict each pod that its budget lets go, and schedule its replacement before the next."""
+        # Each `pod` is an array of one row, as the evictor expects.
         for pod in pods.reshape(-1, 1):
             is_evicted = self._evictor.evict(pod, _OWNER, self._now())[0]
             self._world.calendar.run_until(self._now())
             if is_evicted and self._stops_at_once and self._state.pod_owner[pod[0]] >= 0:
+                # Skip the grace period: remove the pod now if it is still terminating.
                 self._state.remove_pods(pod[self._state.pod_alive[pod] & is_terminating(self._state, pod)])
                 self._world.calendar.run_until(self._now())
 
@@ -195,6 +206,7 @@ class SimulatedCluster:
         """Blame a node for the preemptions since the last call, also those of replacements."""
         state = self._state
         for change in state.changes(self._seen_version):
+            # The scheduler nominates a node for a pod when it preempts other pods there. A node of -1 clears that.
             if change.event_type == "NOMINATED":
                 for row in change.pod_rows[change.node_rows >= 0].tolist():
                     owner = int(state.pod_owner[row])
