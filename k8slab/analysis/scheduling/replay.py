@@ -101,7 +101,7 @@ def advance_snapshot(placement: Placement, snapshot: SchedulingSnapshot, before:
         if eviction.by < arrived_count:
             victim = ResidentPod(snapshot.bound if eviction.bound else snapshot.incoming, eviction.row)
             charge_budgets(snapshot, victim)
-            preemptor_priority = int(snapshot.incoming.priority[placement.arrival[eviction.by]])
+            preemptor_priority = int(snapshot.pods.priority[placement.arrival[eviction.by]])
             snapshot.clear_lower_nominations(eviction.node_row, preemptor_priority)
             if eviction.bound:
                 snapshot.evict(eviction.row)
