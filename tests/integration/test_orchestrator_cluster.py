@@ -7,6 +7,7 @@ import re
 import threading
 import time
 from dataclasses import replace
+from random import Random
 
 import pytest
 
@@ -20,6 +21,7 @@ from k8slab.infrastructure import LocalNetwork, VirtualClock
 from k8slab.infrastructure.replicated import STATE_MUTATIONS, ReplicatedState
 from k8slab.state import ClusterState
 from tests.support.orchestrator.orchestrators import NAMES, CrashingNetwork, Trio, deploy_once, entities, pod
+from tests.support.strategies import examples
 
 
 def run_scenario(trio):
@@ -108,7 +110,7 @@ def test_killed_leader_loses_and_duplicates_no_pod(point):
 def test_leader_killed_at_any_point_loses_and_duplicates_no_pod():
     total = count_leader_messages()
     assert total > 400
-    for point in range(0, total, 11):
+    for point in Random(0).sample(range(total), examples(35)):
         check_leader_killed_at(point)
 
 

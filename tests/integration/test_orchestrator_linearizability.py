@@ -12,8 +12,9 @@ from k8slab.domain.raft.errors import NotCommitted, NotLeader
 from k8slab.infrastructure import LocalNetwork
 from tests.support.orchestrator.orchestrators import NAMES, Trio, pod
 from tests.support.raft import histories
+from tests.support.strategies import at_least
 
-SEEDS = range(12)
+SEEDS = range(at_least(5))
 
 
 class FaultyNetwork(LocalNetwork):

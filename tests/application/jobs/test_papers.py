@@ -32,6 +32,7 @@ def test_result_of_an_earlier_release_is_described_as_it_ran():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_methods_and_report_of_a_replay_and_a_run_state_the_differences():
     result = k8slab.replay(pods_of(duration=[100, 50], gpu=1), nodes_of([1]), ["fcfs", "themis"], progress=False)
     for text in (result.methods(), result.report(), result.runs["themis"].methods()):

@@ -79,7 +79,7 @@ def test_recreate_mode_lowers_oversized_requests():
 
 @pytest.mark.long
 def test_recreate_mode_evicts_at_most_half_of_replicas():
-    actions = simulated(replicas=5).frames.right_sizing.groupby("time_ns").size()
+    actions = simulated(until="6h", replicas=5).frames.right_sizing.groupby("time_ns").size()
     assert actions.tolist()[:3] == [2, 2, 1]
 
 
@@ -93,7 +93,8 @@ def test_in_place_mode_resizes_without_eviction():
 
 @pytest.mark.long
 def test_in_place_mode_resizes_half_at_a_time_and_skips_single_replica():
-    assert simulated("in-place", replicas=5).frames.right_sizing.groupby("time_ns").size().tolist()[:3] == [2, 2, 1]
+    actions = simulated("in-place", "6h", replicas=5).frames.right_sizing.groupby("time_ns").size()
+    assert actions.tolist()[:3] == [2, 2, 1]
     assert not len(simulated("in-place", replicas=1).frames.right_sizing)
 
 

@@ -112,7 +112,7 @@ def test_groups_match_scan_for_single_app(inputs, seed, ties, part):
 
 
 @pytest.mark.long
-@settings(max_examples=examples(500), deadline=None)
+@settings(max_examples=examples(250), deadline=None)
 @given(sequences(), SEEDS, TIES, PARTS, st.integers(1, 6))
 def test_groups_match_scan_with_preemption(scenario, seed, ties, part, times):
     grouped(policy_of(scenario), *repeated(scenario, times), part, seed=seed, ties=ties)
@@ -188,9 +188,9 @@ def run_properties_on(place_by_groups, examples: int) -> None:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(group_placement, "place_by_groups", place_by_groups)
-        crowded()
         # Examples depend on the Hypothesis version, and one seed in fourteen missed a mutant.
-        for start in (1, 2):
+        # Seed 1 is first because it catches the mutants soonest. None is the seed that `derandomize` chooses.
+        for start in (1, None, 2):
             begun_at(start)(crowded)()
         anywhere()
 

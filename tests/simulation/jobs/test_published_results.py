@@ -29,7 +29,8 @@ def test_jobs_equal_the_results_of_the_authors(part):
 @pytest.mark.parametrize(("name", "nodes", "gpus"), [("ties", 3, 4)])
 def test_replay_command_gives_the_recorded_end_times(name, nodes, gpus, tmp_path):
     path, queues = gpu_jobs.FOLDER / "tiresias/traces" / f"{name}.csv", ["-q", "srtf", "-q", "srsf", "-q", "tiresias"]
-    result = CliRunner().invoke(app, ["replay", str(path), f"--gpus={nodes * gpus}", *queues, f"--out={tmp_path}/out"])
+    output = ["--no-report", f"--out={tmp_path}/out"]
+    result = CliRunner().invoke(app, ["replay", str(path), f"--gpus={nodes * gpus}", *queues, *output])
     assert result.exit_code == 0, result.output
     jobs, origin_s = pd.read_csv(tmp_path / "out/jobs.csv"), pd.read_csv(path)["submit_time"].min()
     for queue, policy in {"srtf": "shortest", "srsf": "shortest-gpu", "tiresias": "dlas-gpu"}.items():

@@ -220,6 +220,7 @@ def test_running_gangs_stay_within_the_quota_despite_faults(seed):
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("ignore::k8slab.errors.InputWarning")
+@pytest.mark.usefixtures("undrawn")
 def test_replay_compares_configurations_and_can_be_loaded(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     high = {**kueue_object("WorkloadPriorityClass", "high"), "value": 9}

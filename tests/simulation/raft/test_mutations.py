@@ -10,9 +10,9 @@ from tests.support.raft.raft_mutants import MUTANTS, mutated, runs
 SCHEDULES = 500
 
 
-def first_violation(lab, family="random", schedules=SCHEDULES):
+def first_violation(lab, family, seeds):
     """Return the seed and violation of the first failing schedule of a family, or None."""
-    for run in runs(lab, family, range(schedules)):
+    for run in runs(lab, family, seeds):
         if run.violation is not None:
             return run.schedule.seed, run.violation
     return None
@@ -22,7 +22,9 @@ def first_violation(lab, family="random", schedules=SCHEDULES):
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name.replace(" ", "-"))
 def test_lab_catches_mutant(mutant):
     with mutated(mutant) as lab:
-        caught = first_violation(lab, mutant.family)
+        caught = first_violation(lab, mutant.family, range(mutant.first_seed, SCHEDULES))
+        if caught is None:
+            caught = first_violation(lab, mutant.family, range(mutant.first_seed))
     assert caught is not None, f"{SCHEDULES} schedules did not catch the mutant: {mutant.name}"
 
 
@@ -32,6 +34,6 @@ def test_mutant_is_loaded_into_separate_modules():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("family", ["random", "figure 8", "swap"])
+@pytest.mark.parametrize("family", ["figure 8", "swap"])  # test_lab.py runs the random schedules
 def test_unmodified_core_has_no_violation(family):
-    assert first_violation(raft_lab, family, 20) is None
+    assert first_violation(raft_lab, family, range(20)) is None

@@ -146,7 +146,9 @@ def test_boundary_run_has_consistent_frames_and_metrics(seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
-def test_boundary_run_writes_a_report(seed, tmp_path):
+def test_boundary_run_writes_a_report(seed, tmp_path, request):
+    if seed >= 3:  # Rendering takes most of the time. The plots of the other seeds are still made.
+        request.getfixturevalue("undrawn")
     simulation, until = random_simulation(seed)
     page = simulation.run(until, progress=False).to_html(tmp_path / "report.html").read_text(encoding="utf-8")
     assert simulation.policy.name in page

@@ -63,28 +63,35 @@ SCALERS = [HorizontalAutoscaler("web", 2, 20, [Metric(utilization=60)])]
 SIMULATION = Simulation(CLUSTER, PARTS, autoscalers=SCALERS, faults=FAULTS, health=HEALTH, seed=11)
 
 
-def saved(folder: Path, *, suffix: str = ".csv", observe: bool = False) -> dict[str, bytes]:
-    run = SIMULATION.run("2h", progress=(lambda at_ns: None) if observe else None)
-    if observe:
-        # Use every kind of output: plots, events and the summaries.
-        run.plot.timeline(), run.plot.failures(), run.plot.detectors(), run.plot.autoscaling()
-        run.healing_events(), run.summary(), run._repr_html_()
+@pytest.fixture(scope="module")
+def runs():
+    """Two runs with the same seed. Only the second has observers."""
+    plain = SIMULATION.run("2h", progress=None)
+    observed = SIMULATION.run("2h", progress=lambda at_ns: None)
+    # Use every kind of output: plots, events and the summaries.
+    observed.plot.timeline(), observed.plot.failures(), observed.plot.detectors(), observed.plot.autoscaling()
+    observed.healing_events(), observed.summary(), observed._repr_html_()
+    return plain, observed
+
+
+def saved(run, folder: Path, suffix: str = ".csv") -> dict[str, bytes]:
     return {name: path.read_bytes() for name, path in run.save(folder, suffix=suffix).items()}
 
 
 @pytest.mark.long
-def test_saved_run_is_byte_identical_with_and_without_observers(tmp_path):
-    one, two = saved(tmp_path / "one"), saved(tmp_path / "two", observe=True)
+def test_saved_run_is_byte_identical_with_and_without_observers(runs, tmp_path):
+    plain, observed = runs
+    one, two = saved(plain, tmp_path / "one"), saved(observed, tmp_path / "two")
     assert one == two
     for name in ("healing", "health", "faults", "scaling", "detections"):
         assert one[name].count(b"\n") > 5, name
 
 
 @pytest.mark.long
-def test_saved_parquet_is_byte_identical(tmp_path):
+def test_saved_parquet_is_byte_identical(runs, tmp_path):
     pytest.importorskip("pyarrow")
-    one, two = saved(tmp_path / "one", suffix=".parquet"), saved(tmp_path / "two", suffix=".parquet")
-    assert one == two
+    plain, observed = runs
+    assert saved(plain, tmp_path / "one", ".parquet") == saved(observed, tmp_path / "two", ".parquet")
 
 
 @pytest.mark.long

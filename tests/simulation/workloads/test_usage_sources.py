@@ -128,7 +128,7 @@ def test_commands_pass_the_option_on(tmp_path):
     }
     for expected, command in commands.items():
         out = tmp_path / command[0]
-        assert CliRunner().invoke(app, [*command, "--out", str(out)]).exit_code == 0
+        assert CliRunner().invoke(app, [*command, "--no-report", "--out", str(out)]).exit_code == 0
         assert expected in json.loads((out / "manifest.json").read_text())["usage"]["summary"]
 
 

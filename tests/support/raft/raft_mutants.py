@@ -23,6 +23,7 @@ class Mutant:
     """A seeded bug: in `module`, the text `right` is replaced by `wrong`.
 
     family : the family of schedules that detects the bug, either "random" or a targeted one
+    first_seed : the schedule to try first, for a bug that few schedules detect
     """
 
     name: str
@@ -30,6 +31,7 @@ class Mutant:
     right: str
     wrong: str
     family: str = "random"
+    first_seed: int = 0
 
 
 MUTANTS = [
@@ -51,6 +53,7 @@ MUTANTS = [
         "if index <= self.committed or not self.matches(index, term):",
         "if index <= self.committed:",
         family="figure 8",
+        first_seed=292,
     ),
     Mutant(
         "append skips the term check",
