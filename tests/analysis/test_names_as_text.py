@@ -71,6 +71,7 @@ def test_control_character_in_a_name_gives_valid_svg(inputs):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_simulation_report_lists_each_input_notice_once(inputs, tmp_path):
     shared, own = Notice("kind", f"1 {NAME} was skipped"), Notice("column", "2 columns were skipped", 2)
     cluster, workload = replace(inputs[0], notices=(shared,)), replace(inputs[1], notices=(shared, own))

@@ -86,16 +86,22 @@ def legend_texts(ax: Any) -> list[str]:
     return [text.get_text() for text in ax.get_legend().get_texts()]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("name", PLOTS)
-def test_plot_has_title_and_labels_and_keeps_rcparams(name: str) -> None:
+@pytest.fixture(scope="module", params=PLOTS)
+def drawn(request: pytest.FixtureRequest) -> SimpleNamespace:
+    """A rendered plot, and the Matplotlib settings before and after it."""
     before = dict(mpl.rcParams)
-    ax = PLOTS[name](None)
+    ax = PLOTS[request.param](None)
     ax.figure.canvas.draw()
+    return SimpleNamespace(ax=ax, before=before, after=dict(mpl.rcParams))
+
+
+@pytest.mark.long
+def test_plot_has_title_and_labels_and_keeps_rcparams(drawn: SimpleNamespace) -> None:
+    ax = drawn.ax
     assert ax.get_title(loc="left")
     assert ax.get_xlabel()
     assert ax.get_ylabel() or len(ax.get_yticklabels()) >= 2, "a bare vertical axis must name what stands on it"
-    assert dict(mpl.rcParams) == before
+    assert drawn.after == drawn.before
 
 
 @pytest.mark.mostly_long
@@ -109,10 +115,8 @@ def test_plot_draws_on_the_given_axes(name: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", PLOTS)
-def test_legend_is_beside_the_data_and_inside_the_figure(name: str) -> None:
-    ax = PLOTS[name](None)
-    ax.figure.canvas.draw()
+def test_legend_is_beside_the_data_and_inside_the_figure(drawn: SimpleNamespace) -> None:
+    ax = drawn.ax
     if ax.get_legend() is not None:
         box, data = ax.get_legend().get_window_extent(), ax.get_window_extent()
         assert box.x0 >= data.x1
@@ -120,10 +124,8 @@ def test_legend_is_beside_the_data_and_inside_the_figure(name: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", PLOTS)
-def test_labels_do_not_overlap(name: str) -> None:
-    ax = PLOTS[name](None)
-    ax.figure.canvas.draw()
+def test_labels_do_not_overlap(drawn: SimpleNamespace) -> None:
+    ax = drawn.ax
     shown = [*ax.texts, ax.title, ax._left_title, ax.xaxis.label, ax.yaxis.label, *ax.get_xticklabels()]
     boxes = [(text.get_text(), text.get_window_extent()) for text in shown if text.get_text()]
     overlaps = [

@@ -88,6 +88,7 @@ def test_zone_plot_counts_a_node_until_the_change_cordons_it():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_run_against_another_leads_with_the_first_metric_that_changed(tmp_path):
     run = small_run()
     against = run.counterfactual(faults=[], progress=False)
@@ -134,6 +135,7 @@ def test_comparison_marks_its_baseline_and_the_bound_of_its_headline():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_run_report_has_causes_before_remedies_and_folds_the_rest():
     page = render(small_run(), remedies=[section("Tested remedies")])
     assert re.findall(r"<section id[^>]*>\s*<h2>([^<]*)", page) == [

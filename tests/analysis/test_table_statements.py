@@ -49,6 +49,7 @@ def test_latex_of_the_first_start_wait_says_what_it_omits():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_plot_and_report_have_the_total_wait():
     result = replay("srtf")
     assert 40 in result.cdf("total_wait").lines[0].get_xdata()

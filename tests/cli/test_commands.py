@@ -150,12 +150,12 @@ def test_one_dump_provides_cluster_and_workload(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_default_compare_runs_all_policies_on_openb(tmp_path: Path) -> None:
-    """The stage `example` of CI runs this command with all ten seeds."""
-    command = start_process("compare", "--seeds", "1", "--json", cwd=tmp_path)
-    out, err = command.communicate(timeout=600)
-    assert command.returncode == 0, err
-    found = json.loads(out)
+def test_default_compare_runs_all_policies_on_openb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The stage `example` of CI runs this command in a new process, with all ten seeds and the report."""
+    monkeypatch.chdir(tmp_path)
+    result = run("compare", "--seeds", "1", "--json", "--no-report")
+    assert result.exit_code == 0, result.output
+    found = json.loads(result.stdout)
     assert len(pd.read_csv(tmp_path / "report" / "runs.csv")) == len(k8slab.policy_names()) + 2
     assert found["manifest"]["workload"]["pods"] == 8152
 

@@ -104,6 +104,7 @@ def test_schedule_routes_pods_and_reports_other_schedulers():
 
 @pytest.mark.long
 @prints_warnings
+@pytest.mark.usefixtures("undrawn")
 def test_compare_routes_pods_and_reruns_without_the_file():
     run(f"compare {INPUTS} -p in/config.yaml -p first-fit -s 1 -o out")
     assert "batch: " in Path("out/report.html").read_text(encoding="utf-8")

@@ -50,15 +50,15 @@ def test_replay_compares_queues_on_one_pool(log, tmp_path):
 @pytest.mark.long
 def test_replay_splits_jobs_into_gangs_on_a_cluster(log, tmp_path):
     (tmp_path / "nodes.csv").write_text("node,cpu,memory\n" + "".join(f"n{row},2,8Gi\n" for row in range(5)))
-    result = replay(log, "--cluster", tmp_path / "nodes.csv", "-q", "fcfs", "--json", "--out", tmp_path / "out")
+    options = ["-q", "fcfs", "--json", "--no-report", "--out", tmp_path / "out"]
+    result = replay(log, "--cluster", tmp_path / "nodes.csv", *options)
     assert json.loads(result.stdout)["summary"][0]["jobs_completed"] == 4
     assert pd.read_csv(tmp_path / "out" / "jobs.csv")["pods"].tolist() == [2, 2, 1, 5]
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("undrawn")
 def test_replay_without_a_trace_runs_the_example(tmp_path):
-    assert replay("--out", tmp_path).exit_code == 0
+    assert replay("--no-report", "--out", tmp_path).exit_code == 0
     waits = pd.read_csv(tmp_path / "summary.csv", index_col="queue")["wait_mean"]
     assert waits["easy"] < waits["fcfs"]
 
@@ -88,6 +88,7 @@ def test_replay_keeps_a_users_jobs_file(log, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_scenario_sets_the_queue_and_runs_to_completion(log, tmp_path):
     scenario = tmp_path / "scenario.toml"
     scenario.write_text(
@@ -102,7 +103,7 @@ def test_scenario_sets_the_queue_and_runs_to_completion(log, tmp_path):
 @pytest.mark.long
 def test_replay_sizes_the_pool_and_drops_negative_times(tmp_path):
     (tmp_path / "jobs.csv").write_text("submit,duration,cpu,num_gpu\n-5,9,1,1\n0,10,4,8\n0,10,4,8\n0,10,4,8\n")
-    options = [tmp_path / "jobs.csv", "-q", "fcfs", "--json", "--out", tmp_path / "out", "--gpus", 24]
+    options = [tmp_path / "jobs.csv", "-q", "fcfs", "--json", "--no-report", "--out", tmp_path / "out", "--gpus", 24]
     assert "--drop-negative-times" in replay(*options).stderr
     result = replay(*options, "--processors", 8, "--drop-negative-times")
     assert json.loads(result.stdout)["summary"][0]["wait_max"] == 10

@@ -53,6 +53,7 @@ def test_each_run_equals_the_simulation_of_the_edited_scenario(sweep, tmp_path):
 
 @pytest.mark.long
 @pytest.mark.filterwarnings("default:Repeating")
+@pytest.mark.usefixtures("undrawn")
 def test_same_command_resumes_until_an_input_changes(sweep, tmp_path):
     def stored_runs(values):
         done = sweep("--set", f"policy={values}", "--until", "60")

@@ -27,6 +27,7 @@ def test_metrics_of_reporters_are_compared_over_all_seeds():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_loaded_replay_has_the_sections_of_reporters(tmp_path):
     result = k8slab.replay(JOBS, nodes(4), ["fcfs", "easy"], reporters=[LastStart()])
     report = result.save(tmp_path)["report"].read_text(encoding="utf-8")

@@ -33,6 +33,7 @@ def test_evidence_of_a_fragmented_cluster_survives_saving(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_evidence_of_a_job_has_its_place_in_the_queue_and_survives_saving(tmp_path):
     cluster = k8slab.Cluster.from_frame({"node": ["a"], "cpu": 4, "memory": "8Gi"})
     pods = {"pod": ["x", "large", "small"], "cpu": [3, 4, 1], "arrival_s": [0, 10, 20], "duration_s": 600}

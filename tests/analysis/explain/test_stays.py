@@ -49,6 +49,7 @@ def test_surplus_replica_is_deleted():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_saved_replay_keeps_the_stays_of_compiled_loops(tmp_path):
     workload = pods(name=["long", "short"], cpu=4, arrival_s=[0, 100], duration_s=[1000, 200])
     k8slab.replay(workload, nodes(1), ["fcfs", "srtf"]).save(tmp_path)

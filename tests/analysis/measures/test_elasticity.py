@@ -138,6 +138,7 @@ FIXED = [0.75, 0.5, 25, 50, -7 * 60 / 400]
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_scenario_run_survives_saving(tmp_path):
     (tmp_path / "load.csv").write_text("Time,cpu\n0,2\n100,4.1\n200,0.5\n300,1\n")
     (tmp_path / "scenario.toml").write_text(

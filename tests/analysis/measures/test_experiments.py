@@ -46,6 +46,7 @@ def test_error_in_a_scenario_names_the_reporter(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_results_and_report_survive_saving(run, tmp_path):
     run.save(tmp_path / "run")
     loaded = k8slab.load(tmp_path / "run")

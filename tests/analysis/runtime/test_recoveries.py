@@ -166,6 +166,7 @@ def test_plot_has_the_phases_and_marks_an_unfinished_recovery():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_loaded_run_has_the_same_recoveries_text_and_report(tmp_path):
     run = incident([DOWN], [web(), sim.StatefulSet("db", {"cpu": 1}, replicas=3)])
     run.save(tmp_path / "run")

@@ -86,6 +86,7 @@ def test_frames_metrics_and_report_survive_saving(slack, tmp_path, suffix):
 
 @pytest.mark.long
 @pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.usefixtures("undrawn")
 def test_sweep_has_custom_metrics(slack, tmp_path, workers):
     def simulate(price, seed):
         return Simulation(NODES, POD, seed=seed, usage=USAGE, reporters=[slack(price)]).run("2h")

@@ -178,8 +178,10 @@ def test_names_and_sources_are_escaped(comparison: Comparison) -> None:
     ],
 )
 def test_report_with_few_policies_or_seeds_shows_no_nan(
-    comparison: Comparison, policies: list[str], seeds: int
+    comparison: Comparison, policies: list[str], seeds: int, request: pytest.FixtureRequest
 ) -> None:
+    if len(policies) > 1 or seeds > 1:  # The first case draws the plots of both one policy and one seed.
+        request.getfixturevalue("undrawn")
     result = k8slab.compare(comparison.cluster, comparison.workload, policies, range(seeds), progress=False)
     assert "nan" not in _Page(render(result)).text.split()
 

@@ -87,6 +87,7 @@ def test_impossible_requests_are_rejected():
     ("nodes", "bound", "gaps"),
     [(9, "lower bound 3", [0, 200]), (2, "upper bound 100.00", [0, 0])],
 )
+@pytest.mark.usefixtures("undrawn")
 def test_comparison_has_a_bound_and_a_gap_for_each_policy(nodes, bound, gaps):
     cluster = Cluster.from_frame({"count": [nodes], "cpu": 8, "memory": "8Gi"})
     workload = Workload.from_frame({"count": [12], "cpu": 2, "memory": "1Gi"})

@@ -113,6 +113,7 @@ def test_workload_shows_the_arithmetic_of_its_hpa():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_saved_run_keeps_the_causes_and_names_what_needs_the_live_run(run, tmp_path):
     run.save(tmp_path)
     loaded = k8slab.load(tmp_path)
@@ -165,8 +166,8 @@ def test_first_difference_gives_the_cause_of_the_wait_on_one_side():
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("undrawn")
 def test_command_line_explains_a_job_without_kueue(tmp_path):
-    result = CliRunner().invoke(app, ["replay", "-q", "fcfs", "--explain", "100", "--json", "--out", str(tmp_path)])
+    options = ["-q", "fcfs", "--explain", "100", "--json", "--no-report", "--out", str(tmp_path)]
+    result = CliRunner().invoke(app, ["replay", *options])
     (text,) = json.loads(result.stdout)["explanations"]
     assert text.startswith("fcfs: Job 100 ")

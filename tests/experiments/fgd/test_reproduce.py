@@ -61,6 +61,7 @@ def test_other_policy_runs_under_the_protocol_of_the_study(folder, tmp_path, sha
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_policy_in_a_file_is_run_again_after_an_edit(folder, tmp_path):
     file, results = tmp_path / "mine.py", []
     for name in ("best-fit", "worst-fit"):
@@ -311,6 +312,7 @@ def invoke(*arguments):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_command_skips_parquet_without_pyarrow(folder, tmp_path, monkeypatch):
     def missing(*_, **__):
         raise ImportError("pyarrow")

@@ -145,18 +145,11 @@ def check_runs(tables, trace, seeds):
             assert {key: row[key] for key in expected} == expected
 
 
-@pytest.mark.long
-@published
-@pytest.mark.parametrize("trace", PUBLISHED_TRACES)
-def test_published_values_of_three_seeds_are_reproduced(tables, trace):
-    # With seeds 45 and 51 of some traces the clones meet the target exactly.
-    check_runs(tables, trace, (42, 45, 51))
-
-
 @published
 @pytest.mark.long
 @pytest.mark.parametrize("trace", PUBLISHED_TRACES)
 def test_all_published_values_are_reproduced(tables, trace):
+    # With seeds 45 and 51 of some traces the clones meet the target exactly.
     check_runs(tables, trace, range(42, 52))
 
 

@@ -267,6 +267,7 @@ def test_fixed_cluster_is_compared_by_requests_and_has_no_cost():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_backtest_has_the_metrics_and_assumptions_of_reporters(tmp_path):
     found = k8slab.backtest(fixed_cluster(reporters=[Replicas()]), FIXED_VARIANTS, until="5m", seeds=1, workers=1)
     found.save(tmp_path / "saved")

@@ -469,6 +469,7 @@ def test_command_writes_tables_and_a_report(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_report_has_sections_only_for_configured_features(tmp_path):
     faulty = (
         write_scenario(tmp_path).read_text()
@@ -534,6 +535,7 @@ def test_example_scenario_has_pending_pods_that_bin_packing_schedules_sooner(tmp
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_json_is_the_only_output(tmp_path):
     result = simulate(write_scenario(tmp_path), "--out", tmp_path / "out", "--json", "--until", "5m")
     told = json.loads(result.stdout)
@@ -564,6 +566,7 @@ def test_invalid_options_are_rejected_before_the_run(tmp_path, more, message):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_files_of_an_earlier_run_are_removed(tmp_path):
     first = simulate(
         write_scenario(tmp_path), "--out", tmp_path, "--parquet", "--against", "first-fit", "--until", "5m"
@@ -579,6 +582,7 @@ def test_files_of_an_earlier_run_are_removed(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_unrelated_files_are_kept(tmp_path):
     (tmp_path / "pods.csv").write_text("mine")
     for until in ("5m", "6m"):

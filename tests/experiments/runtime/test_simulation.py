@@ -156,6 +156,7 @@ def test_utilization_of_an_absent_resource_is_shown_as_a_dash():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
 def test_report_lists_health_settings_and_truncates_workloads(tmp_path):
     web = [Deployment(f"web-{n}", {"cpu": "10m"}) for n in range(9)]
     health = Health(budgets=[DisruptionBudget(name="web", workload="web-1", min_available=1)])

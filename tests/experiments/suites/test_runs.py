@@ -287,6 +287,7 @@ def test_invalid_file_is_refused(old, new, message):
         ("replay -q fcfs -q sjf --metric wait_max --better higher", write_queue_suite, 0),
     ],
 )
+@pytest.mark.usefixtures("undrawn")
 def test_command_line_prints_a_command_that_repeats_the_worst_input(command, write, lead):
     def run(words):
         finished = CliRunner().invoke(app, [*words, "--json"], catch_exceptions=False)
@@ -295,7 +296,7 @@ def test_command_line_prints_a_command_that_repeats_the_worst_input(command, wri
     first = run([*command.split(), "--suite", write(), "--seeds", "1", "--out", "out"])
     assert "The performance profile" in Path("out/report.html").read_text()
     assert k8slab.load("out").text == first["answer"]
-    assert run(shlex.split(first["worst_command"])[1:])["by_input"][0]["lead"] == lead
+    assert run([*shlex.split(first["worst_command"])[1:], "--no-report"])["by_input"][0]["lead"] == lead
 
 
 @pytest.mark.parametrize("command", ["compare --suite gpu --order given", "replay jobs.csv --suite queues"])

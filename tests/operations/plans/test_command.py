@@ -29,6 +29,7 @@ def ask(tmp_path, monkeypatch):
         ("--make-room big -n default", "There is room for default/big after 1 move."),
     ],
 )
+@pytest.mark.usefixtures("one_order")
 def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, line, start):
     printed = ask(line)
     assert printed.exit_code == 0, printed.output

@@ -24,6 +24,7 @@ from tests.support.kubernetes.packed import (
     what_if,
 )
 from tests.support.kubernetes.plan_text import said
+from tests.support.strategies import examples
 
 pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")  # the notices about what a dump lacks
 WEB = {"matchLabels": {"app": "web"}}
@@ -66,7 +67,8 @@ def test_recorded_clusters_reach_the_optimum_with_valid_plans():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(max(3, examples(10))))
+@pytest.mark.usefixtures("one_order")
 def test_plan_and_bound_equal_an_enumeration(seed):
     rng = random.Random(seed)
     pairs = [rng.sample("abcd", 4) for _ in range(2)]
@@ -86,6 +88,8 @@ def test_plan_and_bound_equal_an_enumeration(seed):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("undrawn")
+@pytest.mark.usefixtures("one_order")
 def test_plan_leads_with_the_drain_and_has_commands_a_report_and_a_plot(tmp_path):
     plan = what_if(HALF_EMPTY).consolidate(catalogue_of(HALF_EMPTY))
     assert plan.ok
@@ -102,6 +106,7 @@ def test_plan_leads_with_the_drain_and_has_commands_a_report_and_a_plot(tmp_path
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_prices_prefer_one_expensive_node_to_two_cheap_ones():
     case = case_of("xxx", app("web", 1500, "abc"))
     case["nodes"][0] |= {"type": "large", "size": [8000, 32000]}
@@ -141,6 +146,7 @@ def test_budget_that_allows_one_eviction_only_slows_the_drain():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_hard_spread_keeps_a_node_in_each_zone():
     spread = {"topologyKey": ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule", "labelSelector": WEB}
     case = case_of("xxyyzz", app("web", 100, "abcdef", spec={"topologySpreadConstraints": [spread]}))
@@ -158,6 +164,7 @@ def test_pod_follows_the_pod_that_it_needs():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_filter_that_the_search_does_not_know_is_still_respected():
     @k8slab.filter_plugin
     def at_most_two_replicas(used_cpu_milli, feasible):
@@ -195,6 +202,7 @@ def test_plan_is_not_confirmed_if_a_replacement_cannot_be_evaluated():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_ctrl_c_returns_a_verified_plan(monkeypatch):
     def interrupt(*arguments):
         raise KeyboardInterrupt
@@ -221,6 +229,7 @@ def test_output_of_the_solver_is_discarded(capfd):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_recommendations_are_told_as_nodes_and_money():
     autoscaler = {
         "apiVersion": "autoscaling.k8s.io/v1",
@@ -236,6 +245,7 @@ def test_recommendations_are_told_as_nodes_and_money():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_output_of_kubectl_top_gives_the_highest_usage_of_a_workload(tmp_path):
     path = tmp_path / "top.txt"
     path.write_text(
@@ -247,6 +257,7 @@ def test_output_of_kubectl_top_gives_the_highest_usage_of_a_workload(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_usage_table_may_have_a_title_and_semicolons(tmp_path):
     path = tmp_path / "usage.csv"
     path.write_bytes(b"Usage in May;;\r\r;;\rWorkload;CPU;Memory\rweb;900m;70Mi\r")
@@ -302,6 +313,7 @@ def test_no_more_pods_of_a_job_move_than_it_retries():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_picture_has_a_row_for_the_drain():
     labels = [label.get_text().split("\n") for label in what_if(HALF_EMPTY).consolidate().plot().get_yticklabels()]
     assert labels == [

@@ -42,6 +42,7 @@ def test_autoscaler_launches_a_node_outside_a_lost_zone(objects, name):
 
 @pytest.mark.long
 @pytest.mark.parametrize("objects", [karpenter(), cluster_autoscaler()])
+@pytest.mark.usefixtures("three_orders")
 def test_autoscaler_replaces_drained_nodes_one_by_one(objects):
     answer = k8slab.ClusterWhatIf([*objects, *PODS]).change(drain=["a", "b"], one_by_one=True, with_autoscalers=True)
     assert (answer.ok, answer.summary["nodes_launched"], answer.summary["nodes_removed"]) == (True, 2, 2)
@@ -57,6 +58,7 @@ def test_limit_of_a_pool_leaves_pods_pending():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("three_orders")
 def test_edit_of_a_node_pool_shows_its_drift_and_cost():
     cluster = k8slab.ClusterWhatIf(DRIFT / "dump.yaml")
     assert cluster.apply(DRIFT / "change.yaml").verdict == "not evaluated"

@@ -43,6 +43,7 @@ def test_surge_pod_waits_for_a_volume_that_is_attached_to_another_node():
         ([redact(NO_ATTACHMENT)], {}),
     ],
 )
+@pytest.mark.usefixtures("three_orders")
 def test_rollout_finishes_if_the_volume_is_released_or_shared(objects, options):
     assert with_volume(*objects, **options).restart("web").ok
 

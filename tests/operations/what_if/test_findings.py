@@ -51,6 +51,7 @@ def with_unready_pod(objects):
     ],
 )
 @pytest.mark.long
+@pytest.mark.usefixtures("three_orders")
 def test_lowest_number_of_ready_replicas_is_given_for_every_change(objects, change, min_ready, outage):
     answer = what_if(*objects).change(**change)
     assert answer.workloads[["min_ready", "outage"]].to_numpy().tolist() == [[min_ready, outage]]
@@ -171,6 +172,7 @@ KATA = {"kind": "RuntimeClass", "metadata": {"name": "kata"}, "overhead": {"podF
         ({"overhead": {"cpu": "100m"}, "runtimeClassName": "kata"}, "unsafe"),
     ],
 )
+@pytest.mark.usefixtures("one_order")
 def test_template_may_only_repeat_what_admission_computes(fields, verdict):
     answer = what_if(HIGH, KATA).apply(manifest("Deployment", "web", pod_spec(**fields)))
     assert answer.verdict == verdict

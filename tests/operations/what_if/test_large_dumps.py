@@ -79,6 +79,32 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
     assert tables(answer) == tables(k8slab.ClusterWhatIf(dump(6, load=0.3)).change(**change))
 
 
+def placements():
+    jobs = [
+        sim.Job(
+            kind,
+            {"cpu": "100m"},
+            labels={"app": kind},
+            completions=60,
+            parallelism=4,
+            durations=sim.Exponential("2m"),
+            spec=constraint(kind, kind),
+            at="1m",
+        )
+        for kind in ("soft-spread", "hard-spread", "soft-anti")
+    ]
+    # Only pods without such constraints can use the score index, so these come first.
+    plain = sim.StatefulSet("plain", {"cpu": "10m"}, replicas=40, startup="1s")
+    run = k8slab.Simulation.from_kubernetes(dump(15), workload=[plain, *jobs]).run("1h", progress=False)
+    assert run.metrics["pods_placed"][0] >= 180
+    return run.frames.pods[["pod", "node", "bound_s"]].to_csv(), run.placement_paths
+
+
+@pytest.fixture(scope="module")
+def within_limits():
+    return placements()
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "limits",
@@ -93,28 +119,8 @@ def test_edit_converts_only_the_workloads_that_it_affects(monkeypatch, change, c
         [(topology, "MAX_COUNTS", 0), (resident_scan, "_MAX_COUNTS", 0)],
     ],
 )
-def test_size_limits_of_the_compiled_tables_do_not_change_placements(monkeypatch, limits):
-    def placements():
-        jobs = [
-            sim.Job(
-                kind,
-                {"cpu": "100m"},
-                labels={"app": kind},
-                completions=60,
-                parallelism=4,
-                durations=sim.Exponential("2m"),
-                spec=constraint(kind, kind),
-                at="1m",
-            )
-            for kind in ("soft-spread", "hard-spread", "soft-anti")
-        ]
-        # Only pods without such constraints can use the score index, so these come first.
-        plain = sim.StatefulSet("plain", {"cpu": "10m"}, replicas=40, startup="1s")
-        run = k8slab.Simulation.from_kubernetes(dump(15), workload=[plain, *jobs]).run("1h", progress=False)
-        assert run.metrics["pods_placed"][0] >= 180
-        return run.frames.pods[["pod", "node", "bound_s"]].to_csv(), run.placement_paths
-
-    expected, paths = placements()
+def test_size_limits_of_the_compiled_tables_do_not_change_placements(monkeypatch, limits, within_limits):
+    expected, paths = within_limits
     for limit in limits:
         monkeypatch.setattr(*limit)
     result, other_paths = placements()

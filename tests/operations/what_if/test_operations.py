@@ -174,6 +174,7 @@ def test_budget_that_needs_a_missing_scale_subresource_allows_no_eviction(object
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
 @pytest.mark.parametrize("stored", [dict, redact])
+@pytest.mark.usefixtures("three_orders")
 def test_restart_replaces_every_pod(kind, stored):
     answer = what_if(*map(stored, running(kind, "web", ["a", "b", "c"]))).restart(f"{kind.lower()}/web")
     assert (answer.ok, answer.rollouts[["rollout", "running_old"]].to_numpy().tolist()) == (True, [["complete", 0]])

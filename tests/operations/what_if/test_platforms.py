@@ -29,6 +29,7 @@ def found(answer):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("labels", "kind", "is_ok"), OTHERS)
+@pytest.mark.usefixtures("one_order")
 def test_move_is_a_finding_and_only_another_system_fails_by_default(labels, kind, is_ok):
     cluster = cluster_with(labels)
     answer = cluster.drain("a")
@@ -49,6 +50,7 @@ def test_cause_names_the_selector_and_the_finding_can_be_accepted():
 
 @pytest.mark.long
 @pytest.mark.parametrize(("labels", "kind", "is_ok"), OTHERS[:2])
+@pytest.mark.usefixtures("one_order")
 def test_replicas_removals_and_losses_have_the_finding(labels, kind, is_ok):
     cluster = cluster_with(labels)
     replicas = cluster.more_replicas("web")
@@ -63,6 +65,7 @@ def test_replicas_removals_and_losses_have_the_finding(labels, kind, is_ok):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_move_between_equal_platforms_or_off_a_virtual_node_is_no_finding():
     assert found(cluster_with({}).drain("a")) == []
     assert found(cluster_with({"type": "virtual-kubelet"}, on="b").drain("b")) == []
@@ -72,6 +75,7 @@ def test_move_between_equal_platforms_or_off_a_virtual_node_is_no_finding():
 @pytest.mark.long
 @pytest.mark.parametrize("labels", [item[0] for item in OTHERS])
 @pytest.mark.parametrize("name", ["web", "new"])
+@pytest.mark.usefixtures("one_order")
 def test_pod_that_selects_the_platform_is_no_finding(labels, name):
     change = manifest("Deployment", name, pod_spec(nodeSelector=labels), replicas=2)
     answer = cluster_with(labels).apply(change)
@@ -79,6 +83,7 @@ def test_pod_that_selects_the_platform_is_no_finding(labels, name):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_affinity_for_both_architectures_does_not_ask_for_the_move():
     def change(*values):
         terms = [{"matchExpressions": [{"key": ARCH, "operator": "In", "values": [value]}]} for value in values]

@@ -277,7 +277,9 @@ def test_replay_has_remedies_for_each_queue():
 @pytest.mark.long
 def test_workers_give_the_same_result():
     run = k8slab.Simulation(nodes(2), whole_nodes(6)).run("completion")
-    pd.testing.assert_frame_equal(run.remedies(workers=2).frame, run.remedies(workers=1).frame)
+    # This comes first, so that the workers find the kernels in the cache and do not both compile them.
+    alone = run.remedies(workers=1)
+    pd.testing.assert_frame_equal(run.remedies(workers=2).frame, alone.frame)
 
 
 @pytest.mark.long

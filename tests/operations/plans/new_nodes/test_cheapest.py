@@ -30,6 +30,7 @@ def cheapest(case, **options):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_recorded_clusters_get_valid_plans_at_the_best_known_price():
     plans = [what_if(case).cheapest_nodes(catalogue_of(case)) for case in RECORDED]
     for case, plan in zip(RECORDED, plans, strict=True):
@@ -40,6 +41,7 @@ def test_recorded_clusters_get_valid_plans_at_the_best_known_price():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_many_pods_go_to_the_types_that_suit_their_shapes():
     sizes = [[cpu, cpu * ratio] for cpu in (500, 1000, 2000) for ratio in (1, 2, 3, 4)]
     case = case_of("x", *(app(f"app{number}", 0, [""] * 200, size=size) for number, size in enumerate(sizes)))
@@ -50,6 +52,7 @@ def test_many_pods_go_to_the_types_that_suit_their_shapes():
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_daemon_sets_and_headroom_take_room_on_each_node():
     plan = cheapest(SIX_CORES)
     assert plan.cost_per_hour == pytest.approx(plan.bound) == 0.29

@@ -74,6 +74,7 @@ def test_plan_leaves_out_unusual_types_and_says_what_they_would_save(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_allowed_architecture_is_used_unless_a_pod_selects_another(tmp_path):
     prices = price_list(tmp_path, "m5.xlarge", "m6g.xlarge")
     plan = cheapest(WEB, prices, allow="other-architecture")

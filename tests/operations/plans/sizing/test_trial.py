@@ -122,6 +122,7 @@ def test_command_does_not_confirm_a_cut_that_waits_even_with_all_nodes(tmp_path,
     assert "kubectl" not in printed.stdout
 
 
+@pytest.mark.usefixtures("one_order")
 def test_rounding_among_containers_leaves_a_plan_confirmed():
     """Four pods of 1 core fill a node exactly, and thirds of a core are no whole millicores."""
     containers = [container(name) for name in "abc"]

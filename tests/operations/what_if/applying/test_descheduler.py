@@ -95,6 +95,7 @@ def test_node_fit_stops_those_evictions():
     ("selector", "evictions"),
     [("pool", 1), ("pool in (a, b),!spot", 1), ("pool!=c", 1), ("pool==a", 0), ("pool notin (b)", 0), ("spot", 0)],
 )
+@pytest.mark.usefixtures("one_order")
 def test_node_selector_chooses_the_nodes_of_a_cycle(selector, evictions):
     assert len(apply(policy("LowNodeUtilization", LOW, nodeSelector=selector)).evictions) == evictions
 

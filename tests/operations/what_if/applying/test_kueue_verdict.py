@@ -120,6 +120,7 @@ def roomy():
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", POD_KINDS)
+@pytest.mark.usefixtures("one_order")
 def test_pods_beyond_the_quota_are_never_ok(kind, full, full_default_queue):
     plain = manifest(kind, template())
     assert not is_held(full.apply(plain))

@@ -125,6 +125,7 @@ def running_rollout():
         ("2", {"strategy": {"blueGreen": {"activeService": "app"}}}, {"pending": 3}, 1),
     ],
 )
+@pytest.mark.usefixtures("one_order")
 def test_running_argo_rollout_is_updated_within_the_limits_of_its_strategy(cpu, spec, outcomes, stuck):
     template = {"metadata": {"labels": {"app": "app"}}, "spec": pod_spec(cpu)}
     answer = what_if(*running_rollout()).apply(custom("argoproj.io/v1alpha1", "Rollout", template=template, **spec))

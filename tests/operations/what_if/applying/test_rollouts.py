@@ -109,6 +109,7 @@ def test_workload_whose_pods_are_not_in_the_dump_is_rolled_out_too(live):
 
 @pytest.mark.long
 @pytest.mark.parametrize("shrink", [copy.deepcopy, prune, redact, lambda item: prune(redact(item))])
+@pytest.mark.usefixtures("one_order")
 def test_changes_to_dropped_fields_are_detected_in_snapshots(shrink):
     def web(env="a", checksum="1", cpu="1"):
         controller = manifest("Deployment", "web", release("app:1", cpu, env), replicas=3)

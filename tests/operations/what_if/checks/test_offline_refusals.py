@@ -253,6 +253,7 @@ SECOND_BUDGET = budget("web", maxUnavailable=1) | {"metadata": {"name": "second"
         ("DaemonSet", [], budget("web", minAvailable=2), False),
     ],
 )
+@pytest.mark.usefixtures("one_order")
 def test_budget_that_newly_blocks_every_drain_is_a_finding_that_a_drain_confirms(kind, existing, applied, blocks):
     cluster = k8slab.ClusterWhatIf([node("a"), node("b"), *running(kind, "web", "ab"), *existing], progress=False)
     answer = cluster.apply([applied])

@@ -213,6 +213,7 @@ def test_simulation_uses_the_returned_pod(ask, cpu, verdict):
 @pytest.mark.long
 @pytest.mark.parametrize("resource", ["requests.cpu", "limits.cpu"])
 @pytest.mark.parametrize(("amount", "verdict"), [("2", "safe"), ("2001m", "unsafe")])
+@pytest.mark.usefixtures("one_order")
 def test_full_quota_is_simulated_with_the_requested_amount(ask, resource, amount, verdict):
     full = Reply(problem=Problem.QUOTA_EXCEEDED, quota="compute", requested={resource: amount, "pods": "1"})
     objects = [quota({resource: "2"}), *running("Deployment", "web", ["a"], pod_spec("2", limits={"cpu": "2"}))]
