@@ -42,6 +42,7 @@ def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, lin
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_verbose_prints_the_bound_and_the_limits(ask):
     printed = ask("--consolidate --verbose --no-report").stdout
     assert "What limits the plan" in printed

@@ -65,6 +65,7 @@ def test_pool_keeps_its_architecture(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_pods_of_on_demand_nodes_are_not_moved_to_cheaper_spot_nodes(spot_list):
     nodes = [eks_node("a", labels={GROUP: "base"}), eks_node("b", labels={GROUP: "extra", **SPOT})]
     plan = ask(*nodes, *deployment("web", "ab", "1500m")).cheapest_nodes(spot_list, effort=0.1)
@@ -86,6 +87,7 @@ def test_first_placement_leaves_the_on_demand_nodes_to_the_pods_that_need_them(s
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_saving_from_spot_nodes_needs_their_price(spot_list, tmp_path):
     cluster = ask(*(eks_node(name, labels=SPOT) for name in "abc"), *deployment("web", "ab"))
     assert cluster.consolidate(spot_list, effort=0.01).drain_saving_per_hour == pytest.approx(0.12)
@@ -97,6 +99,7 @@ def test_saving_from_spot_nodes_needs_their_price(spot_list, tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_new_nodes_get_the_lower_pod_limit_of_custom_networking(tmp_path):
     cluster = ask(*(eks_node(name, pods="44") for name in "ab"), *deployment("hook", "ab" * 25, "10m"))
     plan = cluster.cheapest_nodes(price_list(tmp_path, "m5.large"), effort=0.01)
@@ -123,6 +126,7 @@ def test_current_nodes_are_kept_if_a_drain_needs_more_nodes(tmp_path):
         (["a"], 3000, {"survive": "node"}, False),
     ],
 )
+@pytest.mark.usefixtures("one_order")
 def test_current_nodes_must_cost_no_more_and_meet_the_requirements(nodes, cpu, options, keeps):
     case = case_of("x", app("web", cpu, nodes))
     assert what_if(case).cheapest_nodes(catalogue_of(case), effort=0.01, **options).keeps_current == keeps
@@ -145,6 +149,7 @@ def test_node_shrinks_to_the_cheapest_kind_with_room_for_its_pods_and_those_of_a
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_search_ends_with_small_nodes_even_if_it_was_offered_only_large_ones():
     search = search_of(case_of("x", app("web", 500, "aa")))
     candidates = search._filled(np.array([2, 2]), np.array([0, 0, 1]), np.ones(3))
