@@ -56,7 +56,10 @@ def other_plots():
     packing = k8slab.pack(k8slab.Workload.synthetic(40, seed=1), {"cpu": 64, "memory": "512Gi"})
     answer = k8slab.ClusterWhatIf(k8slab.datasets.example_snapshot()).add_nodes(1)
     cluster, workload = k8slab.datasets.openb()
-    placement = k8slab.schedule(cluster, workload, "best-fit")
+    # The plots replay every arrival, which takes seconds for the whole trace.
+    cluster = k8slab.Cluster.from_frame(cluster.to_frame()[::10])
+    placement = k8slab.schedule(cluster, workload.take(range(0, len(workload), 8)), "best-fit")
+    assert placement.placed < len(placement.workload), "`failure_bars` needs unschedulable pods"
     both = {"best-fit": placement}
     return [
         lab.plot.log,

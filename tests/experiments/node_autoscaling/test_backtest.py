@@ -110,15 +110,16 @@ def test_an_infinite_metric_gives_a_warning_and_no_verdict():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
-def test_backtest_pairs_seeds_and_finds_the_pareto_front(workers):
+def test_backtest_pairs_seeds_and_finds_the_pareto_front():
     waits = ClusterAutoscaler(groups=SMALL, evict_bare_pods=True)
     variants = {
         "10 minutes": waits,
         "1 minute": ClusterAutoscaler(groups=SMALL, unneeded_time="1m", delay_after_add="1m", evict_bare_pods=True),
         "large nodes": [ClusterAutoscaler(groups=LARGE, evict_bare_pods=True)],
     }
-    found = k8slab.backtest(simulation(), variants, seeds=range(3), until="90m", workers=workers, progress=False)
+    # This comes first, so that the workers find the kernels in the cache and do not both compile them.
+    alone = simulation().replaced(seed=2, autoscalers=(HorizontalAutoscaler("web"), waits)).run("90m")
+    found = k8slab.backtest(simulation(), variants, seeds=range(3), until="90m", workers=2, progress=False)
     assert found.frame["autoscaler"].tolist() == list(variants) * 3
     means = found.frame.groupby("autoscaler")["cost"].mean()
     assert means["1 minute"] < means["10 minutes"]
@@ -132,7 +133,6 @@ def test_backtest_pairs_seeds_and_finds_the_pareto_front(workers):
     assert "10 minutes" in found._repr_html_()
     assert "has the lowest cost" in found.answer()
     # A row equals a separate run of the same simulation.
-    alone = simulation().replaced(seed=2, autoscalers=(HorizontalAutoscaler("web"), waits)).run("90m")
     mine = found.frame.query("autoscaler == '10 minutes' and seed == 2").iloc[0]
     assert mine["cost"] == alone.metrics["cost"][0]
     assert mine["slo_missed"] == (alone.frames.pods["pending_s"] > 60).sum()

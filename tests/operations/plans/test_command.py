@@ -12,7 +12,7 @@ CASE = case_of("xyz", app("web", 1000, "aabbcc"), app("big", 3000, [""]))
 
 
 @pytest.fixture
-def ask(tmp_path, monkeypatch):
+def ask(tmp_path, monkeypatch, undrawn):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "dump.json").write_text(json.dumps({"kind": "List", "items": objects_of(CASE)}))
     catalogue_of(CASE).save(tmp_path / "types.csv")
