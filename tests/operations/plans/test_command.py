@@ -12,7 +12,7 @@ CASE = case_of("xyz", app("web", 1000, "aabbcc"), app("big", 3000, [""]))
 
 
 @pytest.fixture
-def ask(tmp_path, monkeypatch):
+def ask(tmp_path, monkeypatch, undrawn):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "dump.json").write_text(json.dumps({"kind": "List", "items": objects_of(CASE)}))
     catalogue_of(CASE).save(tmp_path / "types.csv")
@@ -29,6 +29,7 @@ def ask(tmp_path, monkeypatch):
         ("--make-room big -n default", "There is room for default/big after 1 move."),
     ],
 )
+@pytest.mark.usefixtures("one_order")
 def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, line, start):
     printed = ask(line)
     assert printed.exit_code == 0, printed.output
@@ -41,6 +42,7 @@ def test_plan_prints_its_answer_first_and_the_same_commands_as_its_json(ask, lin
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("one_order")
 def test_verbose_prints_the_bound_and_the_limits(ask):
     printed = ask("--consolidate --verbose --no-report").stdout
     assert "What limits the plan" in printed
